@@ -65,6 +65,8 @@ pub struct Keyspace {
     pub ignores_expiry: bool,
     /// Record of changes, while they may have to be rolled back.
     undo: Option<Box<Undo>>,
+    /// An empty record whose memory the next one uses.
+    spare_undo: Option<Box<Undo>>,
 }
 
 impl Keyspace {
@@ -97,6 +99,7 @@ impl Keyspace {
             awaited: Awaited::default(),
             ignores_expiry: false,
             undo: None,
+            spare_undo: None,
         }
     }
 

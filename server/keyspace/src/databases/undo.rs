@@ -11,17 +11,27 @@
 //! An undo is opened and closed within one command. Partitions do not change meanwhile.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use super::Keyspace;
 use crate::{Entry, Expiry, Garbage, NewValue, Table};
 
+/// Up to this many steps are searched for a key one by one, and their memory is used again.
+const FEW_STEPS: usize = 16;
+/// Maximum memory for keys that is used again.
+const SPARE_KEY_BYTES: usize = 4096;
+
 /// Changes since the undo was opened, in order.
 ///
-/// Invariant: since the last step for a whole database, `steps` contains each key at most once; the
-/// keys that it contains are in `touched`, by database.
+/// Invariant: since the last step for a whole database, `steps` contains each key at most once.
+/// Those behind the first [`FEW_STEPS`] of them are in `touched`, by database.
 #[derive(Default)]
 pub(super) struct Undo {
     steps: Vec<Step>,
+    /// The keys of the steps, one after the other.
+    keys: Vec<u8>,
+    /// Number of steps up to the last one for a whole database.
+    settled: usize,
     touched: Vec<BTreeSet<Box<[u8]>>>,
     /// Old values of creation slots, in the order of their changes, until all slots were saved.
     creations: Vec<(usize, u32)>,
@@ -41,7 +51,7 @@ struct Counters {
 
 enum Step {
     /// A key and its original entry.
-    Key(usize, Box<[u8]>, Option<Entry>),
+    Key(usize, Range<usize>, Option<Entry>),
     /// A cleared table: the slot of its partition, its database, its content.
     Cleared(usize, usize, Table),
     /// Two databases that were swapped.
@@ -50,6 +60,17 @@ enum Step {
 
 impl Undo {
     fn touch(&mut self, database: usize, key: &[u8]) -> bool {
+        let recent = &self.steps[self.settled..];
+        let is_same = |step: &Step| match step {
+            Step::Key(other, range, _) => *other == database && self.keys[range.clone()] == *key,
+            Step::Cleared(..) | Step::Swapped(..) => false,
+        };
+        if recent.iter().take(FEW_STEPS).any(is_same) {
+            return false;
+        }
+        if recent.len() < FEW_STEPS {
+            return true;
+        }
         if self.touched.len() <= database {
             self.touched.resize_with(database + 1, BTreeSet::new);
         }
@@ -60,6 +81,7 @@ impl Undo {
     pub(super) fn note_cleared(&mut self, slot: usize, database: usize, table: Table) {
         self.touched.clear();
         self.steps.push(Step::Cleared(slot, database, table));
+        self.settled = self.steps.len();
     }
 
     /// Records the old value of a creation slot before a key is created.
@@ -79,6 +101,7 @@ impl Undo {
     pub(super) fn note_swapped(&mut self, first: usize, second: usize) {
         self.touched.clear();
         self.steps.push(Step::Swapped(first, second));
+        self.settled = self.steps.len();
     }
 }
 
@@ -94,18 +117,19 @@ impl Keyspace {
             fence: self.fence,
             awaited: self.awaited.touched_len(),
         };
-        self.undo = Some(Box::new(Undo {
-            before,
-            ..Undo::default()
-        }));
+        let mut undo = self.spare_undo.take().unwrap_or_default();
+        undo.before = before;
+        self.undo = Some(undo);
     }
 
     /// Keeps the changes since [`Keyspace::begin_undo`].
     pub fn keep_changes(&mut self) {
-        let Some(undo) = self.undo.take() else {
+        let Some(mut undo) = self.undo.take() else {
             return;
         };
-        for step in undo.steps {
+        let is_small = undo.steps.len().max(undo.creations.len()) <= FEW_STEPS
+            && undo.keys.len() <= SPARE_KEY_BYTES;
+        for step in undo.steps.drain(..) {
             match step {
                 Step::Key(_, _, Some(entry)) if entry.is_heavy() => {
                     self.garbage.push(Garbage::Entry(entry));
@@ -113,6 +137,12 @@ impl Keyspace {
                 Step::Cleared(_, _, table) => self.garbage.push(Garbage::Table(table)),
                 Step::Key(..) | Step::Swapped(..) => {}
             }
+        }
+        if is_small {
+            undo.keys.clear();
+            undo.creations.clear();
+            (undo.settled, undo.all_creations) = (0, None);
+            self.spare_undo = Some(undo);
         }
     }
 
@@ -123,7 +153,9 @@ impl Keyspace {
         };
         for step in std::mem::take(&mut undo.steps).into_iter().rev() {
             match step {
-                Step::Key(database, key, entry) => self.put_back(database, &key, entry.as_ref()),
+                Step::Key(database, key, entry) => {
+                    self.put_back(database, &undo.keys[key], entry.as_ref())
+                }
                 Step::Cleared(slot, database, table) => {
                     self.partitions[slot].note_all();
                     let filled =
@@ -158,7 +190,9 @@ impl Keyspace {
         if undo.touch(database, key) {
             let table = self.partitions[slot].tables.get(database);
             let entry = table.and_then(|table| table.get(key)).cloned();
-            undo.steps.push(Step::Key(database, key.into(), entry));
+            let range = undo.keys.len()..undo.keys.len() + key.len();
+            undo.keys.extend_from_slice(key);
+            undo.steps.push(Step::Key(database, range, entry));
         }
     }
 
@@ -286,6 +320,28 @@ mod tests {
         set(&mut keyspace, 0, b"a", b"z");
         let touched = keyspace.awaited.take_touched();
         assert_eq!(touched.len(), 1, "what was taken back can be touched again");
+    }
+
+    #[test]
+    fn an_undo_knows_nothing_of_the_one_before() {
+        let mut keyspace = filled();
+        let change = |keyspace: &mut Keyspace, keys: u8, value: &[u8]| {
+            keyspace.begin_undo();
+            keyspace.swap(0, 1);
+            for key in (0..keys).chain(0..keys) {
+                set(keyspace, 0, &[key], value);
+            }
+            let steps = keyspace.undo.as_ref().map(|undo| undo.steps.len());
+            assert_eq!(steps, Some(1 + usize::from(keys)));
+        };
+        for keys in [1, 15, 16, 17, 40] {
+            change(&mut keyspace, keys, b"kept");
+            keyspace.keep_changes();
+            let before = (shown(&keyspace), keyspace.creations.clone());
+            change(&mut keyspace, keys + 1, b"undone");
+            keyspace.roll_back();
+            assert_eq!((shown(&keyspace), keyspace.creations.clone()), before);
+        }
     }
 
     #[test]
