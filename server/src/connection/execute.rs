@@ -265,7 +265,8 @@ impl Connection {
                     false => None,
                 };
                 let is_read = handler.is_some_and(|handler| {
-                    run.reads.prefetch(database, (requests, buffer), at);
+                    run.reads
+                        .prefetch((database, command), (requests, buffer), at);
                     self.read(run, id, (command, handler), args, out)
                 });
                 if !is_read {

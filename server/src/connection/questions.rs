@@ -5,7 +5,7 @@
 //! The listeners are sent along with every script. A script that may ask for more goes to its group
 //! separately ([`Connection::run_limited`]), so that nothing behind it runs before it.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,7 +14,7 @@ use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     Answers, CommandError, CommandRef, Flag, Handler, Keys, Listening, NodeCommand, Question,
-    is_question, lookup, names_question,
+    is_question, lookup, text_may_ask,
 };
 
 use super::ask::ask;
@@ -27,7 +27,7 @@ const MAX_TOLD: usize = 32;
 
 /// Whether scripts may ask, by the digits of their SHA-1, as far as this thread has checked.
 /// Entries stay valid because a digest always stands for the same script.
-pub type AskingScripts = HashMap<Box<[u8]>, bool>;
+pub type AskingScripts = BTreeMap<Box<[u8]>, bool>;
 /// Maximum number of scripts remembered.
 const MAX_REMEMBERED: usize = 1000;
 
@@ -46,7 +46,7 @@ impl Connection {
             Some(group_replica.clone()).filter(|group_replica| group_replica.is_current())
         };
         match command.name {
-            "eval" | "eval_ro" => names_question(name),
+            "eval" | "eval_ro" => text_may_ask(name),
             "fcall" | "fcall_ro" => state().is_some_and(|group_replica| {
                 let state = group_replica.state_unless_held();
                 state.is_some_and(|state| state.scripts.function_may_ask(name) == Some(true))

@@ -153,11 +153,11 @@ impl<'a> Reads<'a> {
     }
 
     /// Prefetches the keys of the request at `at` and of those behind it into the cache; for most
-    /// commands, the key is the first argument.
+    /// commands, the key is the first argument, and for scripts the third.
     #[inline]
     pub(super) fn prefetch(
         &mut self,
-        database: usize,
+        (database, command): (usize, CommandRef),
         (requests, buffer): (&Requests, &[u8]),
         at: usize,
     ) {
@@ -168,7 +168,8 @@ impl<'a> Reads<'a> {
         self.prefetched = (at + LOOK_AHEAD).min(count);
         if let Some(view) = &self.view {
             let args = (at..self.prefetched).map(|ahead| requests.args(ahead, buffer));
-            let keys = args.filter_map(|args| Some((database, args.get(1)?)));
+            let first = if command.runs_script() { 3 } else { 1 };
+            let keys = args.filter_map(|args| Some((database, args.get(first)?)));
             view.state.keyspace.prefetch(keys);
         }
     }
@@ -207,11 +208,6 @@ impl<'a> Reads<'a> {
                 calls.begin(reader);
                 let outcome = within(QUICK_STEPS, || handler(&context, args, encoder));
                 calls.end();
-                // This must happen before the state is released, since keys may change after that.
-                if let Some(called) = calls.take() {
-                    let notifications = &self.worker.node.notifications;
-                    notifications.called(view.group.id(), &called);
-                }
                 outcome
             }
         };
@@ -237,6 +233,11 @@ impl<'a> Reads<'a> {
 
     fn let_go(&mut self) {
         if let Some(view) = self.view.take() {
+            // This must happen before the state is released, since keys may change after that.
+            if let Some(called) = view.counters.calls.take() {
+                let notifications = &self.worker.node.notifications;
+                notifications.called(view.group.id(), &called);
+            }
             drop(view.state);
             view.group.totals().add(&view.counters);
             if view.counters.key_changes.is_on() {

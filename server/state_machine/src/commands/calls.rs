@@ -40,6 +40,9 @@ pub struct Calls {
     is_on: Cell<bool>,
     reader: Cell<u64>,
     called: RefCell<Option<Box<ScriptCalls>>>,
+    /// Statistics of the running script, by command number. Most scripts have no other records, and
+    /// so allocate nothing.
+    runs: RefCell<Vec<(usize, Runs)>>,
 }
 
 /// Commands called by scripts.
@@ -115,6 +118,13 @@ impl Calls {
     /// Ends a script with this outcome. An error that the script has passed on counts only as the
     /// script's own.
     pub(super) fn keep(&self, before: Option<Box<ScriptCalls>>, outcome: &Outcome) {
+        self.keep_records(before, outcome);
+        for (command, runs) in self.runs.borrow_mut().drain(..) {
+            self.note(|called| called.commands.entry(command).or_default().add(runs));
+        }
+    }
+
+    fn keep_records(&self, before: Option<Box<ScriptCalls>>, outcome: &Outcome) {
         let Some(mut called) = self.called.take() else {
             self.called.replace(before);
             return;
@@ -135,6 +145,15 @@ impl Calls {
     /// Drops the records of a script that was undone.
     pub(super) fn undo(&self, before: Option<Box<ScriptCalls>>) {
         self.called.replace(before);
+        self.runs.borrow_mut().clear();
+    }
+
+    fn count(&self, command: CommandRef, more: Runs) {
+        let mut all = self.runs.borrow_mut();
+        match all.iter_mut().find(|(id, _)| *id == command.id()) {
+            Some((_, runs)) => runs.add(more),
+            None => all.push((command.id(), more)),
+        }
     }
 
     fn note(&self, note: impl FnOnce(&mut ScriptCalls)) {
@@ -187,15 +206,16 @@ impl Calls {
         let started = clock();
         let outcome = run();
         let nanos = clock().saturating_sub(started);
-        self.note(|called| {
-            let runs = called.commands.entry(command.id()).or_default();
-            runs.calls += 1;
-            runs.nanos += nanos;
-            if let Err(error) = &outcome {
-                runs.failed += 1;
-                called.note_error(error);
-            }
-        });
+        let runs = Runs {
+            calls: 1,
+            nanos,
+            failed: outcome.is_err().into(),
+            rejected: 0,
+        };
+        self.count(command, runs);
+        if let Err(error) = &outcome {
+            self.note(|called| called.note_error(error));
+        }
         outcome
     }
 
@@ -210,6 +230,15 @@ impl Calls {
     }
 }
 
+impl Runs {
+    fn add(&mut self, more: Self) {
+        self.calls += more.calls;
+        self.nanos += more.nanos;
+        self.failed += more.failed;
+        self.rejected += more.rejected;
+    }
+}
+
 impl ScriptCalls {
     fn note_error(&mut self, error: &CommandError) {
         let text = error.to_string();
@@ -220,11 +249,7 @@ impl ScriptCalls {
     /// Appends the records of a later script.
     fn absorb(&mut self, mut other: Self) {
         for (command, runs) in other.commands {
-            let all = self.commands.entry(command).or_default();
-            all.calls += runs.calls;
-            all.nanos += runs.nanos;
-            all.failed += runs.failed;
-            all.rejected += runs.rejected;
+            self.commands.entry(command).or_default().add(runs);
         }
         for (error, count) in other.errors {
             *self.errors.entry(error).or_default() += count;

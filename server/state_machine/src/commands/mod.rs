@@ -123,10 +123,11 @@ pub use registry::{CommandRef, all, by_id, check_arity, count, find, lookup, loo
 pub use script::{
     Answers, DeniedCalls, Listening, QUICK_STEPS, Question, RunningFunction,
     STACK_BYTES as SCRIPT_STACK_BYTES, ScriptObserver, ScriptView, Scripts, dump_libraries,
-    give as give_answers, is_question, is_worth_trying, names_question, note_denied,
-    observe_scripts, outside_log, take_denied, testing_script_view, trial_of, within,
+    give as give_answers, is_question, is_worth_trying, note_denied, observe_scripts, outside_log,
+    take_denied, testing_script_view, text_may_ask, trial_of, within,
     write_stats as write_function_stats,
 };
+pub(crate) use script::{LOOK_STEPS, denied_len, forget_denied, spent_steps};
 pub use share::{Page, ScanRequest, scan_request};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};

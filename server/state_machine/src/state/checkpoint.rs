@@ -388,6 +388,7 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
     waiters.await_all(&mut keyspace.awaited);
     keyspace.raise_fence(fence);
     Ok(State {
+        is_suspended: false,
         keyspace,
         authority,
         upstream: Upstream::default(),

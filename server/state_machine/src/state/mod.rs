@@ -23,6 +23,7 @@ mod outlet;
 mod proxied;
 mod replay;
 mod serve;
+mod suspend;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -52,6 +53,7 @@ pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use proxied::{ProxiedReply, decode_replies};
 pub use replay::{Replay, ReplayError};
+pub use suspend::Suspension;
 
 use crate::author::Author;
 use crate::authority::{Authority, NotServed, Place};
@@ -108,6 +110,8 @@ pub struct State {
     pub outlet: Outlet,
     /// Not part of a checkpoint: a node that loads one has nothing to compare yet.
     digests: Digests,
+    /// True while the last entry is applied only in part.
+    is_suspended: bool,
 }
 
 /// The state of another replica differed from this one after the same entry.
@@ -154,6 +158,7 @@ impl State {
             copies: Arc::default(),
             outlet: Outlet::default(),
             digests: Digests::default(),
+            is_suspended: false,
         }
     }
 
@@ -285,6 +290,7 @@ impl State {
         clock: &'a AccessClock,
         counters: &'a Counters,
     ) -> Applier<'a> {
+        assert!(!self.is_suspended, "the last entry is not finished");
         Applier {
             state: self,
             head,

@@ -73,11 +73,11 @@ const ASKED: &[&str] = &[
 /// Whether a word is such a command.
 pub fn is_question(word: &[u8]) -> bool {
     let is = |name: &&str| name.as_bytes().eq_ignore_ascii_case(word);
-    word.len() <= 10 && ASKED.iter().any(is)
+    (4..=10).contains(&word.len()) && ASKED.iter().any(is)
 }
 
 /// Whether a script has the name of such a command in quotation marks, so that it may call it.
-pub fn names_question(text: &[u8]) -> bool {
+pub(super) fn names_question(text: &[u8]) -> bool {
     let is_mark = |byte: &u8| matches!(byte, b'\'' | b'"');
     let mut marks = (0..text.len()).filter(|at| is_mark(&text[*at]));
     marks.any(|at| {

@@ -9,7 +9,7 @@ use bailiwick_replication::Level;
 use mlua::{Lua, MultiValue, Table, Value};
 use sha1::{Digest as _, Sha1};
 
-use super::current::{self, Ended};
+use super::current::{self, Access, Ended};
 use super::random::{LRAND_END, Lrand};
 use super::value::{Arguments, Fail, Returns, bad_argument, function, one};
 use super::{bits, bounds, call, engine, json, library, pack, structs};
@@ -128,11 +128,15 @@ fn log(lua: &Lua, arguments: &Arguments) -> Returns {
         }
     };
     if current::with(|running| {
-        let is_trial = running.is_trial();
-        if is_trial {
+        // An attempt that may be given up would write the line twice.
+        if running.is_trial() {
             running.ended = Some(Ended::Logged);
+        } else if running.budget < u64::MAX && matches!(running.access, Access::Write(_)) {
+            running.charge(running.budget + 1);
+        } else {
+            running.has_logged = true;
         }
-        is_trial
+        !running.has_logged
     }) {
         return Err(Fail::Lua(engine::ended()));
     }

@@ -24,7 +24,7 @@ use mlua::ffi::{self, lua_State};
 use mlua::{Lua, Table};
 
 use super::bounds::MAX_TEXT_BYTES;
-use super::convert::{push_reply, truncated};
+use super::convert::{push_ok, push_reply, truncated};
 use super::current::{self, Access, Ended, Running};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
 use super::raw::text_at;
@@ -85,20 +85,21 @@ impl From<CommandError> for Failure {
 
 /// Adds `call`, `pcall` and `acl_check_cmd` to a table.
 pub(super) fn add(lua: &Lua, table: &Table) -> mlua::Result<()> {
-    let end = lua.create_function(|_, ()| Err::<(), _>(engine::ended()))?;
+    // Made once, since mlua adds a costly traceback to an error that a function returns.
+    let end = mlua::Value::Error(Box::new(engine::ended()));
     let functions: [(&str, ffi::lua_CFunction); 3] = [
         ("call", call),
         ("pcall", pcall),
         ("acl_check_cmd", acl_check_cmd),
     ];
     for (name, function) in functions {
-        table.raw_set(name, stock::closure(lua, &end, function)?)?;
+        table.raw_set(name, stock::closure_of_two(lua, &end, false, function)?)?;
     }
     Ok(())
 }
 
 unsafe extern "C-unwind" fn call(state: *mut lua_State) -> c_int {
-    // SAFETY: Lua calls this with its arguments on the stack, and `add` has given it an upvalue.
+    // SAFETY: Lua calls this with its arguments on the stack, and `add` has given it upvalues.
     unsafe { answer(state, run, true) }
 }
 
@@ -113,7 +114,8 @@ unsafe extern "C-unwind" fn acl_check_cmd(state: *mut lua_State) -> c_int {
 }
 
 /// Makes a request of the arguments, gives it to `run`, and returns the reply that it has written.
-/// An error is raised, or else returned. Upvalue 1 raises what ends a script.
+/// An error is raised, or else returned. Upvalue 1 is the error that ends a script, upvalue 2
+/// the spare table for `OK`.
 unsafe fn answer(
     state: *mut lua_State,
     run: fn(&mut Running<'_, '_>) -> Result<(), Failure>,
@@ -135,9 +137,14 @@ unsafe fn answer(
         ffi::lua_settop(state, 0);
         let Some(reply) = reply else {
             ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
-            ffi::lua_call(state, 0, 0);
-            return 0;
+            ffi::lua_error(state);
         };
+        if &*reply == b"+OK\r\n"
+            && current::with(|running| std::mem::take(&mut running.has_spare_ok))
+        {
+            push_ok(state, ffi::lua_upvalueindex(2));
+            return 1;
+        }
         push_reply(state, &*reply);
         if raises && (*reply).first() == Some(&b'-') {
             ffi::lua_error(state);
@@ -352,7 +359,6 @@ fn no_waiting(name: &[u8]) -> CommandError {
 }
 
 fn known(args: Args<'_>) -> Result<CommandRef, CommandError> {
-    find(args.arg(0)).ok_or(UNKNOWN)?;
     let known = lookup(args).map_err(|error| match is_unknown(&error) {
         true => UNKNOWN,
         false => WRONG_ARITY,

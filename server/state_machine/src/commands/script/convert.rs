@@ -10,11 +10,11 @@
 use std::borrow::Cow;
 use std::ffi::{CStr, c_int};
 
-use bailiwick_frame::{Encoder, Protocol, ReplyRef};
+use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef};
 use mlua::ffi::{self, lua_State};
 
 use super::bounds;
-use super::raw::{has_order, text_at};
+use super::raw::{has_order, table_header, text_at};
 use super::value::NO_ORDER;
 
 /// Maximum nesting depth of a reply.
@@ -25,6 +25,9 @@ const TOO_DEEP: &str = "ERR reached lua stack limit";
 
 /// Upper bound of the stack slots that one level of a reply uses.
 const LEVEL_SLOTS: c_int = 8;
+
+/// Lists of fewer keys or arguments are used again by the next script.
+pub(super) const SPARE_LISTS: c_int = 32;
 
 /// Pushes the first reply in `reply`, which a command has written, and returns the remaining bytes.
 ///
@@ -133,8 +136,9 @@ unsafe fn push_field(state: *mut lua_State, name: &CStr, text: &[u8]) {
     // SAFETY: as `push_reply`.
     unsafe {
         ffi::lua_createtable(state, 0, 1);
+        push_text(state, name.to_bytes());
         push_text(state, text);
-        ffi::lua_setfield(state, -2, name.as_ptr());
+        ffi::lua_rawset(state, -3);
     }
 }
 
@@ -143,23 +147,64 @@ unsafe fn push_field(state: *mut lua_State, name: &CStr, text: &[u8]) {
 /// # Safety
 /// As [`push_reply`]; there must be room for one value.
 pub(super) unsafe fn push_text(state: *mut lua_State, text: &[u8]) {
+    // C wants a valid pointer even for no bytes.
+    let bytes = if text.is_empty() {
+        c"".as_ptr()
+    } else {
+        text.as_ptr().cast()
+    };
     // SAFETY: Lua copies the bytes.
-    unsafe { ffi::lua_pushlstring(state, text.as_ptr().cast(), text.len()) };
+    unsafe { ffi::lua_pushlstring_(state, bytes, text.len()) };
 }
 
-/// Pushes a table of texts.
+/// Pushes a table of texts. Collecting garbage is much of a small script's cost, so this is the
+/// table of an earlier script if that has the shape of a new one.
 ///
 /// # Safety
-/// As [`push_reply`].
-pub(super) unsafe fn push_list(state: *mut lua_State, items: &[&[u8]]) {
+/// As [`push_reply`]; there must be room for two values. `spares` is an upvalue with an array of
+/// [`SPARE_LISTS`] places and no hash part, which is used once for each script.
+pub(super) unsafe fn push_list(state: *mut lua_State, spares: c_int, items: Args<'_>) {
+    let len = items.len() as c_int;
     // SAFETY: as `push_reply`.
     unsafe {
-        check_room(state);
-        ffi::lua_createtable(state, items.len() as c_int, 0);
-        for (at, item) in items.iter().enumerate() {
-            push_text(state, item);
-            ffi::lua_rawseti(state, -2, at as ffi::lua_Integer + 1);
+        ffi::lua_rawgeti_(state, spares, len + 1);
+        let headers = table_header(state, -1).zip(table_header(state, spares));
+        if !headers.is_some_and(|(list, spares)| {
+            list.array_len == len && list.nodes == spares.nodes && list.metatable.is_null()
+        }) {
+            ffi::lua_pop(state, 1);
+            ffi::lua_createtable(state, len, 0);
+            if len < SPARE_LISTS {
+                ffi::lua_pushvalue(state, -1);
+                ffi::lua_rawseti_(state, spares, len + 1);
+            }
         }
+        for (at, item) in (1..).zip(items.iter()) {
+            push_text(state, item);
+            ffi::lua_rawseti_(state, -2, at);
+        }
+    }
+}
+
+/// Pushes the reply `OK`, likewise as the table of an earlier script if that is unchanged.
+///
+/// # Safety
+/// As [`push_reply`]; there must be room for three values. `spare` is an upvalue, which is used once
+/// for each script.
+pub(super) unsafe fn push_ok(state: *mut lua_State, spare: c_int) {
+    // SAFETY: as `push_reply`.
+    unsafe {
+        let top = ffi::lua_gettop(state);
+        let is_unchanged = table_header(state, spare)
+            .is_some_and(|it| it.array_len == 0 && it.log_nodes == 0 && it.metatable.is_null())
+            && ffi::lua_getfield(state, spare, c"ok".as_ptr()) == ffi::LUA_TSTRING
+            && text_at(state, -1) == b"OK";
+        ffi::lua_settop(state, top);
+        if !is_unchanged {
+            push_field(state, c"ok", b"OK");
+            ffi::lua_replace(state, spare);
+        }
+        ffi::lua_pushvalue(state, spare);
     }
 }
 
@@ -369,6 +414,9 @@ pub(super) fn truncated(number: f64) -> i64 {
 
 /// A text for a reply of one line.
 fn one_line(text: &[u8]) -> Cow<'_, str> {
+    if text == b"OK" {
+        return "OK".into();
+    }
     let text = String::from_utf8_lossy(text);
     match text.contains(['\r', '\n']) {
         true => text.replace(['\r', '\n'], " ").into(),

@@ -103,6 +103,12 @@ pub(super) struct Running<'a, 'b> {
     pub(super) limits: Option<Arc<Limits>>,
     /// A library is being loaded, and may register functions.
     pub(super) is_loading: bool,
+    /// It has written to the process log.
+    pub(super) has_logged: bool,
+    /// Its next reply `OK` may be the table that an earlier script got.
+    pub(super) has_spare_ok: bool,
+    /// `tostring` has numbered one of its values.
+    pub(super) has_names: bool,
     /// The functions that a library registers.
     pub(super) registered: Vec<Registration>,
     pub(super) json: super::json::Configs,
@@ -146,6 +152,7 @@ impl Running<'_, '_> {
     }
 
     /// Counts steps and enforces the step limit of a Lua script; false if the script is to end.
+    #[inline]
     pub(super) fn charge(&mut self, steps: u64) -> bool {
         self.steps = self.steps.saturating_add(steps);
         if self.steps > MAX_STEPS && self.ended.is_none() {
@@ -206,23 +213,19 @@ impl Running<'_, '_> {
     pub(super) fn enter<R>(&mut self, f: impl FnOnce() -> R) -> R {
         let before = CURRENT.replace(ptr::from_mut(self).cast());
         assert!(before.is_null(), "a script runs within a script");
-        self.request_from_thread();
+        self.swap_request();
         let result = f();
         CURRENT.set(ptr::null_mut());
-        self.request_to_thread();
+        // Do not keep the memory of one large reply forever.
+        self.request.clear();
+        self.request.bytes.shrink_to(1 << 16);
+        self.request.reply.shrink_to(1 << 16);
+        self.swap_request();
         result
     }
 
-    fn request_from_thread(&mut self) {
-        self.request = REQUEST.take();
-    }
-
-    fn request_to_thread(&mut self) {
-        let mut request = std::mem::take(&mut self.request);
-        // Do not keep the memory of one large reply forever.
-        request.bytes.shrink_to(1 << 16);
-        request.reply.shrink_to(1 << 16);
-        REQUEST.set(request);
+    fn swap_request(&mut self) {
+        REQUEST.with_borrow_mut(|kept| std::mem::swap(kept, &mut self.request));
     }
 }
 
@@ -235,6 +238,7 @@ pub(in crate::commands) fn runs_script_here() -> bool {
 ///
 /// # Panics
 /// There is none, or `f` asks for it again.
+#[inline]
 pub(super) fn with<R>(f: impl FnOnce(&mut Running<'_, '_>) -> R) -> R {
     let current = CURRENT.get();
     assert!(!current.is_null(), "no script runs");

@@ -13,22 +13,27 @@
 //! undone completely (`keyspace/undo.rs`), even if the script has caught the error.
 //!
 //! **Steps** are charged in portions of [`PORTION_STEPS`]. Each coroutine starts a new portion, so
-//! the size is the same in every state, and resuming a coroutine costs one portion. **Depth**: a
-//! script runs in a new coroutine (`prelude.lua`), whose stack does not depend on earlier scripts.
+//! the size is the same in every state, and resuming a coroutine costs one portion.
+//!
+//! **Depth.** Scripts run in a coroutine, which is kept for the next one. All that a coroutine
+//! remembers is an overflow of its stack, after which calls may nest deeper. So it is replaced after
+//! a script with enough steps for that ([`SHALLOW_STEPS`]).
 
-use std::collections::HashMap;
 use std::ffi::c_int;
+use std::ptr;
 
 use bailiwick_frame::Encoder;
 use bailiwick_replication::Level;
-use mlua::ffi;
+use mlua::ffi::{self, lua_State};
 use mlua::{
-    ChunkMode, Debug, Function, HookTriggers, Lua, LuaOptions, RegistryKey, StdLib, Table, Value,
-    VmState,
+    Debug, Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, VmState,
 };
 
-use super::convert::{push_list, write_reply};
+use super::compiled::{CodeCache, LIBRARY_NAME, SCRIPT_NAME, ScriptSource, Snapshot};
+use super::convert::{SPARE_LISTS, push_list, write_reply};
 use super::current::{self, Ended, Running};
+use super::eval::Call;
+use super::finish::{Finish, finish_of, raised};
 use super::{api, bounds, hidden, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
@@ -37,83 +42,76 @@ const QUICK_BYTES: usize = 32 << 20;
 const COLLECT_FROM_BYTES: usize = 128 << 20;
 /// Memory limit of any script.
 const MAX_BYTES: usize = 512 << 20;
-/// Amount of garbage that triggers a collection between scripts.
-const GARBAGE_BYTES: usize = 1 << 20;
+/// Garbage is collected between scripts if there is this much, and a third of the live data.
+/// More would not fit the processor's cache.
+const GARBAGE_BYTES: usize = 96 << 10;
 /// A thread's state is replaced if it holds more than this after a collection.
 const KEPT_BYTES: usize = 16 << 20;
 /// Instructions between two calls of the hook, which charges them and checks the memory of a
 /// dedicated state.
-const PORTION_STEPS: u32 = 1000;
-/// Compiled scripts that a thread keeps.
-const MAX_COMPILED: usize = 1000;
+pub(super) const PORTION_STEPS: u32 = 1000;
+/// With fewer steps, a script cannot have overflowed its stack, which takes over 16,000 calls.
+const SHALLOW_STEPS: u64 = 10_000;
 
-/// Chunk name in error messages.
-const SCRIPT_NAME: &str = "@user_script";
-const LIBRARY_NAME: &str = "@user_function";
-
-/// The SHA-1 that identifies a source text.
-pub(super) type Digest = [u8; 20];
+// The upvalues of `enter`: the results of the prelude in their order, and what is used again.
+const GLOBALS: c_int = ffi::lua_upvalueindex(1);
+const KEYS: c_int = ffi::lua_upvalueindex(2);
+const ARGV: c_int = ffi::lua_upvalueindex(3);
+const ENVIRONMENT: c_int = ffi::lua_upvalueindex(4);
+const EXPLAINED: c_int = ffi::lua_upvalueindex(5);
+const NEW_COROUTINE: c_int = ffi::lua_upvalueindex(6);
+const PREPARE_LIBRARY: c_int = ffi::lua_upvalueindex(7);
+const BIND: c_int = ffi::lua_upvalueindex(8);
+const COROUTINE: c_int = ffi::lua_upvalueindex(9);
+const SPARE_KEYS: c_int = ffi::lua_upvalueindex(10);
+const SPARE_ARGV: c_int = ffi::lua_upvalueindex(11);
 
 /// A Lua state, ready for scripts.
 pub(super) struct Engine {
     lua: Lua,
+    /// The main thread of `lua`. It runs no user code, and has no hook.
+    main: *mut lua_State,
+    /// The hook of the coroutine, which counts steps.
+    hook: Option<ffi::lua_Hook>,
     is_own: bool,
     /// The level that determines the globals.
     pub(super) level: Level,
-    /// The globals of scripts.
-    environment: Table,
-    run: Function,
-    load_library: Function,
-    call_function: Function,
+    /// The closure of [`enter`].
+    enter: RegistryKey,
+    /// The place through which an error gets from Lua's stack to Rust.
+    problem: RegistryKey,
+    snapshot_of: Function,
+    /// There is a coroutine that no script can tell from a new one.
+    has_coroutine: bool,
     /// Numbers that `tostring` shows instead of addresses.
     names: Table,
-    compiled: HashMap<(SourceKind, Digest), RegistryKey>,
+    has_names: bool,
+    pub(super) code: CodeCache,
     /// Memory in use after the last collection.
     settled_bytes: usize,
-}
-
-/// Whether a source text is a script or a library.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum SourceKind {
-    Script,
-    Library,
-}
-
-/// The outcome of a run.
-pub(super) enum Finish {
-    /// It returned, and its reply is written.
-    Returned,
-    /// It raised an error.
-    Raised(RaisedError),
-    /// There was not enough memory.
-    OutOfMemory,
-    /// It was aborted; [`Running::ended`] has the reason.
-    Ended,
-}
-
-/// An error of a script, and where it happened.
-pub(super) struct RaisedError {
-    pub(super) text: String,
-    pub(super) place: Option<(String, i64)>,
+    /// Memory in use after the last script.
+    used_bytes: usize,
 }
 
 /// The code to run.
 pub(super) enum Job<'a> {
-    /// A script with its keys and other arguments.
-    Script(ScriptSource<'a>, &'a [&'a [u8]], &'a [&'a [u8]]),
+    /// A script.
+    Script(ScriptSource<'a>, &'a Call<'a>),
     /// The loading of a library.
     Load(ScriptSource<'a>),
-    /// A function of a library, which is loaded before, with its keys and other arguments.
-    Call(ScriptSource<'a>, &'a str, &'a [&'a [u8]], &'a [&'a [u8]]),
+    /// A function of a library, as it is just after the library was loaded.
+    Call(ScriptSource<'a>, &'a str, &'a Call<'a>),
 }
 
-/// A source text.
-#[derive(Clone, Copy)]
-pub(super) struct ScriptSource<'a> {
-    pub(super) kind: SourceKind,
-    pub(super) digest: Digest,
-    /// The text without its shebang.
-    pub(super) body: &'a [u8],
+/// Arguments and results of [`enter`].
+struct Invocation<'a, 'o> {
+    job: &'a Job<'a>,
+    /// The place of its code in the registry.
+    code: c_int,
+    hook: Option<ffi::lua_Hook>,
+    has_coroutine: bool,
+    out: Option<&'a mut Encoder<'o>>,
+    written: mlua::Result<()>,
 }
 
 impl Engine {
@@ -137,63 +135,52 @@ impl Engine {
             hidden::add(&lua, &base)?;
         }
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
-        let made = prelude.call((base, libraries, stock, real))?;
-        let (environment, run, load_library, call_function) = made;
+        let (snapshot_of, upvalues): (Function, MultiValue) =
+            prelude.call((base, libraries, stock, real))?;
         lua.gc_collect()?;
         lua.gc_stop();
+        if !is_own {
+            // A step is then a whole cycle, which sweeps once. A full collection sweeps twice.
+            lua.gc_set_step_multiplier(0);
+        }
         count_steps(&lua, is_own)?;
+        let (mut main, mut hook) = (ptr::null_mut(), None);
+        // SAFETY: the closure takes all values of the stack as its upvalues.
+        let enter = unsafe {
+            lua.exec_raw(upvalues, |state| {
+                (main, hook) = (state, ffi::lua_gethook(state));
+                ffi::lua_sethook(state, None, 0, 0);
+                ffi::lua_pushnil(state);
+                ffi::lua_createtable(state, SPARE_LISTS, 0);
+                ffi::lua_createtable(state, SPARE_LISTS, 0);
+                ffi::lua_pushcclosure(state, enter, ffi::lua_gettop(state));
+            })?
+        };
         Ok(Self {
+            main,
+            hook,
             is_own,
             level,
-            settled_bytes: lua.used_memory(),
-            lua,
-            environment,
-            run,
-            load_library,
-            call_function,
+            enter,
+            problem: lua.create_registry_value(false)?,
+            snapshot_of,
+            has_coroutine: false,
             names,
-            compiled: HashMap::new(),
+            has_names: false,
+            code: CodeCache::default(),
+            settled_bytes: lua.used_memory(),
+            used_bytes: lua.used_memory(),
+            lua,
         })
-    }
-
-    /// Whether a source text is compiled.
-    pub(super) fn has(&self, source: ScriptSource<'_>) -> bool {
-        self.compiled.contains_key(&(source.kind, source.digest))
     }
 
     /// Compiles a source text; the error is Lua's message.
     pub(super) fn compile(&mut self, source: ScriptSource<'_>) -> Result<(), String> {
-        let compiled = self.compiled(source);
+        let compiled = self.code.compile(&self.lua, source);
         compiled.map(drop).map_err(|error| match error {
             mlua::Error::SyntaxError { message, .. } => message,
             error => error.to_string(),
         })
-    }
-
-    /// The registry key of the compiled text.
-    fn compiled(&mut self, source: ScriptSource<'_>) -> mlua::Result<c_int> {
-        let key = (source.kind, source.digest);
-        if let Some(held) = self.compiled.get(&key) {
-            return Ok(held.id());
-        }
-        let name = match source.kind {
-            SourceKind::Script => SCRIPT_NAME,
-            SourceKind::Library => LIBRARY_NAME,
-        };
-        let chunk = self.lua.load(source.body).set_name(name);
-        let function = chunk.set_mode(ChunkMode::Text).into_function()?;
-        if source.kind == SourceKind::Script {
-            // Not done in Lua: its instructions would be charged, but there may be no running
-            // script.
-            function.set_environment(self.environment.clone())?;
-        }
-        if self.compiled.len() >= MAX_COMPILED {
-            self.compiled.clear();
-        }
-        let held = self.lua.create_registry_value(&function)?;
-        let id = held.id();
-        self.compiled.insert(key, held);
-        Ok(id)
     }
 
     /// Runs a job and writes what it returns, if it is asked for a reply. The script must have been
@@ -201,14 +188,16 @@ impl Engine {
     pub(super) fn run(&mut self, job: &Job<'_>, out: Option<&mut Encoder<'_>>) -> Finish {
         let limit = match self.is_own {
             true => MAX_BYTES,
-            false => self.lua.used_memory() + QUICK_BYTES,
+            false => self.used_bytes + QUICK_BYTES,
         };
         // Cannot fail: the state uses mlua's allocator.
         let _ = self.lua.set_memory_limit(limit);
         let finish = self.attempt(job, out);
         let _ = self.lua.set_memory_limit(0);
-        let (has_ended, is_out_of_memory) =
-            current::with(|running| (running.ended.is_some(), running.is_out_of_memory));
+        let (has_ended, is_out_of_memory) = current::with(|running| {
+            self.has_names = running.has_names;
+            (running.ended.is_some(), running.is_out_of_memory)
+        });
         match finish.unwrap_or_else(|error| finish_of(&error)) {
             _ if has_ended => Finish::Ended,
             _ if is_out_of_memory => Finish::OutOfMemory,
@@ -217,102 +206,191 @@ impl Engine {
     }
 
     fn attempt(&mut self, job: &Job<'_>, out: Option<&mut Encoder<'_>>) -> mlua::Result<Finish> {
-        match job {
-            Job::Script(source, keys, arguments) => {
-                let compiled = self.compiled(*source)?;
-                // The previous run may have replaced its globals.
-                let environment = self.environment.clone();
-                self.call(
-                    &self.run,
-                    (compiled, Some(environment)),
-                    &[keys, arguments],
-                    out,
-                )
+        match *job {
+            Job::Script(source, _) => {
+                let code = self.code.compile(&self.lua, source)?;
+                self.call(job, code, out)
             }
             Job::Load(source) => {
-                let compiled = self.compiled(*source)?;
+                let code = self.code.compile(&self.lua, source)?;
                 current::with(|running| running.is_loading = true);
-                let finish = self.call(&self.load_library, (compiled, None), &[], None);
+                let finish = self.call(job, code, None);
                 current::with(|running| running.is_loading = false);
                 finish
             }
-            Job::Call(source, name, keys, arguments) => {
-                let loaded = self.attempt(&Job::Load(*source), None)?;
-                let callback = current::with(|running| running.callback(name).map(RegistryKey::id));
-                match callback {
-                    Some(callback) if matches!(loaded, Finish::Returned) => self.call(
-                        &self.call_function,
-                        (callback, None),
-                        &[keys, arguments],
-                        out,
-                    ),
-                    _ => Ok(loaded),
+            Job::Call(source, name, _) => {
+                if let Some(Some(snapshot)) = self.code.snapshot(source, name) {
+                    return match current::with(|running| running.charge(snapshot.load_steps)) {
+                        true => self.call(job, snapshot.variables.id(), out),
+                        false => Ok(Finish::Ended),
+                    };
                 }
+                let loaded = self.attempt(&Job::Load(source), None)?;
+                let callback = current::with(|running| running.take_callback(name));
+                let (Finish::Returned, Some(callback)) = (&loaded, callback) else {
+                    return Ok(loaded);
+                };
+                if !self.is_own && self.code.snapshot(source, name).is_none() {
+                    let snapshot = self.take_snapshot(&callback)?;
+                    self.code.keep_snapshot(source, name, snapshot);
+                }
+                self.call(job, callback.id(), out)
             }
         }
     }
 
-    /// Calls a function of the prelude with a function out of the registry, which is given these
-    /// globals if there are any, and lists of texts.
+    /// Records a function whose library has just been loaded, if that can replace the next load.
+    fn take_snapshot(&self, callback: &RegistryKey) -> mlua::Result<Option<Snapshot>> {
+        let (load_steps, has_logged) = current::with(|running| (running.steps, running.has_logged));
+        let variables: Option<RegistryKey> = match has_logged {
+            true => None,
+            false => self.snapshot_of.call(callback)?,
+        };
+        Ok(variables.map(|variables| Snapshot {
+            variables,
+            load_steps,
+        }))
+    }
+
+    /// Runs code out of the registry. mlua's protected calls would create two closures each time.
     fn call(
-        &self,
-        function: &Function,
-        (registered, environment): (c_int, Option<Table>),
-        lists: &[&[&[u8]]],
+        &mut self,
+        job: &Job<'_>,
+        code: c_int,
         out: Option<&mut Encoder<'_>>,
     ) -> mlua::Result<Finish> {
-        let (mut has_returned, mut written) = (false, Ok(()));
-        // SAFETY: Lua protects all of it, and the closure owns nothing that has to be dropped.
-        let problem: Value = unsafe {
-            self.lua.exec_raw((function, environment), |state| {
-                // Counts instructions from here on: the hook stays, its counter begins anew.
-                let (mask, count) = (ffi::lua_gethookmask(state), ffi::lua_gethookcount(state));
-                ffi::lua_sethook(state, ffi::lua_gethook(state), mask, count);
-                ffi::lua_rawgeti(state, ffi::LUA_REGISTRYINDEX, registered.into());
-                ffi::lua_insert(state, -2);
-                match ffi::lua_type(state, -1) {
-                    ffi::LUA_TTABLE => {
-                        ffi::lua_setfenv(state, -2);
-                    }
-                    _ => ffi::lua_pop(state, 1),
-                }
-                for list in lists {
-                    push_list(state, list);
-                }
-                ffi::lua_call(state, 1 + lists.len() as c_int, 2);
-                has_returned = ffi::lua_toboolean(state, -2) != 0;
-                if has_returned {
-                    if let Some(out) = out {
-                        let wants = current::with(|running| running.protocol);
-                        written = write_reply(state, wants, out);
-                    }
-                    ffi::lua_settop(state, 0);
-                } else {
-                    ffi::lua_replace(state, -2);
-                }
-            })?
+        let mut invocation = Invocation {
+            job,
+            code,
+            hook: self.hook,
+            has_coroutine: self.has_coroutine,
+            out,
+            written: Ok(()),
         };
+        // SAFETY: the main thread is idle, so its stack has room. Only the protected call allocates:
+        // the place for the error exists, and no error is nil (see `explain` in the prelude).
+        let has_returned = unsafe {
+            ffi::lua_rawgeti_(self.main, ffi::LUA_REGISTRYINDEX, self.enter.id());
+            ffi::lua_pushlightuserdata(self.main, (&raw mut invocation).cast());
+            let has_returned = ffi::lua_pcall(self.main, 1, 0, 0) == 0;
+            if !has_returned {
+                ffi::lua_rawseti_(self.main, ffi::LUA_REGISTRYINDEX, self.problem.id());
+            }
+            has_returned
+        };
+        let (steps, has_ended) = current::with(|running| (running.steps, running.ended.is_some()));
+        self.has_coroutine = has_returned && steps < SHALLOW_STEPS;
         match has_returned {
-            true => written.map(|()| Finish::Returned),
-            false => raised(&problem),
+            _ if has_ended => Ok(Finish::Ended),
+            true => invocation.written.map(|()| Finish::Returned),
+            false => raised(&self.lua.registry_value(&self.problem)?),
         }
     }
 
     /// Gets ready for the next script; false if that needs a new state.
     pub(super) fn settle(&mut self) -> bool {
-        if self.names.raw_get::<i64>(0).is_ok_and(|count| count > 0)
+        if std::mem::take(&mut self.has_names)
             && (self.names.clear().is_err() || self.names.raw_set(0, 0).is_err())
         {
             return false;
         }
-        if self.lua.used_memory() < self.settled_bytes + GARBAGE_BYTES {
+        self.used_bytes = self.lua.used_memory();
+        if self.used_bytes < self.settled_bytes + GARBAGE_BYTES.max(self.settled_bytes / 3) {
             return true;
         }
         self.lua.expire_registry_values();
-        let collected = self.lua.gc_collect();
+        let collected = self.lua.gc_step();
         self.lua.gc_stop();
         self.settled_bytes = self.lua.used_memory();
-        collected.is_ok() && self.settled_bytes < KEPT_BYTES
+        self.used_bytes = self.settled_bytes;
+        matches!(collected, Ok(true)) && self.settled_bytes < KEPT_BYTES
+    }
+}
+
+/// Runs the [`Invocation`] that argument 1 points to, and writes its reply or raises its error.
+unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
+    // SAFETY: `Engine::call` lends the invocation, and nothing is owned here. Errors can be raised
+    // only in `state`, which is protected, and within `lua_resume`. The idle coroutine has room for
+    // two values, and ends with an error or with the results of `xpcall`.
+    unsafe {
+        let invocation = &mut *ffi::lua_touserdata(state, 1).cast::<Invocation<'_, '_>>();
+        if !invocation.has_coroutine {
+            ffi::lua_pushvalue(state, NEW_COROUTINE);
+            ffi::lua_call(state, 0, 1);
+            ffi::lua_replace(state, COROUTINE);
+        }
+        let coroutine = ffi::lua_tothread(state, COROUTINE);
+        ffi::lua_pushvalue(state, EXPLAINED);
+        push_body(state, invocation.job, invocation.code);
+        ffi::lua_xmove(state, coroutine, 2);
+        // This begins a new portion.
+        ffi::lua_sethook(
+            coroutine,
+            invocation.hook,
+            ffi::LUA_MASKCOUNT,
+            PORTION_STEPS as c_int,
+        );
+        if ffi::lua_resume_(coroutine, 1) != 0 || ffi::lua_toboolean(coroutine, 1) == 0 {
+            ffi::lua_xmove(coroutine, state, 1);
+            ffi::lua_error(state);
+        }
+        let results = ffi::lua_gettop(coroutine);
+        if results != 2 {
+            // The limit of `coroutine.resume`, which logged scripts may have run into.
+            if ffi::lua_checkstack(state, results + 1) == 0 {
+                raw::raise(state, c"too many results to resume");
+            }
+            ffi::lua_settop(coroutine, 2);
+        }
+        ffi::lua_xmove(coroutine, state, 2);
+        if let Some(out) = &mut invocation.out {
+            let wants = current::with(|running| running.protocol);
+            invocation.written = write_reply(state, wants, out);
+        }
+        0
+    }
+}
+
+/// Sets the globals of a job, and pushes the function without arguments that runs it.
+unsafe fn push_body(state: *mut lua_State, job: &Job<'_>, code: c_int) {
+    // SAFETY: called by `enter`, whose upvalues these are, and whose stack has room for 20 values.
+    unsafe {
+        let lists = match job {
+            Job::Script(_, call) => [Some(call.keys), Some(call.arguments)],
+            Job::Load(_) | Job::Call(..) => [None, None],
+        };
+        for ((name, spares), list) in [(KEYS, SPARE_KEYS), (ARGV, SPARE_ARGV)]
+            .into_iter()
+            .zip(lists)
+        {
+            ffi::lua_pushvalue(state, name);
+            match list {
+                Some(list) => push_list(state, spares, list),
+                None => ffi::lua_pushboolean(state, 0),
+            }
+            ffi::lua_rawset(state, GLOBALS);
+        }
+        let push_code = || ffi::lua_rawgeti_(state, ffi::LUA_REGISTRYINDEX, code);
+        match job {
+            Job::Script(..) => {
+                push_code();
+                // The previous run may have replaced its globals.
+                ffi::lua_pushvalue(state, ENVIRONMENT);
+                ffi::lua_setfenv(state, -2);
+            }
+            Job::Load(_) => {
+                ffi::lua_pushvalue(state, PREPARE_LIBRARY);
+                push_code();
+                ffi::lua_call(state, 1, 1);
+            }
+            Job::Call(.., call) => {
+                ffi::lua_pushvalue(state, BIND);
+                push_code();
+                push_list(state, SPARE_KEYS, call.keys);
+                push_list(state, SPARE_ARGV, call.arguments);
+                ffi::lua_call(state, 3, 1);
+            }
+        }
     }
 }
 
@@ -356,59 +434,9 @@ pub(super) fn ended() -> mlua::Error {
     mlua::Error::runtime("the script is ended")
 }
 
-fn raised(problem: &Value) -> mlua::Result<Finish> {
-    let table = match problem {
-        Value::Table(table) => table,
-        Value::Error(error) => return Ok(finish_of(error)),
-        // Our own errors are of another kind.
-        Value::UserData(_) => {
-            let text = "ERR userdata".to_owned();
-            return Ok(Finish::Raised(RaisedError { text, place: None }));
-        }
-        // There was no memory or stack space to add details.
-        Value::String(text) => {
-            let text = text.to_string_lossy();
-            return Ok(if text == "not enough memory" {
-                Finish::OutOfMemory
-            } else {
-                Finish::Raised(RaisedError {
-                    text: format!("ERR {text}"),
-                    place: None,
-                })
-            });
-        }
-        _ => return Ok(Finish::OutOfMemory),
-    };
-    let text = match table.raw_get::<Value>("err")? {
-        Value::String(text) => text.to_string_lossy(),
-        _ => "ERR unknown error".to_owned(),
-    };
-    if text == "ERR not enough memory" {
-        return Ok(Finish::OutOfMemory);
-    }
-    let source = table.raw_get::<Option<mlua::String>>("source")?;
-    let line = table.raw_get::<Option<i64>>("line")?;
-    let place = source.map(|source| source.to_string_lossy()).zip(line);
-    Ok(Finish::Raised(RaisedError { text, place }))
-}
-
-fn finish_of(error: &mlua::Error) -> Finish {
-    match error {
-        mlua::Error::MemoryError(_) => Finish::OutOfMemory,
-        mlua::Error::CallbackError { cause, .. } => finish_of(cause),
-        mlua::Error::RuntimeError(text) if text.starts_with("not enough memory") => {
-            Finish::OutOfMemory
-        }
-        error => Finish::Raised(RaisedError {
-            text: format!("ERR {error}"),
-            place: None,
-        }),
-    }
-}
-
 impl Running<'_, '_> {
-    fn callback(&self, name: &str) -> Option<&RegistryKey> {
-        let found = self.registered.iter().find(|held| held.name == name);
-        found.map(|held| &held.callback)
+    fn take_callback(&mut self, name: &str) -> Option<RegistryKey> {
+        let found = self.registered.drain(..).find(|held| held.name == name);
+        found.map(|held| held.callback)
     }
 }

@@ -1,16 +1,17 @@
 //! EVAL, EVALSHA, their read-only forms, and SCRIPT.
 
-use std::sync::Arc;
-
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
 use super::api::hex;
+use super::compiled::{Digest, ScriptSource, SourceKind};
 use super::current::Access;
-use super::engine::{Digest, Job, ScriptSource, SourceKind};
+use super::engine::Job;
 use super::flags::{self, NO_WRITES};
+use super::observe_scripts;
 use super::run::{self, Name, RunOptions};
-use super::store::{Scripts, digest_of};
+use super::store::digest_of;
+use super::texts::script_digest;
 use crate::commands::flags::READONLY;
 use crate::commands::{
     Category, Command, CommandError, DEFAULT, FanOut, Flag, Group, Handler, Keys, NodeCommand,
@@ -168,8 +169,8 @@ static SUBCOMMANDS: &[Command] = &[
 pub(super) struct Call<'a> {
     /// The whole request.
     pub(super) request: Args<'a>,
-    pub(super) keys: Vec<&'a [u8]>,
-    pub(super) arguments: Vec<&'a [u8]>,
+    pub(super) keys: Args<'a>,
+    pub(super) arguments: Args<'a>,
 }
 
 impl<'a> Call<'a> {
@@ -183,20 +184,19 @@ impl<'a> Call<'a> {
         let Ok(keys) = usize::try_from(keys) else {
             return Err(CommandError::text("ERR Number of keys can't be negative"));
         };
-        let mut all = args.iter().skip(3);
+        let all = args.from(3);
         Ok(Self {
             request: args,
-            keys: all.by_ref().take(keys).collect(),
-            arguments: all.collect(),
+            keys: all.before(keys),
+            arguments: all.from(keys),
         })
     }
 }
 
 fn eval(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let call = Call::parse(args)?;
-    let digest = digest_of(args.arg(1));
-    let text = known_or(ctx.scripts, &digest, args.arg(1));
-    run_script(ctx, digest, &text, &call, out)
+    let digest = script_digest(args.arg(1));
+    run_script(ctx, digest, args.arg(1), &call, out)
 }
 
 fn evalsha(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -208,20 +208,28 @@ fn evalsha(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 
 fn eval_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let call = Call::parse(args)?;
-    let digest = digest_of(args.arg(1));
+    let digest = script_digest(args.arg(1));
     read_script(ctx, digest, args.arg(1), &call, out)
 }
 
 fn evalsha_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let digest = parse_digest(args.arg(1)).ok_or(NO_SCRIPT)?;
     let call = Call::parse(args)?;
-    let text = ctx.scripts.get(&digest).ok_or(NO_SCRIPT)?;
-    read_script(ctx, digest, &text, &call, out)
+    let text = ctx.scripts.text(&digest).ok_or(NO_SCRIPT)?;
+    read_script(ctx, digest, text, &call, out)
 }
 
-fn known_or(scripts: &Scripts, digest: &Digest, text: &[u8]) -> Arc<[u8]> {
-    scripts.get(digest).unwrap_or_else(|| text.into())
-}
+/// The values of hexadecimal digits; 255 for other bytes.
+static DIGITS: [u8; 256] = {
+    let (mut digits, mut byte) = ([u8::MAX; 256], 0);
+    while byte < digits.len() {
+        if let Some(value) = (byte as u8 as char).to_digit(16) {
+            digits[byte] = value as u8;
+        }
+        byte += 1;
+    }
+    digits
+};
 
 /// The SHA-1 that is written in hexadecimal digits.
 pub(super) fn parse_digest(text: &[u8]) -> Option<Digest> {
@@ -229,12 +237,13 @@ pub(super) fn parse_digest(text: &[u8]) -> Option<Digest> {
     if text.len() != 2 * digest.len() {
         return None;
     }
-    for (byte, digits) in digest.iter_mut().zip(text.chunks(2)) {
-        let high = char::from(digits[0]).to_digit(16)?;
-        let low = char::from(digits[1]).to_digit(16)?;
-        *byte = (high * 16 + low) as u8;
+    let mut all_bits = 0;
+    for (byte, &[high, low]) in digest.iter_mut().zip(text.as_chunks().0) {
+        let (high, low) = (DIGITS[usize::from(high)], DIGITS[usize::from(low)]);
+        all_bits |= high | low;
+        *byte = high << 4 | low;
     }
-    Some(digest)
+    (all_bits < 16).then_some(digest)
 }
 
 /// A script that can be compiled, and whether it may write.
@@ -259,7 +268,7 @@ pub(super) fn compiled(
 fn run_script(
     ctx: &mut WriteContext<'_>,
     digest: Digest,
-    text: &Arc<[u8]>,
+    text: &[u8],
     call: &Call<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
@@ -273,9 +282,9 @@ fn run_script(
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
-    let job = Job::Script(source, &call.keys, &call.arguments);
+    let job = Job::Script(source, call);
     let outcome = run::run(Access::Write(ctx), &job, &terms, out);
-    if !matches!(outcome, Err(CommandError::NotServed(_))) {
+    if !matches!(outcome, Err(CommandError::NotServed(_))) && !observe_scripts::is_exceeded() {
         ctx.scripts.note_use(digest, text);
     }
     outcome
@@ -300,7 +309,7 @@ fn read_script(
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
-    let job = Job::Script(source, &call.keys, &call.arguments);
+    let job = Job::Script(source, call);
     run::run(Access::Read(ctx), &job, &terms, out)
 }
 

@@ -6,8 +6,9 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
 use super::answers::names_question;
+use super::compiled::{ScriptSource, SourceKind};
 use super::current::Access;
-use super::engine::{Job, ScriptSource, SourceKind};
+use super::engine::Job;
 use super::eval::{CANNOT_WRITE, Call, RUNS};
 use super::flags::{self, NO_WRITES};
 use super::payload;
@@ -171,13 +172,14 @@ static SUBCOMMANDS: &[Command] = &[
     },
 ];
 
-pub(super) fn source(library: &Library) -> Result<ScriptSource<'_>, CommandError> {
-    let (body, _) = flags::of_library(&library.code)?;
-    Ok(ScriptSource {
+pub(super) fn source(library: &Library) -> ScriptSource<'_> {
+    // Its shebang line was checked when it was loaded.
+    let start = memchr::memchr(b'\n', &library.code).unwrap_or(0);
+    ScriptSource {
         kind: SourceKind::Library,
         digest: library.digest,
-        body,
-    })
+        body: &library.code[start..],
+    }
 }
 
 pub(super) fn parse_call(args: Args<'_>) -> Result<Call<'_>, CommandError> {
@@ -209,7 +211,7 @@ fn fcall(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
-    let job = Job::Call(source(&library)?, &name, &call.keys, &call.arguments);
+    let job = Job::Call(source(&library), &name, &call);
     run::run(Access::Write(ctx), &job, &terms, out)
 }
 
@@ -227,7 +229,7 @@ fn fcall_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
-    let job = Job::Call(source(&library)?, &name, &call.keys, &call.arguments);
+    let job = Job::Call(source(&library), &name, &call);
     run::run(Access::Read(ctx), &job, &terms, out)
 }
 

@@ -77,6 +77,16 @@ pub fn take_denied() -> DeniedCalls {
     DENIED.take().unwrap_or_default()
 }
 
+/// Number of denials that have been recorded.
+pub(crate) fn denied_len() -> usize {
+    DENIED.with_borrow(|noted| noted.as_ref().map_or(0, Vec::len))
+}
+
+/// Drops all denials but the first `len`, because their script will run again.
+pub(crate) fn forget_denied(len: usize) {
+    DENIED.with_borrow_mut(|noted| noted.iter_mut().for_each(|noted| noted.truncate(len)));
+}
+
 thread_local! {
     /// `None` unless recording, which only the client's node does.
     static DENIED: RefCell<Option<DeniedCalls>> = const { RefCell::new(None) };

@@ -16,6 +16,7 @@
 //!   for Lua's own. `counted`: those whose work is counted, of which `matching` has the functions
 //!   with patterns; `patterns`, `repeats`, `classes` match, `sorting` sorts. `bounds`: what Lua
 //!   does not bound.
+//! * `compiled`, `texts`: what a thread keeps of scripts. `finish`: how a run ends.
 //! * `call`, `node_calls`, `api`, `convert`, `listing`, `library`: what `redis` offers.
 //! * `json`, `pack`, `bits`, `structs`: the libraries `cjson`, `cmsgpack`, `bit` and `struct`.
 //!
@@ -30,8 +31,8 @@
 //! functions are charged by the size of their work (`counted`), but its operators on long strings
 //! are not.
 //!
-//! **Libraries** are reloaded for each function call, so their local variables last for one call.
-//! Otherwise replicas that started at different times would differ.
+//! **Libraries** are reloaded or restored for each function call, so their local variables last for
+//! one call. Otherwise replicas that started at different times would differ.
 
 pub(super) mod answers;
 mod api;
@@ -39,11 +40,13 @@ mod bits;
 mod bounds;
 mod call;
 mod classes;
+mod compiled;
 mod convert;
 mod counted;
 mod current;
 mod engine;
 pub(super) mod eval;
+mod finish;
 mod flags;
 pub(super) mod functions;
 mod hidden;
@@ -68,18 +71,22 @@ mod store;
 mod structs;
 #[cfg(test)]
 mod tests;
+mod texts;
 mod trial;
 mod value;
 
-pub use answers::{Answers, Listening, Question, give, is_question, names_question};
+pub use answers::{Answers, Listening, Question, give, is_question};
 pub(super) use current::runs_script_here;
 pub use functions::{RunningFunction, dump_libraries, write_stats};
 pub use limited::{DeniedCalls, note_denied, take_denied};
+pub(crate) use limited::{denied_len, forget_denied};
+pub(crate) use observe_scripts::{LOOK_STEPS, spent_steps};
 pub use observe_scripts::{
     QUICK_STEPS, ScriptObserver, ScriptView, observe_scripts, outside_log, testing_script_view,
     within,
 };
 pub use store::Scripts;
+pub use texts::text_may_ask;
 pub use trial::{is_worth_trying, trial_of};
 
 /// Stack size of a thread that runs scripts, which is every thread that applies entries or serves

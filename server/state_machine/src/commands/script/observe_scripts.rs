@@ -9,8 +9,8 @@
 //! replicas. A read-only script may be killed at any step if its reply is not logged either. Only
 //! the caller knows that, and declares it with [`outside_log`].
 //!
-//! [`within`] is for threads that must not block: a read-only script that exceeds its step budget
-//! is aborted, and must be restarted on another thread.
+//! [`within`] is for threads that must not block: a script that exceeds its step budget is aborted
+//! and undone, and must be restarted on another thread.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use bailiwick_frame::Args;
 use super::run::Name;
 
 /// Steps between two calls of the observer.
-pub(super) const LOOK_STEPS: u64 = 32_000;
+pub(crate) const LOOK_STEPS: u64 = 32_000;
 
 /// Observes running scripts.
 pub trait ScriptObserver: Send + Sync {
@@ -82,6 +82,7 @@ thread_local! {
     static IS_OUTSIDE_LOG: Cell<bool> = const { Cell::new(false) };
     /// Step budget of a script; `u64::MAX` is unlimited.
     static BUDGET: Cell<u64> = const { Cell::new(u64::MAX) };
+    static SPENT_STEPS: Cell<u64> = const { Cell::new(0) };
     static IS_EXCEEDED: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -98,17 +99,26 @@ pub fn outside_log<R>(f: impl FnOnce() -> R) -> R {
     result
 }
 
-/// Runs `f` with a step budget for read-only scripts. Returns `None` if one exceeded it; the output
+/// Runs `f` with a step budget for each script. Returns `None` if one exceeded it; the output
 /// of `f` must then be discarded.
 pub fn within<R>(steps: u64, f: impl FnOnce() -> R) -> Option<R> {
     BUDGET.set(steps);
-    IS_EXCEEDED.set(false);
     let result = f();
     BUDGET.set(u64::MAX);
-    (!IS_EXCEEDED.get()).then_some(result)
+    (!IS_EXCEEDED.replace(false)).then_some(result)
 }
 
-/// Step budget of a read-only script.
+/// An upper bound of the steps of this thread's last script, or 0 if that was asked before.
+pub(crate) fn spent_steps() -> u64 {
+    SPENT_STEPS.take()
+}
+
+/// Records the result of [`spent_steps`].
+pub(super) fn spend(steps: u64) {
+    SPENT_STEPS.set(steps);
+}
+
+/// Step budget of a script.
 pub(super) fn budget() -> u64 {
     BUDGET.get()
 }

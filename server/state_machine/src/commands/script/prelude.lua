@@ -1,10 +1,9 @@
--- Builds the globals that scripts see. Receives the Rust functions and the tables behind read-only
--- stand-ins; returns the globals and the function that runs a script.
+-- Builds the globals that scripts see, from Rust functions and the tables behind read-only stand-ins.
+-- Errors name lines of this file, and scripts can store errors: no line up to `bind` may move.
 local base, libraries, stock, real = ...
 local debug, setfenv, loadstring, setmetatable = debug, setfenv, loadstring, setmetatable
 local xpcall, type, error, resume = base.xpcall, type, error, coroutine.resume
 local byte = string.byte
-local newproxy, metatable_of = newproxy, getmetatable
 local create, running = coroutine.create, coroutine.running
 
 -- A stand-in represents a read-only table. It is empty and stays so: rawset and
@@ -102,35 +101,6 @@ globals.math = protect(math)
 for name, library in pairs(libraries.plain) do
   globals[name] = protect(library)
 end
-
--- Functions that only scripts of the current level see.
-if base.environments then
-  globals.getfenv, globals.setfenv = base.environments(environment)
-  -- The visible metatable of a proxy. Writes go through to the real one, except for a finalizer.
-  local views = setmetatable({}, { __mode = 'k' })
-  globals.getmetatable = base.metatables(views)
-  globals.newproxy = function(like)
-    if like ~= nil and type(like) ~= 'boolean' and views[like] == nil then
-      error("bad argument #1 to 'newproxy' (boolean or proxy expected)", 2)
-    end
-    local proxy = newproxy(like)
-    local metatable = metatable_of(proxy)
-    if like == true then
-      views[proxy] = setmetatable({}, {
-        __index = metatable,
-        __newindex = function(_, name, value)
-          if name ~= '__gc' then
-            metatable[name] = value
-          end
-        end,
-        __metatable = false,
-      })
-    elseif like then
-      views[proxy] = views[like]
-    end
-    return proxy
-  end
-end
 -- They stay where they are in the table, so its order does not change.
 globals.KEYS, globals.ARGV = false, false
 setmetatable(globals, { __index = base.missing })
@@ -146,9 +116,6 @@ end
 calling.redis = protect(libraries.calling)
 local calling_environment = protect(setmetatable(calling, { __index = base.missing }))
 calling._G = calling_environment
-if base.environments then
-  calling.getfenv, calling.setfenv = base.environments(calling_environment)
-end
 calling.KEYS, calling.ARGV = nil, nil
 -- A library has one environment, which changes its nature when it has been loaded.
 local library_index = { __newindex = base.readonly, __metatable = nothing }
@@ -176,44 +143,101 @@ local function explain(problem)
   return problem
 end
 
-local function finished(fine, ...)
-  outermost = nil
-  if not fine then
-    error((...), 0)
-  end
-  return ...
+-- Makes a compiled library ready to be run.
+local function prepare_library(compiled)
+  library_index.__index = loading
+  return setfenv(compiled, library_environment)
 end
 
+-- The first function of the coroutine in which user code runs. Its instructions count as steps, and
+-- its frames as depth.
 local function explained(body)
   return xpcall(body, explain)
 end
 
--- Runs user code in a new coroutine. The limit on nested calls depends on the history of a
--- coroutine, so a reused one would differ between replicas.
-local function fresh(body)
-  outermost = create(explained)
-  return finished(resume(outermost, body))
+-- Creates the coroutine for user code. It keeps the depth of C calls at which it is resumed here.
+local function new_coroutine()
+  outermost = create(function() end)
+  assert(resume(outermost))
+  return outermost
 end
 
-local function run(compiled, keys, arguments)
-  globals.KEYS, globals.ARGV = keys, arguments
-  local fine, result = fresh(compiled)
-  globals.KEYS, globals.ARGV = false, false
-  return fine, result
+-- Gives a function of a library, and all that it can reach, the variables of its snapshot.
+local function restore(snapshot)
+  for at = 1, #snapshot do
+    local saved = snapshot[at]
+    local closure = setfenv(saved.closure, library_environment)
+    for upvalue = 1, saved.upvalues do
+      debug.setupvalue(closure, upvalue, saved[upvalue])
+    end
+  end
+  return snapshot[1].closure
 end
 
-local function load_library(compiled)
-  library_index.__index = loading
-  setfenv(compiled, library_environment)
-  local fine, result = fresh(compiled)
+-- Makes a function of a library, or its snapshot, ready to be run.
+local function bind(target, keys, arguments)
+  local callback = type(target) == 'table' and restore(target) or target
   library_index.__index = calling
-  return fine, result
-end
-
-local function call_function(callback, keys, arguments)
-  return fresh(function()
+  return function()
     return callback(keys, arguments)
-  end)
+  end
 end
 
-return environment, run, load_library, call_function
+-- Records the variables that a function of a library can reach, just after the library was loaded.
+-- Returns nothing if one of them holds what cannot be restored: a table, or a C function.
+local function snapshot_of(callback)
+  local snapshot, seen = { { closure = callback } }, { [callback] = true }
+  for _, saved in ipairs(snapshot) do
+    local about = debug.getinfo(saved.closure, 'Su')
+    if about.what ~= 'Lua' then
+      return nil
+    end
+    saved.upvalues = about.nups
+    for upvalue = 1, about.nups do
+      local _, value = debug.getupvalue(saved.closure, upvalue)
+      local kind = type(value)
+      if kind == 'table' or kind == 'userdata' or kind == 'thread' then
+        return nil
+      elseif kind == 'function' and not seen[value] then
+        seen[value] = true
+        snapshot[#snapshot + 1] = { closure = value }
+      end
+      saved[upvalue] = value
+    end
+  end
+  return snapshot
+end
+
+-- Functions that only scripts of the current level see.
+if base.environments then
+  local newproxy, metatable_of = newproxy, getmetatable
+  globals.getfenv, globals.setfenv = base.environments(environment)
+  -- The visible metatable of a proxy. Writes go through to the real one, except for a finalizer.
+  local views = setmetatable({}, { __mode = 'k' })
+  globals.getmetatable = base.metatables(views)
+  globals.newproxy = function(like)
+    if like ~= nil and type(like) ~= 'boolean' and views[like] == nil then
+      error("bad argument #1 to 'newproxy' (boolean or proxy expected)", 2)
+    end
+    local proxy = newproxy(like)
+    local metatable = metatable_of(proxy)
+    if like == true then
+      views[proxy] = setmetatable({}, {
+        __index = metatable,
+        __newindex = function(_, name, value)
+          if name ~= '__gc' then
+            metatable[name] = value
+          end
+        end,
+        __metatable = false,
+      })
+    elseif like then
+      views[proxy] = views[like]
+    end
+    return proxy
+  end
+  calling.getfenv, calling.setfenv = base.environments(calling_environment)
+  calling.getmetatable, calling.newproxy = globals.getmetatable, globals.newproxy
+end
+
+return snapshot_of, globals, 'KEYS', 'ARGV', environment, explained, new_coroutine, prepare_library, bind

@@ -20,7 +20,7 @@
 //!   comes to.
 //! * `tostring` shows serial numbers instead of addresses.
 
-use std::ffi::{CStr, c_int};
+use std::ffi::{CStr, c_int, c_void};
 use std::io::Write;
 
 use mlua::ffi::{self, lua_State};
@@ -202,6 +202,38 @@ pub(super) unsafe fn text_at<'t>(state: *mut lua_State, index: c_int) -> &'t [u8
     }
 }
 
+/// Lua 5.1's `Table`. Its API does not tell whether a table has ever been resized, which scripts can
+/// see in the order of keys and in the length of a list with holes.
+#[repr(C)]
+pub(super) struct TableHeader {
+    _next: *const c_void,
+    _type_and_flags: [u8; 3],
+    pub(super) log_nodes: u8,
+    pub(super) metatable: *const c_void,
+    _array: *const c_void,
+    /// The same address for all tables without a hash part.
+    pub(super) nodes: *const c_void,
+    _last_free: *const c_void,
+    _gray: std::mem::MaybeUninit<*const c_void>,
+    pub(super) array_len: c_int,
+}
+
+/// The header of the value at `index`, if that is a table.
+///
+/// # Safety
+/// There must be a value.
+pub(super) unsafe fn table_header(state: *mut lua_State, index: c_int) -> Option<TableHeader> {
+    // SAFETY: the pointer of a table is its `Table`. Lua 5.1.5 is compiled with us, and is final.
+    unsafe {
+        let is_table = ffi::lua_type(state, index) == ffi::LUA_TTABLE;
+        is_table.then(|| {
+            ffi::lua_topointer(state, index)
+                .cast::<TableHeader>()
+                .read()
+        })
+    }
+}
+
 /// Puts the table behind a stand-in into argument 1.
 pub(super) unsafe fn look_through(state: *mut lua_State) {
     // SAFETY: argument 1 is a table, and upvalue 1 too.
@@ -289,15 +321,31 @@ unsafe extern "C-unwind" fn step(state: *mut lua_State) -> c_int {
     }
 }
 
+/// The same over a stand-in. A script that got the table behind it could change it for the next one.
+unsafe extern "C-unwind" fn step_through(state: *mut lua_State) -> c_int {
+    // SAFETY: as `next`.
+    unsafe {
+        ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
+        look_through(state);
+        step(state)
+    }
+}
+
 unsafe extern "C-unwind" fn pairs(state: *mut lua_State) -> c_int {
     // SAFETY: as Lua's own.
     unsafe {
         ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
         ffi::lua_settop(state, 1);
+        ffi::lua_pushvalue(state, 1);
         look_through(state);
         check_order(state);
-        ffi::lua_pushcclosure(state, step, 0);
-        ffi::lua_pushvalue(state, 1);
+        if ffi::lua_rawequal(state, 1, 2) != 0 {
+            ffi::lua_pushcclosure(state, step, 0);
+        } else {
+            ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
+            ffi::lua_pushcclosure(state, step_through, 1);
+        }
+        ffi::lua_pushvalue(state, 2);
         ffi::lua_pushnil(state);
         3
     }
@@ -410,6 +458,7 @@ unsafe extern "C-unwind" fn tostring(state: *mut lua_State) -> c_int {
 /// The serial number of argument 1, assigned when it is first converted to a string. Entry 0 of the
 /// names is the counter.
 unsafe fn number_of(state: *mut lua_State) -> i64 {
+    current::with(|running| running.has_names = true);
     // SAFETY: upvalue 1 is a table.
     unsafe {
         let names = ffi::lua_upvalueindex(1);
@@ -430,5 +479,30 @@ unsafe fn number_of(state: *mut lua_State) -> i64 {
         let number = ffi::lua_tonumber(state, -1);
         ffi::lua_pop(state, 1);
         number as i64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_header_of_a_table_is_laid_out_as_in_lua() {
+        let lua = Lua::new();
+        let header = |code: &str| {
+            let (table, mut header) = (lua.load(code).eval::<Table>().unwrap(), None);
+            // SAFETY: the table is on the stack.
+            unsafe { lua.exec_raw::<()>(table, |state| header = table_header(state, -1)) }.unwrap();
+            header.unwrap()
+        };
+        let (list, map) = (
+            header("{1, 2, 3}"),
+            header("setmetatable({a = 1, b = 2}, {})"),
+        );
+        assert_eq!((list.array_len, list.log_nodes), (3, 0));
+        assert_eq!((map.array_len, map.log_nodes), (0, 1));
+        assert!(list.metatable.is_null() && !map.metatable.is_null());
+        assert_eq!(list.nodes, header("{}").nodes);
+        assert_ne!(list.nodes, header("{a = 1}").nodes);
     }
 }

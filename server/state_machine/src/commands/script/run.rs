@@ -13,8 +13,10 @@ use bailiwick_keyspace::injected_bug;
 use bailiwick_replication::Level;
 
 use super::api::hex;
+use super::compiled::{Digest, ScriptSource};
 use super::current::{self, Access, Ended, MAX_STEPS, Running};
-use super::engine::{Digest, Engine, Finish, Job, RaisedError, ScriptSource};
+use super::engine::{Engine, Job, PORTION_STEPS};
+use super::finish::{Finish, RaisedError};
 use super::observe_scripts::LOOK_STEPS;
 use super::random::Lrand;
 use super::store::FunctionInfo;
@@ -28,7 +30,7 @@ const NO_MEMORY: &str =
 thread_local! {
     /// This thread's idle Lua states: one for logged scripts of the released level, one for all
     /// others.
-    static ENGINES: RefCell<[Option<Engine>; 2]> = const { RefCell::new([None, None]) };
+    static ENGINES: RefCell<[Option<Box<Engine>>; 2]> = const { RefCell::new([None, None]) };
 }
 
 /// Index of the state for a level.
@@ -81,7 +83,7 @@ impl fmt::Display for Name<'_> {
 pub(super) fn compile(source: ScriptSource<'_>, level: Level) -> Result<(), String> {
     let is_kept = ENGINES.with_borrow(|engines| {
         let engine = engines[place_of(level)].as_ref();
-        engine.is_some_and(|engine| engine.has(source))
+        engine.is_some_and(|engine| engine.code.has(source))
     });
     if is_kept {
         return Ok(());
@@ -109,7 +111,7 @@ pub(super) fn run(
         Attempt::Ended(ended) => return Err(error_of(ended, terms.name)),
         Attempt::OutOfMemory => {}
     }
-    if matches!(access, Access::Read(_)) && observe_scripts::budget() < u64::MAX {
+    if observe_scripts::budget() < u64::MAX {
         // Creating a dedicated state is too slow for this thread.
         return Err(error_of(Ended::Budget, terms.name));
     }
@@ -178,6 +180,8 @@ fn attempt(
         Access::Nothing => Access::Nothing,
     };
     let mut running = Running::new(again, Some(terms), seed);
+    // Where garbage is collected, a weak table would show that it is kept.
+    running.has_spare_ok = !is_own;
     let level = running.level;
     let attempt = running.enter(|| {
         let mut engine = match engine(is_own, level) {
@@ -197,7 +201,14 @@ fn attempt(
     if running.was_seen {
         observe_scripts::left();
     }
-    let ended = running.ended.take();
+    observe_scripts::spend(running.steps.saturating_add(PORTION_STEPS.into()));
+    // Whatever a script does after its budget has ended it, it would not have done without one.
+    let is_exceeded = running.steps > running.budget;
+    let ended = if is_exceeded {
+        Some(Ended::Budget)
+    } else {
+        running.ended.take()
+    };
     drop(running);
     let attempt = match (attempt, ended) {
         (Attempt::OutOfMemory, None) => Attempt::OutOfMemory,
@@ -311,7 +322,7 @@ impl<'a, 'b> Running<'a, 'b> {
     /// `terms` is `None` while a library is loaded.
     fn new(access: Access<'a, 'b>, terms: Option<&'a RunOptions<'a>>, seed: u64) -> Self {
         let (database, level, budget) = match &access {
-            Access::Write(context) => (context.database, context.level, u64::MAX),
+            Access::Write(context) => (context.database, context.level, observe_scripts::budget()),
             Access::Read(context) => (context.database, context.level, observe_scripts::budget()),
             Access::Nothing => (0, Level::CURRENT, u64::MAX),
         };
@@ -338,6 +349,9 @@ impl<'a, 'b> Running<'a, 'b> {
             told_us: None,
             limits: limited::present(),
             is_loading: false,
+            has_logged: false,
+            has_names: false,
+            has_spare_ok: false,
             registered: Vec::new(),
             json: Vec::new(),
             request: current::ScriptRequest::default(),
@@ -345,22 +359,22 @@ impl<'a, 'b> Running<'a, 'b> {
     }
 }
 
-fn engine(is_own: bool, level: Level) -> Result<Engine, String> {
-    let take = |engines: &mut [Option<Engine>; 2]| engines[place_of(level)].take();
+fn engine(is_own: bool, level: Level) -> Result<Box<Engine>, String> {
+    let take = |engines: &mut [Option<Box<Engine>>; 2]| engines[place_of(level)].take();
     let kept = match is_own {
         true => None,
         false => ENGINES.with_borrow_mut(take),
     };
     match kept {
         Some(engine) => Ok(engine),
-        None => {
-            Engine::new(is_own, level).map_err(|error| format!("ERR Lua does not start: {error}"))
-        }
+        None => Engine::new(is_own, level)
+            .map(Box::new)
+            .map_err(|error| format!("ERR Lua does not start: {error}")),
     }
 }
 
 /// Keeps a state for the next script, if it is reusable.
-fn put_back(mut engine: Engine) {
+fn put_back(mut engine: Box<Engine>) {
     if engine.settle() {
         let place = place_of(engine.level);
         ENGINES.with_borrow_mut(|engines| engines[place] = Some(engine));

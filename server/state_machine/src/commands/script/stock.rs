@@ -117,7 +117,8 @@ pub(super) fn closure(
     unsafe { lua.exec_raw(upvalue, |state| ffi::lua_pushcclosure(state, function, 1)) }
 }
 
-fn closure_of_two(
+/// A function with two upvalues.
+pub(super) fn closure_of_two(
     lua: &Lua,
     first: impl mlua::IntoLua,
     second: impl mlua::IntoLua,

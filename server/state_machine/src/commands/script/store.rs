@@ -4,7 +4,7 @@
 //! kept, and the least recently used is evicted first; those from SCRIPT LOAD stay until SCRIPT
 //! FLUSH. Libraries are identified by name, and function names are unique across them.
 //!
-//! Compiled code is cached by each thread (`engine.rs`), not here.
+//! Compiled code is cached by each thread (`compiled.rs`), not here.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::answers::names_question;
-use super::engine::Digest;
+use super::compiled::Digest;
 use super::eval::parse_digest;
 use super::{flags, limited};
 use crate::commands::{Command, lookup_logged};
@@ -88,6 +88,11 @@ impl Scripts {
         self.scripts.get(digest).map(|script| script.text.clone())
     }
 
+    /// The same without a share in it, which threads that read would contend for.
+    pub(super) fn text(&self, digest: &Digest) -> Option<&[u8]> {
+        self.scripts.get(digest).map(|script| &*script.text)
+    }
+
     pub(super) fn contains(&self, digest: &Digest) -> bool {
         self.scripts.contains_key(digest)
     }
@@ -148,14 +153,14 @@ impl Scripts {
     }
 
     /// Notes that a script was run, and keeps it for a while if it was not known.
-    pub(super) fn note_use(&mut self, digest: Digest, text: &Arc<[u8]>) {
+    pub(super) fn note_use(&mut self, digest: Digest, text: &[u8]) {
         self.uses += 1;
         let uses = self.uses;
         match self.scripts.get_mut(&digest) {
             Some(Script { used: None, .. }) => {}
             Some(Script { used, .. }) => *used = Some(uses),
             None => {
-                let script = Script::new(text.clone(), Some(uses));
+                let script = Script::new(text.into(), Some(uses));
                 self.scripts.insert(digest, script);
                 self.evict();
             }

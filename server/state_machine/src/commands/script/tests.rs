@@ -7,6 +7,7 @@ mod matching;
 mod observe_scripts;
 mod released;
 mod replica;
+mod reuse;
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_keyspace::AccessClock;

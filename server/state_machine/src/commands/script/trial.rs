@@ -10,19 +10,19 @@
 //! ([`NOT_TRIED`]); and, under a memory limit, one whose flags decide whether it may run.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
 
 use bailiwick_frame::{Args, Encoder};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::compiled::{Digest, PrehashedMap};
 use super::current::Access;
-use super::engine::{Digest, Job};
+use super::engine::Job;
 use super::eval::{Call, NO_SCRIPT, compiled, parse_digest};
 use super::flags::{ALLOW_OOM, NO_WRITES};
 use super::functions::{find, parse_call, source};
 use super::observe_scripts;
 use super::run::{self, Name, RunOptions};
-use super::store::digest_of;
+use super::texts::script_digest;
 use crate::commands::{Command, CommandError, Outcome, ReadContext, ReadHandler};
 
 /// Number of calls without a trial after a call that wrote.
@@ -32,7 +32,7 @@ const MAX_REMEMBERED: usize = 1000;
 
 thread_local! {
     /// Remaining calls without a trial, by the hash of the argument that names the script.
-    static WRITERS: RefCell<HashMap<u64, u8>> = RefCell::default();
+    static WRITERS: RefCell<PrehashedMap<u64, u8>> = RefCell::default();
 }
 
 /// Whether to run a request's script as a read first, as far as this thread remembers.
@@ -77,7 +77,7 @@ fn eval<const BOUNDED: bool>(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let call = Call::parse(args)?;
-    let digest = digest_of(args.arg(1));
+    let digest = script_digest(args.arg(1));
     try_script::<BOUNDED>(ctx, digest, args.arg(1), &call, out)
 }
 
@@ -88,8 +88,8 @@ fn evalsha<const BOUNDED: bool>(
 ) -> Outcome {
     let digest = parse_digest(args.arg(1)).ok_or(NO_SCRIPT)?;
     let call = Call::parse(args)?;
-    let text = ctx.scripts.get(&digest).ok_or(NO_SCRIPT)?;
-    try_script::<BOUNDED>(ctx, digest, &text, &call, out)
+    let text = ctx.scripts.text(&digest).ok_or(NO_SCRIPT)?;
+    try_script::<BOUNDED>(ctx, digest, text, &call, out)
 }
 
 fn try_script<const BOUNDED: bool>(
@@ -103,7 +103,7 @@ fn try_script<const BOUNDED: bool>(
         return Err(CommandError::Logged);
     }
     let (source, flags) = compiled(digest, text, ctx.level)?;
-    let job = Job::Script(source, &call.keys, &call.arguments);
+    let job = Job::Script(source, call);
     let name = Name::Script(&digest);
     try_job::<BOUNDED>(ctx, (&job, name), flags, call, out)
 }
@@ -116,7 +116,7 @@ fn fcall<const BOUNDED: bool>(
     let (library, name) = find(ctx.scripts, args)?;
     let call = parse_call(args)?;
     let flags = library.functions[&name].flags;
-    let job = Job::Call(source(&library)?, &name, &call.keys, &call.arguments);
+    let job = Job::Call(source(&library), &name, &call);
     let name = Name::Function(&name);
     try_job::<BOUNDED>(ctx, (&job, name), Some(flags), &call, out)
 }
