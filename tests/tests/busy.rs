@@ -168,6 +168,58 @@ fn a_node_that_does_not_wait_for_its_disk_says_that_it_is_busy() {
 }
 
 #[test]
+fn a_long_script_that_began_on_the_thread_of_connections_leaves_it() {
+    let server = start("never");
+    let (mut runner, mut other) = (server.connect().unwrap(), server.connect().unwrap());
+    let replies = while_logged((&mut runner, &mut other), "k", &["SET a 1", "ECHO a"]);
+    assert_eq!(replies, [error(BUSY), Value::bytes("a")]);
+}
+
+#[test]
+fn short_and_long_scripts_run_once_and_as_the_log_replays_them() {
+    const DRAWS: &str = "redis.call('rpush', 'drawn', math.random(1e9)) \
+        local count = redis.call('incr', KEYS[1]) for i = 1, ARGV[1] do end return count";
+    let launch = Launch::bailiwick().unwrap();
+    let launch = launch.args(["--fsync", "never", "--threads", "2"]);
+    let launch = launch.args([
+        "--enable-debug-command",
+        "yes",
+        "--busy-reply-threshold",
+        "600000",
+    ]);
+    let server = launch.start().unwrap();
+    let mut other = server.connect().unwrap();
+    std::thread::scope(|scope| {
+        for key in ["a", "b", "c"] {
+            let mut client = server.connect().unwrap();
+            scope.spawn(move || {
+                for round in 0..200 {
+                    let loops = ["1", if round % 5 == 0 { "50000" } else { "1" }, "1"];
+                    let scripts = loops.map(|loops| request(["EVAL", DRAWS, "1", key, loops]));
+                    client.send(&scripts.concat()).unwrap();
+                    for at in 1..=3 {
+                        assert_eq!(client.read().unwrap(), Value::Integer(3 * round + at));
+                    }
+                }
+            });
+        }
+        for line in ["SAVE", "DEBUG RELOAD NOSAVE"].repeat(3) {
+            assert_eq!(call(&mut other, line), Value::ok());
+        }
+    });
+    let drawn = call(&mut other, "LRANGE drawn 0 -1");
+    assert_eq!(call(&mut other, "DEBUG RELOAD NOSAVE"), Value::ok());
+    assert_eq!(call(&mut other, "LRANGE drawn 0 -1"), drawn);
+    let stats = call(&mut other, "INFO commandstats").text();
+    for command in ["eval", "rpush"] {
+        assert!(
+            stats.contains(&format!("cmdstat_{command}:calls=1800,")),
+            "{stats}"
+        );
+    }
+}
+
+#[test]
 fn a_node_that_waits_for_its_disk_says_that_it_is_busy() {
     look_at(&start("always"));
 }

@@ -3,12 +3,14 @@
 //! With `fsync always` commits run on the group's own thread, so that connections are served while
 //! the disk works and proposals that arrive meanwhile share the next sync (group commit). Otherwise
 //! an append is a copy into the page cache, and the connection thread commits by itself: handing
-//! over would cost more than the work. Scripts always run on the group's thread, since they may
-//! take long. Proposals that arrive meanwhile are left to that thread, too, so that a connection's
-//! thread never waits for a script.
+//! over would cost more than the work. Long scripts run on the group's thread (`short_scripts`).
+//! Proposals that arrive meanwhile are left to that thread, too, so that a connection's thread never
+//! waits for such a script.
 //!
 //! Invariant: under the committer's lock, `state.applied == replica.applied()`; an entry is applied
 //! after it is in the log, and answered after it is applied.
+
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use bailiwick_replication::ConfigurationId;
 use parking_lot::{Condvar, Mutex};
@@ -56,11 +58,15 @@ impl Shared {
 pub(super) struct CommitQueue {
     inner: Mutex<CommitQueueState>,
     filled: Condvar,
+    /// Number of further commits whose scripts come here without an attempt.
+    diverted: AtomicU8,
 }
 
 #[derive(Default)]
 struct CommitQueueState {
     waiting: Vec<Box<Proposal>>,
+    /// The thread is needed even if no proposals wait.
+    is_called: bool,
     closed: bool,
 }
 
@@ -73,6 +79,34 @@ impl CommitQueue {
         if was_empty {
             self.filled.notify_one();
         }
+    }
+
+    /// Returns proposals that the thread has taken to the front of the queue.
+    pub(super) fn put_back(&self, proposals: &mut Vec<Box<Proposal>>) {
+        self.inner.lock().waiting.splice(..0, proposals.drain(..));
+    }
+
+    /// Makes the thread commit, with or without proposals; false if the queue is closed.
+    pub(super) fn call(&self) -> bool {
+        let mut inner = self.inner.lock();
+        inner.is_called = true;
+        self.filled.notify_one();
+        !inner.closed
+    }
+
+    /// Makes [`CommitQueue::takes_scripts`] true for this many commits.
+    pub(super) fn divert_scripts(&self, commits: u8) {
+        self.diverted.store(commits, Ordering::Relaxed);
+    }
+
+    /// Counts a commit with scripts, and returns whether they are to come here.
+    pub(super) fn takes_scripts(&self) -> bool {
+        // Threads that race may count less, which does no harm.
+        let left = self.diverted.load(Ordering::Relaxed);
+        if left > 0 {
+            self.divert_scripts(left - 1);
+        }
+        left > 0
     }
 
     /// Takes the proposals that can be turned away.
@@ -89,10 +123,10 @@ impl CommitQueue {
         self.filled.notify_all();
     }
 
-    /// Waits for proposals and takes all of them; false once the queue is closed.
+    /// Waits for proposals or a call, and takes all proposals; false once the queue is closed.
     pub(super) fn take(&self, proposals: &mut Vec<Box<Proposal>>) -> bool {
         let mut inner = self.inner.lock();
-        while inner.waiting.is_empty() {
+        while !std::mem::take(&mut inner.is_called) && inner.waiting.is_empty() {
             if inner.closed {
                 return false;
             }

@@ -19,12 +19,24 @@ use super::commit::deliver;
 use super::refusal::{OUT_OF_MEMORY, Refusals};
 use super::{Item, Proposal, Shared, Timing, Transaction, TransactionStep, Unserved};
 
-/// Runs the proposals in order. The keys of several small ones are prefetched together.
+/// Runs the proposals in order.
 pub(super) fn answer_all(
     applier: &mut Applier<'_>,
     proposals: &mut [Box<Proposal>],
     refusals: &Refusals,
 ) {
+    answer_within(applier, (proposals, 0), refusals, None);
+}
+
+/// Runs the proposals in order, from item `first` of the first one. If scripts have a budget of
+/// `steps`, stops before one that takes too long, and returns false.
+pub(super) fn answer_within(
+    applier: &mut Applier<'_>,
+    (proposals, mut first): (&mut [Box<Proposal>], usize),
+    refusals: &Refusals,
+    mut steps: Option<u64>,
+) -> bool {
+    // The keys of several small proposals are prefetched together.
     for proposals in proposals.chunks_mut(LOOK_AHEAD) {
         let first_keys = proposals.iter().filter_map(|proposal| {
             proposal
@@ -35,9 +47,13 @@ pub(super) fn answer_all(
         applier.keyspace().prefetch(first_keys);
         for proposal in proposals {
             // The replies of its reads are in no log.
-            outside_log(|| answer(applier, proposal, refusals));
+            if !outside_log(|| answer(applier, (proposal, first), refusals, steps.as_mut())) {
+                return false;
+            }
+            first = 0;
         }
     }
+    true
 }
 
 /// Answers every item of a proposal that has no reply yet with an error; none of them is run.
@@ -137,8 +153,14 @@ fn read(
     proposal.denied = take_denied();
 }
 
-/// Runs a proposal's items in order and writes their replies.
-fn answer(applier: &mut Applier<'_>, proposal: &mut Proposal, refusals: &Refusals) {
+/// Runs a proposal's items from `first` on and writes their replies; false if it stops at a script.
+fn answer(
+    applier: &mut Applier<'_>,
+    (proposal, first): (&mut Proposal, usize),
+    refusals: &Refusals,
+    steps: Option<&mut u64>,
+) -> bool {
+    let (mut steps, mut is_complete) = (steps.filter(|_| proposal.runs_script), true);
     applier.set_author(proposal.author);
     if proposal.runs_script {
         applier.calls().begin(proposal.reader);
@@ -148,7 +170,7 @@ fn answer(applier: &mut Applier<'_>, proposal: &mut Proposal, refusals: &Refusal
     }
     proposal.ran_here = true;
     let (asked, mut answers) = apart(proposal);
-    for (at, item) in asked.items.iter().enumerate() {
+    for (at, item) in (first..).zip(&asked.items[first..]) {
         if at % LOOK_AHEAD == 1 {
             let items = asked.items[at..].iter().take(LOOK_AHEAD);
             let keys = items.filter_map(|item| item.likely_key(asked.requests, asked.buffer));
@@ -167,6 +189,14 @@ fn answer(applier: &mut Applier<'_>, proposal: &mut Proposal, refusals: &Refusal
                 if let Some(refusal) = refusal.or(is_short.then_some(&OUT_OF_MEMORY)) {
                     answers.error(refusal);
                     answers.failures.push((*command, refusal.clone()));
+                } else if let Some(steps) = &mut steps
+                    && command.runs_script()
+                {
+                    let args = asked.args(*request);
+                    if !answers.run_short(applier, (*command, *database, args), steps) {
+                        is_complete = false;
+                        break;
+                    }
                 } else {
                     let args = asked.args(*request);
                     answers.run(applier, *command, *database, args);
@@ -194,10 +224,16 @@ fn answer(applier: &mut Applier<'_>, proposal: &mut Proposal, refusals: &Refusal
         answers.end_item();
     }
     answers.stop_timing();
-    applier.calls().end();
-    give_answers(None);
-    proposal.denied = take_denied();
+    if proposal.runs_script {
+        applier.calls().end();
+        give_answers(None);
+        if first == 0 {
+            proposal.denied.clear();
+        }
+        proposal.denied.append(&mut take_denied());
+    }
     applier.set_author(0);
+    is_complete
 }
 
 fn run_transaction(
@@ -322,6 +358,25 @@ impl Answers<'_> {
         let start = self.out.len();
         let outcome = applier.command(&command, database, args, self.protocol, self.out);
         self.note(command, start, outcome);
+    }
+
+    /// Runs a script unless it takes too long; then it is not counted either.
+    fn run_short(
+        &mut self,
+        applier: &mut Applier<'_>,
+        (command, database, args): (CommandRef, usize, Args<'_>),
+        steps: &mut u64,
+    ) -> bool {
+        let (start, out) = (self.out.len(), (self.protocol, &mut *self.out));
+        let Some(outcome) = applier.short_script((&command, database, args), out, steps) else {
+            self.running.take_if(|(timing, _)| {
+                timing.calls -= 1;
+                timing.calls == 0
+            });
+            return false;
+        };
+        self.note(command, start, outcome);
+        true
     }
 
     /// Runs a command of a transaction that has begun, so that it cannot be sent to another group

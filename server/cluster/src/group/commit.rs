@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{Level, LocalReplica, MAX_APPEND_BYTES, WalError};
-use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::state::{Admission, EntryHead, EntryWriter, Origin};
-use parking_lot::MutexGuard;
+use bailiwick_state_machine::commands::{CommandError, Counters};
+use bailiwick_state_machine::state::{Admission, EntryHead, EntryWriter, Origin, State};
+use parking_lot::{MutexGuard, RwLockWriteGuard};
 
 use super::alone::{Alone, ONLY_NODE};
-use super::answer::answer_all;
+use super::answer::answer_within;
 use super::clock::boot_ns;
 use super::encode::encode_items;
 use super::eviction::{Victim, make_room};
 use super::refusal::{Refusals, hindrance};
+use super::short_scripts::{ENTRY_STEPS, SuspendedEntry};
 use super::write_traces::EntryTimes;
 use super::{Group, Mailbox, Proposal, stop_process};
 
@@ -34,6 +35,27 @@ pub(super) struct Committer {
     pub(super) sequence: u64,
     /// State of the generator of entries' seeds; starts from the system's entropy.
     pub(super) random: u64,
+    /// The last entry, if the group's thread has yet to apply a part of it.
+    pub(super) suspended: Option<Box<SuspendedEntry>>,
+}
+
+/// An entry that is being applied.
+pub(super) struct OpenEntry {
+    pub(super) clock: AccessClock,
+    pub(super) counters: Counters,
+    pub(super) refusals: Refusals,
+    /// If it is traced: when it was begun, encoded and written, and whether it was synced.
+    times_ns: Option<([u64; 3], bool)>,
+}
+
+/// The thread that commits.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CommitThread {
+    /// It neither syncs nor runs long scripts.
+    Connection,
+    Group {
+        sync: bool,
+    },
 }
 
 impl Committer {
@@ -46,13 +68,19 @@ impl Committer {
 
 impl Group {
     /// Commits all proposals, with a sync if `sync` is set, and puts them into their mailboxes.
+    /// If an entry is suspended, finishes that instead, and queues the proposals again.
     pub(super) fn commit(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>, sync: bool) {
-        let committer = alone.committer.lock();
-        self.commit_with(alone, committer, proposals, sync);
+        let mut committer = alone.committer.lock();
+        if let Some(suspended) = committer.suspended.take() {
+            // In the queue they can be turned away if the group becomes busy.
+            alone.queue.put_back(proposals);
+            return self.resume(*suspended);
+        }
+        self.commit_with(alone, committer, proposals, CommitThread::Group { sync });
     }
 
     /// Commits all proposals without a sync on a connection's thread. They are left to the group's
-    /// thread if a script runs or is about to run, or if the log is about to begin a new file.
+    /// thread if it may be running a script, or if the log is about to begin a new file.
     pub(super) fn commit_here(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>) {
         let may_take_long = || self.shared.script_monitor.is_occupied() || self.wal.is_file_full();
         while !may_take_long() {
@@ -61,7 +89,10 @@ impl Group {
             if let Some(committer) = alone.committer.try_lock_for(TIMEOUT)
                 && !may_take_long()
             {
-                return self.commit_with(alone, committer, proposals, false);
+                if committer.suspended.is_some() {
+                    break;
+                }
+                return self.commit_with(alone, committer, proposals, CommitThread::Connection);
             }
         }
         alone.queue.submit(proposals);
@@ -72,35 +103,42 @@ impl Group {
         alone: &Alone,
         mut committer: MutexGuard<'_, Committer>,
         proposals: &mut Vec<Box<Proposal>>,
-        sync: bool,
+        thread: CommitThread,
     ) {
         if let Some(replica) = self.replica.get() {
             // The node has entered a cluster while these waited.
             return replica.inbox.submit(proposals);
         }
-        let mut rest = &mut proposals[..];
-        while !rest.is_empty() {
+        let mut done = 0;
+        while done < proposals.len() {
             let mut bytes = 0;
-            let fitting = rest.iter().take_while(|proposal| {
+            let fitting = proposals[done..].iter().take_while(|proposal| {
                 let fits = bytes < ENTRY_TARGET_BYTES;
                 bytes += proposal.buffer.len();
                 fits
             });
-            let (now, later) = rest.split_at_mut(fitting.count());
-            self.commit_entry(alone, &mut committer, now, sync);
-            rest = later;
+            let end = done + fitting.count();
+            let now = &mut proposals[done..end];
+            if let Some(mut suspended) = self.commit_entry(alone, &mut committer, now, thread) {
+                alone.queue.submit(&mut proposals.split_off(end));
+                suspended.proposals = proposals.split_off(done);
+                self.suspend(alone, &mut committer, suspended);
+            }
+            done = end;
         }
         drop(committer);
         deliver(proposals);
     }
 
+    /// Returns the entry, without its proposals, if it had to be suspended.
     fn commit_entry(
         &self,
         alone: &Alone,
         committer: &mut Committer,
         proposals: &mut [Box<Proposal>],
-        sync: bool,
-    ) {
+        thread: CommitThread,
+    ) -> Option<Box<SuspendedEntry>> {
+        let sync = thread == CommitThread::Group { sync: true };
         let is_traced =
             self.shared.tracer().is_some() && proposals.iter().any(|it| it.trace.is_some());
         let now = || if is_traced { boot_ns() } else { 0 };
@@ -114,7 +152,6 @@ impl Group {
                 .max(self.shared.state.read().time_ms),
             seed: committer.next_random(),
         };
-        let counters = self.shared.counters();
         let clock = AccessClock::new(tuning.access, head.time_ms, head.seed);
         let mut refusals = Refusals::default();
         let mut victims = Vec::new();
@@ -136,11 +173,16 @@ impl Group {
                 }
             }
         }
-        let written_ns = now();
+        let entry = OpenEntry {
+            clock,
+            counters: self.shared.counters(),
+            refusals,
+            times_ns: (is_traced && logged).then(|| ([start_ns, encoded_ns, now()], sync)),
+        };
         let mut state = self.shared.state.write();
         let mut applier = if logged {
             let decided = committer.replica.take_decided();
-            let mut applier = state.begin(decided.start, head, &clock, &counters);
+            let mut applier = state.begin(decided.start, head, &entry.clock, &entry.counters);
             let sequence = committer.sequence;
             let admission = applier.admit(committer.origin, sequence, sequence - 1);
             assert!(
@@ -150,30 +192,50 @@ impl Group {
             committer.origin.node = ONLY_NODE;
             applier
         } else {
-            state.begin_reading(head, &clock, &counters)
+            state.begin_reading(head, &entry.clock, &entry.counters)
         };
         for victim in &victims {
             applier.evict(victim.database, &victim.key);
             applier.serve();
         }
-        if refusals.growth {
+        if entry.refusals.growth {
             applier.refuse_growth();
         }
-        answer_all(&mut applier, proposals, &refusals);
+        let steps = (thread == CommitThread::Connection).then_some(ENTRY_STEPS);
+        if !answer_within(&mut applier, (proposals, 0), &entry.refusals, steps) {
+            let (position, proposals) = (applier.suspend(), Vec::new());
+            self.shared.state.hand_over(state);
+            return Some(Box::new(SuspendedEntry {
+                entry,
+                position,
+                proposals,
+            }));
+        }
         applier.finish();
-        self.shared.totals.add(&counters);
+        self.end_entry(state, &entry, proposals);
+        None
+    }
+
+    /// Releases the state after an entry, and reports what the entry did.
+    pub(super) fn end_entry(
+        &self,
+        mut state: RwLockWriteGuard<'_, State>,
+        entry: &OpenEntry,
+        proposals: &[Box<Proposal>],
+    ) {
+        self.shared.totals.add(&entry.counters);
         let garbage = state.keyspace.take_garbage();
         // There is no other node to notify.
         let _ = self.shared.ring(&mut state);
         drop(state);
-        if is_traced && logged {
+        if let Some(([start_ns, encoded_ns, written_ns], sync)) = entry.times_ns {
             let times = EntryTimes {
                 written: Some((encoded_ns..written_ns, sync)),
-                applied: Some(written_ns..now()),
+                applied: Some(written_ns..boot_ns()),
             };
             times.record_all(&self.shared, proposals, start_ns);
         }
-        self.shared.tell(self.id, &counters);
+        self.shared.tell(self.id, &entry.counters);
         if !garbage.is_empty() {
             self.checkpoints.release(garbage);
         }

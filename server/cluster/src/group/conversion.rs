@@ -52,7 +52,7 @@ impl Group {
             return Err("this node is part of a cluster already".to_owned());
         };
         let _no_checkpoint = self.checkpoints.writing.lock();
-        let committer = alone.committer.lock();
+        let committer = self.lock_between_entries(alone);
         self.wal.has_room(0).map_err(|error| error.to_string())?;
         let (cluster, node_id) = (host.cluster(), host.me().node);
         let meta = match cluster.root().nodes == [node_id] {

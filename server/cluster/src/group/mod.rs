@@ -52,6 +52,8 @@ mod runtime;
 mod script_monitor;
 mod scripts;
 mod shared;
+mod short_scripts;
+mod state_lock;
 mod synced;
 mod tuning;
 pub mod wakeups;

@@ -144,6 +144,7 @@ impl Group {
                 origin,
                 sequence: 0,
                 random: entropy(),
+                suspended: None,
             }),
             queue: CommitQueue::default(),
         };

@@ -41,7 +41,7 @@ impl Group {
         let Engine::Alone(alone) = self.engine() else {
             return Err(ReloadError::Replicated);
         };
-        let committer = alone.committer.lock();
+        let committer = self.lock_between_entries(alone);
         if self.group_replica().is_some() {
             return Err(ReloadError::Replicated);
         }

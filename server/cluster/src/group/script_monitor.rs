@@ -15,7 +15,8 @@
 //! before it begins, or they fail to get a lock and check for a running script
 //! ([`ScriptMonitor::runs`]).
 //!
-//! Not here: where scripts run (`commit`, `runtime`, `read_scripts`), and what connections do.
+//! Not here: where scripts run (`commit`, `short_scripts`, `runtime`, `read_scripts`), and what
+//! connections do.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

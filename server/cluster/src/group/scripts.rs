@@ -13,6 +13,7 @@ use parking_lot::RwLockReadGuard;
 use super::alone::Alone;
 use super::answer::turn_away;
 use super::script_monitor::BUSY_SCRIPT;
+use super::short_scripts::is_suspendable;
 use super::{Engine, Group, GroupReplica, Kill, Proposal, RunningScript};
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 
@@ -80,9 +81,14 @@ impl Group {
         self.shared.state.try_read()
     }
 
-    /// Moves proposals that run scripts to threads that may take long; the others stay.
+    /// Moves proposals whose scripts are likely to take long, or cannot be suspended, to the
+    /// group's threads; the others stay.
     pub(super) fn submit_scripts(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>) {
-        let scripts = proposals.extract_if(.., |proposal| proposal.runs_script);
+        let are_diverted = alone.queue.takes_scripts();
+        let scripts = proposals.extract_if(.., |proposal| {
+            proposal.runs_script
+                && (are_diverted || proposal.is_plain_read() || !is_suspendable(proposal))
+        });
         let (aside, mut logged): (Vec<_>, Vec<_>) =
             scripts.partition(|proposal| proposal.is_plain_read());
         self.shared.run_read_scripts(self.id, aside);

@@ -18,6 +18,7 @@ use super::clock::{GroupClock, boot_ns};
 use super::commit::deliver;
 use super::read_scripts::ReadScriptWorker;
 use super::script_monitor::ScriptMonitor;
+use super::state_lock::StateLock;
 use super::{GroupHooks, Proposal, Totals, Tuning, fail};
 use crate::trace::Tracer;
 
@@ -29,7 +30,7 @@ pub type ProposalForwarder = dyn Fn(Vec<Box<Proposal>>) + Send + Sync;
 
 /// Shared by connections, the group's own threads and any other caller.
 pub struct Shared {
-    pub(super) state: RwLock<State>,
+    pub(super) state: StateLock,
     pub(super) tuning: ArcSwap<Tuning>,
     pub(super) totals: Totals,
     pub(super) standing: Standing,
@@ -62,7 +63,7 @@ impl Shared {
         Self {
             serves_all: AtomicBool::new(state.authority.is_open()),
             copies: state.copies.clone(),
-            state: RwLock::new(state),
+            state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),
             totals: Totals::default(),
             standing,

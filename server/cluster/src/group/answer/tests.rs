@@ -1,7 +1,8 @@
 //! Tests that replaying the log and running the requests give the same decisions, whatever was not
-//! served.
+//! served, and wherever an entry was suspended.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bailiwick_frame::{Limits, Parser, RequestBuf};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
@@ -14,6 +15,7 @@ use proptest::prelude::*;
 
 use super::super::Mailbox;
 use super::super::encode::encode_items;
+use super::super::state_lock::StateLock;
 use super::*;
 
 const NODE: Origin = Origin {
@@ -225,4 +227,98 @@ fn one_step_that_has_strayed_keeps_the_whole_transaction_from_running() {
     );
     assert!(proposal.unserved.is_empty() && !proposal.is_discarded);
     assert_eq!(content(&state).len(), 2);
+}
+
+/// Scripts that draw random numbers, short and long ones, and other commands between them.
+const WITH_SCRIPTS: &[&str] = &[
+    "SADD s 1 2 3 4 5 6 7 8 9",
+    "SPOP s",
+    "LRANGE l 0 -1",
+    r#"EVAL "return redis.call('rpush', 'l', math.random(1e6))" 0"#,
+    r#"EVAL "redis.call('get', 'a') redis.call('incr', 'a') redis.log(0, 'x')" 0"#,
+    r#"EVAL "redis.call('rpush', 'l', math.random(1e6), redis.call('time')[2]) redis.call('spop', 's') for i = 1, 4e4 do end" 0"#,
+    r#"EVAL "redis.call('flushall') for i = 1, 40 do pcall(coroutine.wrap, function() end) end error('x')" 0"#,
+    r#"EVAL_RO "redis.call('get', 'a') for i = 1, 4e4 do end return 7" 0"#,
+];
+
+fn pipeline(lines: &[usize]) -> Box<Proposal> {
+    let mut proposal = Proposal::new(Arc::new(Mailbox::default()), 0);
+    for (request, line) in lines.iter().enumerate() {
+        let (buffer, requests) = parse(WITH_SCRIPTS[*line]);
+        let args = requests.args(0, &buffer);
+        proposal.requests.push(&mut proposal.buffer, args.iter());
+        let command = lookup(args).expect("known");
+        proposal.items.push(Item::Command {
+            request,
+            database: 0,
+            command,
+        });
+    }
+    proposal.note_scripts();
+    proposal
+}
+
+/// Applies one entry, and returns all that can be seen of it, and whether it was suspended.
+fn apply_within(pipelines: &[Vec<usize>], steps: Option<u64>) -> (String, bool) {
+    let mut proposals: Vec<_> = pipelines.iter().map(|lines| pipeline(lines)).collect();
+    let (counters, clock, refusals) = (
+        Counters::default(),
+        AccessClock::default(),
+        Refusals::default(),
+    );
+    counters.key_changes.switch_on();
+    let lock = StateLock::new(state(false));
+    let mut state = lock.write();
+    let mut applier = state.begin(LogIndex(2), head(2), &clock, &counters);
+    let is_suspended = !answer_within(&mut applier, (&mut proposals, 0), &refusals, steps);
+    if is_suspended {
+        let position = applier.suspend();
+        lock.hand_over(state);
+        assert!(lock.try_read().is_none());
+        assert!(lock.try_read_for(Duration::ZERO).is_none());
+        state = lock.take_over();
+        applier = state.resume(position, &clock, &counters);
+        let at = proposals.iter().take_while(|it| it.is_answered()).count();
+        let first = proposals[at].answered;
+        assert!(answer_within(
+            &mut applier,
+            (&mut proposals[at..], first),
+            &refusals,
+            None
+        ));
+    }
+    applier.finish();
+    drop(state);
+    let state = lock.read();
+    state.check_invariants();
+    let mut seen = format!("{:?} {:?} {counters:?}", content(&state), state.scripts);
+    for proposal in &proposals {
+        proposal.check_answered();
+        let calls: u64 = proposal.timings.iter().map(|timing| timing.calls).sum();
+        seen += &format!(
+            "{} {calls} {}",
+            proposal.replies.escape_ascii(),
+            proposal.failures.len()
+        );
+    }
+    (seen, is_suspended)
+}
+
+#[test]
+fn an_entry_is_suspended_at_a_long_script_or_after_many_short_ones() {
+    assert!(!apply_within(&[vec![3; 10]], Some(100_000)).1);
+    assert!(apply_within(&[vec![3; 100]], Some(100_000)).1);
+    for long in 4..WITH_SCRIPTS.len() {
+        assert!(apply_within(&[vec![long]], Some(100_000)).1, "{long}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn a_suspended_entry_ends_as_if_it_had_been_applied_at_once(
+        pipelines in prop::collection::vec(prop::collection::vec(0..WITH_SCRIPTS.len(), 0..5), 1..4),
+        steps in 0..5000u64,
+    ) {
+        prop_assert_eq!(apply_within(&pipelines, Some(steps)).0, apply_within(&pipelines, None).0);
+    }
 }

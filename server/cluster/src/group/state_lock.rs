@@ -1,0 +1,90 @@
+//! The lock of a group's state.
+//!
+//! A lock cannot be passed to another thread, but the rest of an entry can (`short_scripts`).
+//! Invariant: a [suspended](State::is_suspended) state counts as locked for writing, except for the
+//! thread that resumes it. So no read and no checkpoint sees a part of an entry.
+
+use std::time::Duration;
+
+use bailiwick_state_machine::state::State;
+use parking_lot::{Condvar, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+/// A reader-writer lock that shows the state only between entries.
+pub(super) struct StateLock {
+    state: RwLock<State>,
+    /// The state's flag, for threads that wait. Changes under the write lock.
+    is_suspended: Mutex<bool>,
+    resumed: Condvar,
+}
+
+impl StateLock {
+    pub(super) fn new(state: State) -> Self {
+        Self {
+            state: RwLock::new(state),
+            is_suspended: Mutex::new(false),
+            resumed: Condvar::new(),
+        }
+    }
+
+    #[inline]
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, State> {
+        loop {
+            let state = self.state.read();
+            if !state.is_suspended() {
+                return state;
+            }
+            drop(state);
+            self.await_resumed();
+        }
+    }
+
+    #[inline]
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, State> {
+        loop {
+            let state = self.state.write();
+            if !state.is_suspended() {
+                return state;
+            }
+            drop(state);
+            self.await_resumed();
+        }
+    }
+
+    #[inline]
+    pub(super) fn try_read(&self) -> Option<RwLockReadGuard<'_, State>> {
+        self.state.try_read().filter(|state| !state.is_suspended())
+    }
+
+    /// Gives up after twice the timeout at most.
+    pub(super) fn try_read_for(&self, timeout: Duration) -> Option<RwLockReadGuard<'_, State>> {
+        let state = self.state.try_read_for(timeout)?;
+        if !state.is_suspended() {
+            return Some(state);
+        }
+        drop(state);
+        let mut is_suspended = self.is_suspended.lock();
+        self.resumed
+            .wait_while_for(&mut is_suspended, |it| *it, timeout);
+        None
+    }
+
+    /// Releases a suspended state for [`StateLock::take_over`].
+    pub(super) fn hand_over(&self, state: RwLockWriteGuard<'_, State>) {
+        *self.is_suspended.lock() = state.is_suspended();
+    }
+
+    /// Locks a suspended state, which the caller must resume.
+    pub(super) fn take_over(&self) -> RwLockWriteGuard<'_, State> {
+        let state = self.state.write();
+        *self.is_suspended.lock() = false;
+        self.resumed.notify_all();
+        state
+    }
+
+    /// Waits until the state has been taken over, if it is suspended.
+    #[cold]
+    pub(super) fn await_resumed(&self) {
+        self.resumed
+            .wait_while(&mut self.is_suspended.lock(), |it| *it);
+    }
+}
