@@ -52,6 +52,7 @@ impl AccessClock {
 
     /// Returns the access field of an entry created now.
     #[must_use]
+    #[inline]
     pub fn fresh(&self) -> u32 {
         match self.policy {
             AccessPolicy::Recency => self.now_s,
@@ -72,6 +73,7 @@ impl AccessClock {
     }
 
     /// Records an access.
+    #[inline]
     pub fn touch(&self, entry: &Entry) {
         entry.set_access(match self.policy {
             AccessPolicy::Recency => self.now_s,

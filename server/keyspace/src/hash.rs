@@ -13,11 +13,14 @@ mod field;
 mod large;
 mod parts;
 mod small;
+mod view;
 
 pub use field::HashField;
 use large::LargeHash;
+pub use view::HashRef;
 
 use super::elements::Elements;
+use super::embedded;
 use super::layout::{Layout, Threshold};
 use super::packed::{self, Packed, TightPacked};
 
@@ -37,31 +40,11 @@ enum Fields {
 
 impl Default for Hash {
     fn default() -> Self {
-        Self(Fields::Packed(Packed::default()))
+        Self::from_packed(embedded::buffer_with(&[]))
     }
 }
 
 impl Hash {
-    /// Returns the value of `field`, expired or not.
-    #[must_use]
-    pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
-        self.field(field).map(|field| field.value)
-    }
-
-    /// Returns a field, expired or not.
-    #[must_use]
-    pub fn field(&self, name: &[u8]) -> Option<HashField<'_>> {
-        match &self.0 {
-            Fields::Packed(packed) => {
-                small::get(packed, name).map(|(name, value)| HashField::new(name, value, None))
-            }
-            Fields::Expiring(packed) => {
-                small::get(packed, name).map(|(name, stored)| small::decode(name, stored))
-            }
-            Fields::Large(large) => large.tree.record(name).map(HashField::of),
-        }
-    }
-
     /// Sets the value of `field` and removes its expiry; true if the field is new. `layout` is the
     /// keyspace's.
     pub fn set(&mut self, field: &[u8], value: &[u8], layout: &Layout) -> bool {
@@ -77,7 +60,8 @@ impl Hash {
             && let Fields::Packed(packed) = &self.0
         {
             let mut expiring = Packed::default();
-            small::plain(packed).for_each(|field| small::push_expiring(&mut expiring, field));
+            small::plain(packed.view())
+                .for_each(|field| small::push_expiring(&mut expiring, field));
             self.0 = Fields::Expiring(expiring.into_tight());
         }
         let is_new = match &mut self.0 {
@@ -95,7 +79,7 @@ impl Hash {
 
     /// Sets or removes the expiry of a field, if the field exists.
     pub fn set_expiry(&mut self, name: &[u8], at_ms: Option<i64>, layout: &Layout) {
-        if let Some(value) = self.get(name).map(<[u8]>::to_vec) {
+        if let Some(value) = self.view().get(name).map(<[u8]>::to_vec) {
             self.put(HashField::new(name, &value, at_ms), layout);
         }
     }
@@ -117,62 +101,25 @@ impl Hash {
         }
     }
 
-    /// Calls `visit` with up to `count` fields and their values, starting at number `from`.
-    pub fn visit_pairs<'a>(
-        &'a self,
-        from: usize,
-        count: usize,
-        mut visit: impl FnMut(&'a [u8], &'a [u8]),
-    ) {
-        self.visit_fields(from, count, |field| visit(field.name, field.value));
-    }
-
-    /// Calls `visit` with up to `count` fields, starting at number `from`.
-    pub fn visit_fields<'a>(&'a self, from: usize, count: usize, visit: impl FnMut(HashField<'a>)) {
-        match &self.0 {
-            Fields::Packed(packed) => small::plain(packed).skip(from).take(count).for_each(visit),
-            Fields::Expiring(packed) => small::expiring(packed)
-                .skip(from)
-                .take(count)
-                .for_each(visit),
-            Fields::Large(large) => large
-                .tree
-                .iter_from(from)
-                .take(count)
-                .map(HashField::of)
-                .for_each(visit),
+    /// Returns the bytes of a small hash without expiries.
+    #[inline]
+    pub(crate) fn packed_mut(&mut self) -> Option<&mut Vec<u8>> {
+        match &mut self.0 {
+            Fields::Packed(packed) => Some(&mut packed.bytes),
+            Fields::Expiring(_) | Fields::Large(_) => None,
         }
     }
 
-    /// Returns the field with this number, which must be below [`Elements::len`].
-    #[must_use]
-    pub fn nth(&self, number: usize) -> Option<HashField<'_>> {
-        let mut found = None;
-        self.visit_fields(number, 1, |field| found = Some(field));
-        found
-    }
-
-    /// Visits about `count` fields from `cursor` on and returns the next cursor, or 0 at the end. A
-    /// small hash is visited all at once.
-    pub fn scan<'a>(
-        &'a self,
-        cursor: u64,
-        count: usize,
-        mut visit: impl FnMut(HashField<'a>),
-    ) -> u64 {
-        if let Fields::Large(large) = &self.0 {
-            return large
-                .tree
-                .scan(cursor, count, |record| visit(HashField::of(record)));
-        }
-        self.visit_fields(0, usize::MAX, visit);
-        0
+    /// Creates a hash of bytes from [`Hash::packed_mut`].
+    #[inline]
+    pub(crate) fn from_packed(bytes: Vec<u8>) -> Self {
+        Self(Fields::Packed(Packed { bytes }))
     }
 
     fn enlarge(&mut self, seed: u64) {
         if !matches!(self.0, Fields::Large(_)) {
             let mut large = LargeHash::new(seed);
-            self.visit_fields(0, usize::MAX, |field| {
+            self.view().visit_fields(0, usize::MAX, |field| {
                 large.put(field.record());
             });
             self.0 = Fields::Large(Box::new(large));
@@ -182,12 +129,7 @@ impl Hash {
 
 impl PartialEq for Hash {
     fn eq(&self, other: &Self) -> bool {
-        let pairs = |hash: &Self| {
-            let mut pairs = Vec::new();
-            hash.visit(0, hash.len(), &mut |part| pairs.push(part.to_vec()));
-            pairs
-        };
-        self.representation() == other.representation() && pairs(self) == pairs(other)
+        self.view() == other.view()
     }
 }
 

@@ -8,6 +8,8 @@
 use std::collections::HashSet;
 use std::ops::Deref;
 
+use crate::same_bytes::same_bytes;
+
 /// Size of the number of strings, which precedes the first string of a [`Packed`].
 const COUNT_BYTES: usize = 2;
 
@@ -24,7 +26,7 @@ const COMPARED_STRINGS: usize = 64;
 /// strings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Packed<B = Vec<u8>> {
-    bytes: B,
+    pub(super) bytes: B,
 }
 
 /// A [`Packed`] without spare capacity, which is one word smaller.
@@ -35,8 +37,29 @@ pub(super) type TightPacked = Packed<Box<[u8]>>;
 pub(super) struct PackedPosition(usize);
 
 impl<B: Deref<Target = [u8]>> Packed<B> {
+    /// Returns the strings for reading.
+    #[inline]
+    pub(super) fn view(&self) -> PackedRef<'_> {
+        PackedRef { bytes: &self.bytes }
+    }
+
     /// Number of strings.
+    #[inline]
     pub(super) fn len(&self) -> usize {
+        self.view().len()
+    }
+}
+
+/// The bytes of a [`Packed`], wherever they are.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PackedRef<'a> {
+    pub(super) bytes: &'a [u8],
+}
+
+impl<'a> PackedRef<'a> {
+    /// Number of strings.
+    #[inline]
+    pub(super) fn len(self) -> usize {
         match self.bytes[..] {
             [low, high, ..] => usize::from(u16::from_le_bytes([low, high])),
             _ => 0,
@@ -44,18 +67,20 @@ impl<B: Deref<Target = [u8]>> Packed<B> {
     }
 
     /// All strings.
-    pub(super) fn iter(&self) -> Strings<'_> {
+    #[inline]
+    pub(super) fn iter(self) -> Strings<'a> {
         Strings {
             rest: self.bytes.get(COUNT_BYTES..).unwrap_or_default(),
         }
     }
 
     /// Searches for `wanted` among the first string and every `step`-th one after it.
-    pub(super) fn find(&self, wanted: &[u8], step: usize) -> Option<PackedPosition> {
+    #[inline]
+    pub(super) fn find(self, wanted: &[u8], step: usize) -> Option<PackedPosition> {
         let mut rest = self.bytes.get(COUNT_BYTES..)?;
         loop {
             let at = self.bytes.len() - rest.len();
-            if take(&mut rest)? == wanted {
+            if same_bytes(take(&mut rest)?, wanted) {
                 return Some(PackedPosition(at));
             }
             for _ in 1..step {
@@ -65,13 +90,15 @@ impl<B: Deref<Target = [u8]>> Packed<B> {
     }
 
     /// Returns the string at `place`.
-    pub(super) fn at(&self, place: PackedPosition) -> &[u8] {
+    #[inline]
+    pub(super) fn at(self, place: PackedPosition) -> &'a [u8] {
         let mut rest = &self.bytes[place.0..];
         take(&mut rest).expect("a place is that of a string")
     }
 
     /// Returns the position after `place`, which must not be that of the last string.
-    pub(super) fn behind(&self, place: PackedPosition) -> PackedPosition {
+    #[inline]
+    pub(super) fn behind(self, place: PackedPosition) -> PackedPosition {
         PackedPosition(place.0 + size_bytes(self.at(place).len()))
     }
 }
@@ -83,11 +110,6 @@ impl Default for Packed {
 }
 
 impl TightPacked {
-    /// Bytes of memory behind this value's pointer.
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes.len()
-    }
-
     /// Changes the strings with the methods of [`Packed`].
     pub(super) fn edit<R>(&mut self, change: impl FnOnce(&mut Packed) -> R) -> R {
         let mut packed = Packed {
@@ -129,7 +151,7 @@ impl Packed {
             packed.push(part);
         }
         let is_sound = packed.len().is_multiple_of(step) && {
-            let heads = packed.iter().step_by(step);
+            let heads = packed.view().iter().step_by(step);
             are_distinct(heads, packed.len() / step)
         };
         is_sound.then_some(packed)
@@ -148,16 +170,17 @@ impl Packed {
 
     /// Replaces the string at `place`.
     pub(super) fn replace(&mut self, place: PackedPosition, string: &[u8]) {
-        let old = size_bytes(self.at(place).len());
+        let old = size_bytes(self.view().at(place).len());
         let new = size_bytes(string.len());
-        self.resize(place.0 + old, old, new);
+        if new != old {
+            self.resize(place.0 + old, old, new);
+        }
         let room = &mut self.bytes[place.0..place.0 + new];
         let at = write_len(room, string.len());
         room[at..].copy_from_slice(string);
-        shrink(&mut self.bytes);
     }
 
-    /// Removes `count` strings, starting with the one at `place`.
+    /// Removes `count` strings, starting with the one at `place`. The capacity stays.
     pub(super) fn remove(&mut self, place: PackedPosition, count: usize) {
         let mut rest = &self.bytes[place.0..];
         for _ in 0..count {
@@ -166,7 +189,6 @@ impl Packed {
         let end = self.bytes.len() - rest.len();
         self.resize(end, end - place.0, 0);
         self.set_len(self.len() - count);
-        shrink(&mut self.bytes);
     }
 
     /// Moves the bytes after `end`, so that there are `new` bytes before them instead of `old`.
@@ -353,95 +375,4 @@ fn rounded(len: usize) -> usize {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    #[test]
-    fn strings_are_taken_as_they_were_put() {
-        let lens = [0, 1, 127, 128, 16_383, 16_384, 2_097_152];
-        let mut bytes = Vec::new();
-        for len in lens {
-            let before = bytes.len();
-            put(&mut bytes, &vec![7; len]);
-            assert_eq!(bytes.len() - before, size_bytes(len));
-        }
-        let mut rest = &bytes[..];
-        for len in lens {
-            assert_eq!(take(&mut rest).map(<[u8]>::len), Some(len));
-        }
-        assert!(rest.is_empty());
-    }
-
-    proptest! {
-        #[test]
-        fn packed_strings_are_a_list(
-            steps in prop::collection::vec((0..4u8, any::<u8>(), prop_oneof![0..20usize, 100..300usize]), 0..80),
-        ) {
-            let (mut packed, mut model) = (Packed::default(), Vec::<Vec<u8>>::new());
-            for (step, byte, len) in steps {
-                let string = vec![byte % 4; len];
-                let found = packed.find(&string, 1);
-                let at = model.iter().position(|held| *held == string);
-                prop_assert_eq!(found.is_some(), at.is_some());
-                match (step, found, at) {
-                    (0, Some(place), Some(at)) => {
-                        packed.remove(place, 1);
-                        model.remove(at);
-                    }
-                    (1, Some(place), Some(at)) => {
-                        prop_assert_eq!(packed.at(place), &model[at][..]);
-                        packed.replace(place, &[byte; 150]);
-                        model[at] = vec![byte; 150];
-                    }
-                    _ => {
-                        packed.push(&string);
-                        model.push(string);
-                    }
-                }
-                prop_assert_eq!(packed.len(), model.len());
-                prop_assert!(packed.iter().eq(model.iter().map(|held| &held[..])));
-            }
-        }
-    }
-
-    #[test]
-    fn only_every_second_string_is_looked_at_where_strings_are_pairs() {
-        let mut packed = Packed::default();
-        for string in ["a", "b", "b", "c"] {
-            packed.push(string.as_bytes());
-        }
-        let place = packed.find(b"b", 2).expect("the third");
-        assert_eq!(packed.at(packed.behind(place)), b"c");
-        assert_eq!(packed.find(b"c", 2), None);
-        packed.remove(place, 2);
-        assert_eq!(packed.iter().collect::<Vec<_>>(), [b"a", b"b"]);
-    }
-
-    #[test]
-    fn no_bytes_lead_beyond_the_end() {
-        for bytes in [&[][..], &[0x80], &[1], &[0xff; 12], &[0x81, 0, 1][..1]] {
-            let mut rest = bytes;
-            assert_eq!(take(&mut rest), None);
-            assert_eq!(rest, bytes);
-        }
-    }
-
-    #[test]
-    fn little_room_is_left_unused() {
-        let mut bytes = Vec::new();
-        for _ in 0..5000 {
-            reserve(&mut bytes, 1);
-            bytes.push(0);
-            assert!(bytes.capacity() <= bytes.len() + (bytes.len() / 8).max(16));
-        }
-        while bytes.pop().is_some() {
-            shrink(&mut bytes);
-            assert!(
-                bytes.capacity() <= bytes.len() * 3 / 2 + 24,
-                "{}",
-                bytes.len()
-            );
-        }
-    }
-}
+mod tests;

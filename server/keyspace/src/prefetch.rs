@@ -31,18 +31,20 @@ impl Table {
     }
 }
 
-/// The way to an entry has three cache misses, each of which depends on the one before: control
-/// bytes, bucket, entry. Each step is taken for all keys in a loop of its own, which is short enough
-/// for the processor to run its rounds at the same time.
+/// The way to an entry has two cache misses, the second of which depends on the first: bucket and
+/// entry. Each step is taken for all keys in a loop of its own, so that their misses overlap.
 #[inline]
 fn prefetch<'t>(places: impl Iterator<Item = (&'t Segment, KeyHash)>) {
     let mut located = [None; LOOK_AHEAD];
     for (slot, place) in located.iter_mut().zip(places) {
         *slot = Some(place);
     }
-    let mut buckets = [None; LOOK_AHEAD];
-    for (bucket, (segment, hash)) in buckets.iter_mut().zip(located.iter().map_while(|it| *it)) {
-        *bucket = segment.likely_entry(hash);
-    }
-    buckets.into_iter().flatten().for_each(Entry::prefetch);
+    prefetch_located(&located);
+}
+
+fn prefetch_located(located: &[Option<(&Segment, KeyHash)>]) {
+    let places = || located.iter().map_while(|place| *place);
+    places().for_each(|(segment, hash)| segment.prefetch_bucket(hash));
+    let likely_entries = places().filter_map(|(segment, hash)| segment.find(hash, |_| true));
+    likely_entries.for_each(Entry::prefetch);
 }

@@ -5,32 +5,45 @@
 //! than that many pointers at once. Segments are behind `Arc`: a checkpoint keeps clones of the
 //! `Arc`s, and a writer that finds a segment shared copies it first (only the pointers; the entries
 //! themselves remain shared).
+//!
+//! An entry is in the bucket that the low bits of its hash select, or in the next one that had room.
+//! Each bucket counts the entries that have passed it, and a search ends at one that none has. So
+//! most lookups read one cache line here, and a removal leaves no tombstone.
 
-use hashbrown::HashTable;
+mod bucket;
+#[cfg(test)]
+mod tests;
 
+use bucket::Bucket;
+
+use super::cache::prefetch_line;
 use super::entry::Entry;
 use super::key_hash::KeyHash;
+use super::same_bytes::same_bytes;
 
-/// Maximum number of entries, at which a segment is split. 256 buckets hold 224 entries at
-/// hashbrown's load factor of 7/8, and half of that is exactly what 128 buckets hold, so both
-/// halves of a split start densely packed.
+/// Maximum number of entries, at which a segment is split. Their 28 buckets take 1,792 bytes, which
+/// is one of the allocator's sizes.
 pub const SEGMENT_MAX_ENTRIES: usize = 224;
 
+/// Highest mean number of entries in a bucket.
+const BUCKET_LOAD: usize = 8;
+
 /// The entries whose hashes begin with one prefix of `depth` bits.
+///
+/// Invariant: `len <= buckets.len() * BUCKET_LOAD <= SEGMENT_MAX_ENTRIES`, so some bucket has room,
+/// and a bucket's count of overflowed entries fits into its byte.
 #[derive(Clone)]
 pub struct Segment {
     depth: u8,
-    entries: HashTable<Entry>,
+    len: usize,
+    buckets: Box<[Bucket]>,
 }
 
 impl Segment {
     /// Creates an empty segment for hashes that share their first `depth` bits.
     #[must_use]
     pub fn new(depth: u8) -> Self {
-        Self {
-            depth,
-            entries: HashTable::new(),
-        }
+        Self::with_room(depth, 0)
     }
 
     /// Returns the number of leading bits that the hashes in this segment share.
@@ -42,61 +55,64 @@ impl Segment {
     /// Number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.len
     }
 
     /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.len == 0
     }
 
     /// Whether the next insertion needs a split first.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.entries.len() >= SEGMENT_MAX_ENTRIES
+        self.len >= SEGMENT_MAX_ENTRIES
     }
 
     /// Returns the memory used by the segment in bytes, without its entries.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        2 * size_of::<usize>() + size_of::<Self>() + self.entries.allocation_size()
+        2 * size_of::<usize>() + size_of::<Self>() + size_of_val(&*self.buckets)
     }
 
     /// Returns the entry of `key`.
     #[must_use]
+    #[inline(always)]
     pub fn get(&self, hash: KeyHash, key: &[u8]) -> Option<&Entry> {
-        self.entries.find(hash.inner(), |entry| entry.key() == key)
+        self.find(hash, |entry| same_bytes(entry.key(), key))
     }
 
-    /// Returns an entry with this hash for which `matches` holds.
+    /// Returns the entry of `key` for editing.
+    #[inline(always)]
+    pub fn get_mut(&mut self, hash: KeyHash, key: &[u8]) -> Option<&mut Entry> {
+        let (at, slot) = self.search(hash, |entry| same_bytes(entry.key(), key))?;
+        self.buckets[at].get_mut(slot)
+    }
+
+    /// Returns an entry for which `matches` holds. It is asked about all entries with this hash,
+    /// and a few others.
+    #[inline(always)]
     pub(crate) fn find(
         &self,
         hash: KeyHash,
         matches: impl FnMut(&Entry) -> bool,
     ) -> Option<&Entry> {
-        self.entries.find(hash.inner(), matches)
+        let (at, slot) = self.search(hash, matches)?;
+        self.buckets[at].get(slot)
     }
 
-    /// Returns the first candidate for this hash, without touching its bucket or its key.
+    /// Prefetches the bucket where the search for this hash begins.
     #[inline]
-    pub(crate) fn likely_entry(&self, hash: KeyHash) -> Option<&Entry> {
-        self.entries.iter_hash(hash.inner()).next()
+    pub(crate) fn prefetch_bucket(&self, hash: KeyHash) {
+        prefetch_line(self.buckets.as_ptr().wrapping_add(self.home(hash)));
     }
 
     /// Prefetches the headers of all entries into the cache. A caller that then accesses them one
     /// by one (to copy, hash or write them) waits for memory about once instead of once per entry;
     /// atomic counts in particular would not overlap by themselves.
     pub fn prefetch_all(&self) {
-        for entry in &self.entries {
-            entry.prefetch_header();
-        }
-    }
-
-    /// Returns the entry of `key` for editing.
-    pub fn get_mut(&mut self, hash: KeyHash, key: &[u8]) -> Option<&mut Entry> {
-        self.entries
-            .find_mut(hash.inner(), |entry| entry.key() == key)
+        self.iter().for_each(Entry::prefetch_header);
     }
 
     /// Adds an entry whose key does not exist yet. `seed` is the table's.
@@ -106,50 +122,56 @@ impl Segment {
             !self.is_full(),
             "a full segment is split before an insertion"
         );
-        if self.entries.len() == self.entries.capacity() {
-            self.prefetch_all();
+        if self.len == self.capacity() {
+            self.resize(self.len + 1, seed);
         }
-        self.entries
-            .insert_unique(hash.inner(), entry, |e| KeyHash::of(e.key(), seed).inner());
+        self.place(hash, entry);
     }
 
-    /// Removes the entry of `key` and returns it.
-    pub fn remove(&mut self, hash: KeyHash, key: &[u8]) -> Option<Entry> {
-        self.remove_where(hash, |entry| entry.key() == key)
-    }
-
-    /// Removes and returns an entry with this hash for which `matches` holds.
+    /// Removes and returns an entry for which `matches` holds. It must hold only for entries with
+    /// this hash.
     pub fn remove_where(
         &mut self,
         hash: KeyHash,
         matches: impl FnMut(&Entry) -> bool,
     ) -> Option<Entry> {
-        let found = self.entries.find_entry(hash.inner(), matches).ok()?;
-        Some(found.remove().0)
+        let (at, slot) = self.search(hash, matches)?;
+        let mut passed = self.home(hash);
+        while passed != at {
+            self.buckets[passed].overflow -= 1;
+            passed = self.after(passed);
+        }
+        self.len -= 1;
+        self.buckets[at].take(slot)
     }
 
-    /// Removes and returns all entries for which `matches` holds.
-    pub fn remove_all_where(&mut self, matches: impl Fn(&Entry) -> bool) -> Vec<Entry> {
-        self.entries.extract_if(|entry| matches(entry)).collect()
+    /// Removes and returns all entries for which `matches` holds; `seed` is the table's.
+    pub fn remove_all_where(&mut self, matches: impl Fn(&Entry) -> bool, seed: u64) -> Vec<Entry> {
+        let hashes: Vec<_> = self
+            .iter()
+            .filter(|entry| matches(entry))
+            .map(|entry| (KeyHash::of(entry.key(), seed), entry.key().as_ptr()))
+            .collect();
+        let remove = |(hash, key)| self.remove_where(hash, |entry| entry.key().as_ptr() == key);
+        hashes.into_iter().filter_map(remove).collect()
     }
 
     /// Releases memory after many removals; `seed` is the table's.
     pub fn shrink(&mut self, seed: u64) {
-        if self.entries.len() * 8 < self.entries.capacity() {
-            self.entries.shrink_to(self.entries.len() * 2, |e| {
-                KeyHash::of(e.key(), seed).inner()
-            });
+        // The last bucket stays, for a key that comes and goes.
+        if self.len * 8 < self.capacity() && self.buckets.len() > 1 {
+            self.resize(self.len * 2, seed);
         }
     }
 
     /// Returns all entries, in no particular order.
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Entry> {
-        self.entries.iter()
+    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+        self.buckets.iter().flat_map(Bucket::iter)
     }
 
     /// Returns all entries, in no particular order.
     pub fn into_entries(self) -> impl Iterator<Item = Entry> {
-        self.entries.into_iter()
+        self.buckets.into_iter().flat_map(Bucket::into_entries)
     }
 
     /// Moves the entries whose next hash bit is one into a new segment; both are one bit deeper
@@ -157,24 +179,100 @@ impl Segment {
     #[must_use]
     pub fn split(&mut self, seed: u64) -> Self {
         assert!(self.depth < 63, "a segment splits at most 63 times");
-        let bit = 1u64 << (63 - self.depth);
-        self.depth += 1;
-        self.prefetch_all();
-        let mut low = HashTable::with_capacity(SEGMENT_MAX_ENTRIES / 2);
-        let mut high = HashTable::with_capacity(SEGMENT_MAX_ENTRIES / 2);
-        for entry in self.entries.drain() {
-            let hash = KeyHash::of(entry.key(), seed);
-            let side = if hash.0 & bit == 0 {
-                &mut low
-            } else {
-                &mut high
-            };
-            side.insert_unique(hash.inner(), entry, |e| KeyHash::of(e.key(), seed).inner());
-        }
-        self.entries = low;
+        let shift = 63 - self.depth;
+        // Both get their final size. All segments of a table grow at about the same time, so none
+        // would have a use for the smaller blocks that the others free.
+        let mut halves = [(); 2].map(|()| Self::with_room(self.depth + 1, SEGMENT_MAX_ENTRIES));
+        self.drain(seed, |hash, entry| {
+            halves[(hash.0 >> shift & 1) as usize].place(hash, entry)
+        });
+        let [low, high] = halves;
+        *self = low;
+        high
+    }
+
+    fn with_room(depth: u8, entries: usize) -> Self {
+        let capacity = match entries {
+            0 => 0,
+            _ => entries.next_power_of_two().min(SEGMENT_MAX_ENTRIES),
+        };
+        let buckets = (0..capacity.div_ceil(BUCKET_LOAD)).map(|_| Bucket::default());
         Self {
-            depth: self.depth,
-            entries: high,
+            depth,
+            len: 0,
+            buckets: buckets.collect(),
+        }
+    }
+
+    fn capacity(&self) -> usize {
+        self.buckets.len() * BUCKET_LOAD
+    }
+
+    fn resize(&mut self, entries: usize, seed: u64) {
+        let mut resized = Self::with_room(self.depth, entries);
+        self.drain(seed, |hash, entry| resized.place(hash, entry));
+        *self = resized;
+    }
+
+    /// Removes all entries, and passes them on with their hashes.
+    fn drain(&mut self, seed: u64, mut take: impl FnMut(KeyHash, Entry)) {
+        self.prefetch_all();
+        let entries = std::mem::replace(self, Self::new(self.depth)).into_entries();
+        entries.for_each(|entry| take(KeyHash::of(entry.key(), seed), entry));
+    }
+
+    fn place(&mut self, hash: KeyHash, entry: Entry) {
+        assert!(
+            self.len < self.capacity(),
+            "no room after {} entries",
+            self.len
+        );
+        self.len += 1;
+        let mut at = self.home(hash);
+        loop {
+            let bucket = &mut self.buckets[at];
+            if let Some(slot) = bucket.vacant_slot() {
+                return bucket.put(slot, hash, entry);
+            }
+            bucket.overflow += 1;
+            at = self.after(at);
+        }
+    }
+
+    /// Returns the bucket and the slot of an entry.
+    #[inline(always)]
+    fn search(
+        &self,
+        hash: KeyHash,
+        mut matches: impl FnMut(&Entry) -> bool,
+    ) -> Option<(usize, usize)> {
+        let home = self.home(hash);
+        let mut at = home;
+        loop {
+            let bucket = self.buckets.get(at)?;
+            for slot in bucket.candidates(hash) {
+                if matches(bucket.get(slot)?) {
+                    return Some((at, slot));
+                }
+            }
+            at = self.after(at);
+            if bucket.overflow == 0 || at == home {
+                return None;
+            }
+        }
+    }
+
+    #[inline]
+    fn home(&self, hash: KeyHash) -> usize {
+        (usize::from(hash.0 as u16) * self.buckets.len()) >> u16::BITS
+    }
+
+    #[inline]
+    fn after(&self, at: usize) -> usize {
+        if at + 1 == self.buckets.len() {
+            0
+        } else {
+            at + 1
         }
     }
 }

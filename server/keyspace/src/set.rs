@@ -78,7 +78,9 @@ impl Set {
             Members::Ints(ints) => member
                 .as_int()
                 .is_some_and(|number| ints.find(number).is_ok()),
-            Members::Packed(packed) => member.with_bytes(|bytes| packed.find(bytes, 1).is_some()),
+            Members::Packed(packed) => {
+                member.with_bytes(|bytes| packed.view().find(bytes, 1).is_some())
+            }
             Members::Large(tree) => member.with_bytes(|bytes| tree.contains(bytes)),
         }
     }
@@ -128,13 +130,16 @@ impl Set {
     pub fn remove(&mut self, member: Member<'_>) -> bool {
         match &mut self.0 {
             Members::Ints(ints) => member.as_int().is_some_and(|number| ints.remove(number)),
-            Members::Packed(packed) => match member.with_bytes(|bytes| packed.find(bytes, 1)) {
-                Some(place) => {
-                    packed.remove(place, 1);
-                    true
+            Members::Packed(packed) => {
+                match member.with_bytes(|bytes| packed.view().find(bytes, 1)) {
+                    Some(place) => {
+                        packed.remove(place, 1);
+                        packed::shrink(&mut packed.bytes);
+                        true
+                    }
+                    None => false,
                 }
-                None => false,
-            },
+            }
             Members::Large(tree) => member.with_bytes(|bytes| tree.remove(bytes)),
         }
     }
@@ -144,7 +149,7 @@ impl Set {
     pub fn iter_from(&self, from: usize) -> Box<dyn Iterator<Item = Member<'_>> + '_> {
         match &self.0 {
             Members::Ints(ints) => Box::new(ints.iter_from(from).map(Member::Int)),
-            Members::Packed(packed) => Box::new(packed.iter().skip(from).map(Member::Bytes)),
+            Members::Packed(packed) => Box::new(packed.view().iter().skip(from).map(Member::Bytes)),
             Members::Large(tree) => {
                 Box::new(tree.iter_from(from).map(|record| Member::Bytes(record.key)))
             }
@@ -156,7 +161,7 @@ impl Set {
     pub fn nth(&self, number: usize) -> Option<Member<'_>> {
         match &self.0 {
             Members::Ints(ints) => (number < ints.len()).then(|| Member::Int(ints.at(number))),
-            Members::Packed(packed) => packed.iter().nth(number).map(Member::Bytes),
+            Members::Packed(packed) => packed.view().iter().nth(number).map(Member::Bytes),
             Members::Large(tree) => tree.nth(number).map(|record| Member::Bytes(record.key)),
         }
     }
@@ -189,7 +194,7 @@ impl Set {
 
     fn add_bytes(&mut self, bytes: &[u8], layout: &Layout) -> bool {
         if let Members::Packed(packed) = &mut self.0 {
-            if packed.find(bytes, 1).is_some() {
+            if packed.view().find(bytes, 1).is_some() {
                 return false;
             }
             if packed.len() < max_packed(layout) && bytes.len() <= layout.most(Threshold::SetValue)

@@ -23,17 +23,16 @@
 mod divide;
 mod field_expiries;
 mod walk;
+mod write;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) use walk::{POSITION_END, POSITION_SHIFT};
 
-use super::access::AccessClock;
-use super::entry::{Entry, Stamp};
+use super::entry::Entry;
 use super::key_hash::KeyHash;
 use super::segment::Segment;
-use super::value::{NewValue, Object, ValueRef};
 
 /// Estimated memory of the expiry index per key: two words in a B-tree that is two thirds full.
 const EXPIRY_INDEX_BYTES: usize = 24;
@@ -146,6 +145,7 @@ impl Table {
     /// Returns the memory used by entries, segments, directory and (estimated) expiry index in
     /// bytes.
     #[must_use]
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.heap_bytes + self.overhead_bytes()
     }
@@ -166,6 +166,7 @@ impl Table {
 
     /// Returns the hash of `key` in this table.
     #[must_use]
+    #[inline]
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         KeyHash::of(key, self.seed)
     }
@@ -182,85 +183,6 @@ impl Table {
     pub(crate) fn locate(&self, key: &[u8]) -> (&Segment, KeyHash) {
         let hash = self.hash(key);
         (&self.segments[self.segment_index(hash)], hash)
-    }
-
-    /// Sets `key`, replacing an existing value; true if the key is new.
-    pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry, stamp: Stamp) -> bool {
-        let hash = self.hash(key);
-        let index = self.segment_index(hash);
-        let segment = Self::unshare(&mut self.segments[index]);
-        if let Some(entry) = segment.get_mut(hash, key) {
-            let before = (entry.memory_bytes(), entry.expires_at_ms());
-            let expires_at_ms = expiry.resolve(before.1);
-            if entry.is_heavy() {
-                self.discarded.push(entry.clone());
-            }
-            let from_ms = entry.next_field_expiry_ms();
-            entry.replace(value, expires_at_ms, stamp);
-            let to_ms = entry.next_field_expiry_ms();
-            self.heap_bytes = self.heap_bytes - before.0 + entry.memory_bytes();
-            self.move_field_expiry(hash, from_ms, to_ms);
-            self.move_expiry(hash, before.1, expires_at_ms);
-            return false;
-        }
-        self.insert_new(hash, Entry::new(key, value, expiry.resolve(None), stamp));
-        true
-    }
-
-    /// Adds an entry, which may be shared. Its key must not exist yet.
-    pub fn insert(&mut self, entry: Entry) {
-        self.insert_new(self.hash(entry.key()), entry);
-    }
-
-    /// Changes the expiry of `key`; false if the key does not exist.
-    pub fn set_expiry(&mut self, key: &[u8], expires_at_ms: Option<i64>, stamp: Stamp) -> bool {
-        let hash = self.hash(key);
-        let index = self.segment_index(hash);
-        let segment = Self::unshare(&mut self.segments[index]);
-        let Some(entry) = segment.get_mut(hash, key) else {
-            return false;
-        };
-        let before = (entry.memory_bytes(), entry.expires_at_ms());
-        let held = entry.clone();
-        entry.replace(NewValue::Same(&held), expires_at_ms, stamp);
-        self.heap_bytes = self.heap_bytes - before.0 + entry.memory_bytes();
-        self.move_expiry(hash, before.1, expires_at_ms);
-        true
-    }
-
-    /// Edits the object of `key` in place if `accepts` holds for it. `change` also returns whether
-    /// it has changed anything; only then does the entry get the new version. The access is
-    /// recorded either way.
-    pub fn edit<R>(
-        &mut self,
-        key: &[u8],
-        version: u32,
-        clock: &AccessClock,
-        accepts: impl FnOnce(&Object) -> bool,
-        change: impl FnOnce(&mut Object) -> (R, bool),
-    ) -> Edit<R> {
-        let hash = self.hash(key);
-        let index = self.segment_index(hash);
-        let Some(entry) = Self::unshare(&mut self.segments[index]).get_mut(hash, key) else {
-            return Edit::Absent;
-        };
-        if !matches!(entry.value(), ValueRef::Object(object) if accepts(object)) {
-            return Edit::Refused;
-        }
-        clock.touch(entry);
-        let (before, from_ms) = (entry.memory_bytes(), entry.next_field_expiry_ms());
-        let (result, changed) = change(
-            entry
-                .object_mut()
-                .expect("the value was just found to be an object"),
-        );
-        if changed {
-            entry.set_version(version);
-        }
-        self.heap_bytes = self.heap_bytes - before + entry.memory_bytes();
-        let to_ms = entry.next_field_expiry_ms();
-        self.move_field_expiry(hash, from_ms, to_ms);
-        Edit::Done(result)
     }
 
     /// Removes the entry of `key` and returns it.
@@ -298,7 +220,11 @@ impl Table {
             if at_ms >= now_ms {
                 return removed;
             }
-            match self.take(hash, |entry| entry.expires_at_ms() == Some(at_ms)) {
+            let seed = self.seed;
+            let is_due = |entry: &Entry| {
+                entry.expires_at_ms() == Some(at_ms) && KeyHash::of(entry.key(), seed) == hash
+            };
+            match self.take(hash, is_due) {
                 Some(entry) => {
                     gone(&entry);
                     if entry.is_heavy() {
@@ -320,6 +246,7 @@ impl Table {
 
     /// Returns when the next key expires.
     #[must_use]
+    #[inline]
     pub fn next_expiry_ms(&self) -> Option<i64> {
         self.expiries.first().map(|&(at_ms, _)| at_ms)
     }
@@ -370,12 +297,14 @@ impl Table {
         assert_eq!(self.expiry_sum_ms, sum_ms);
     }
 
+    #[inline]
     fn overhead_bytes(&self) -> usize {
         self.directory.capacity() * size_of::<u32>()
             + self.segments.capacity() * size_of::<Arc<Segment>>()
             + (self.expiries.len() + self.field_expiries.len()) * EXPIRY_INDEX_BYTES
     }
 
+    #[inline]
     fn segment_index(&self, hash: KeyHash) -> usize {
         // Two shifts, because a shift by 64 (for depth 0) is undefined.
         self.directory[(hash.0 >> 1 >> (63 - self.depth)) as usize] as usize
@@ -386,6 +315,7 @@ impl Table {
     }
 
     /// Copies a segment before it is written if a checkpoint shares it.
+    #[inline]
     fn unshare(segment: &mut Arc<Segment>) -> &mut Segment {
         if Arc::strong_count(segment) > 1 {
             segment.prefetch_all();
@@ -423,10 +353,14 @@ impl Table {
         Some(entry)
     }
 
+    #[inline]
     fn move_expiry(&mut self, hash: KeyHash, from_ms: Option<i64>, to_ms: Option<i64>) {
-        if from_ms == to_ms {
-            return;
+        if from_ms != to_ms {
+            self.reindex(hash, from_ms, to_ms);
         }
+    }
+
+    fn reindex(&mut self, hash: KeyHash, from_ms: Option<i64>, to_ms: Option<i64>) {
         if let Some(at_ms) = from_ms {
             self.unindex(at_ms, hash);
         }

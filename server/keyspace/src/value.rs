@@ -1,13 +1,16 @@
 //! The values that a key can hold.
 //!
-//! Small strings and integers are stored inside the [`Entry`](super::Entry) itself; everything else
-//! is an [`Object`] behind an `Arc`, so that a checkpoint that shares an entry does not copy a
-//! large value. This module knows no commands: it only defines the representations, their names in
-//! Redis, and their memory use.
+//! Integers and small strings, hashes and sorted sets are stored inside the [`Entry`](super::Entry)
+//! itself; everything else is an [`Object`] behind an `Arc`, so that a checkpoint that shares an
+//! entry does not copy a large value. This module knows no commands: it only defines the
+//! representations, their names in Redis, and their memory use.
 
 use std::mem::size_of;
 
-use super::{Elements, Hash, List, Restore, Set, SortedSet, Stream, parse_canonical_int};
+use super::{
+    Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
+    parse_canonical_int,
+};
 
 /// Maximum length of a string stored inside its entry, in bytes. Longer ones become an
 /// [`Object::String`].
@@ -23,7 +26,7 @@ const HEAVY_ELEMENTS: usize = 4096;
 /// The same limit for the pieces of a stream, each of which has up to a hundred entries.
 const HEAVY_PIECES: usize = 64;
 
-/// A value that is too large or too complex to be stored inside its entry.
+/// A value other than a number or a short string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
     /// A string that is long, or was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare
@@ -53,26 +56,18 @@ pub struct Fenced {
 }
 
 impl Object {
-    /// Returns the bytes, if the object is a string.
+    /// Returns the object for reading.
     #[must_use]
-    pub fn as_string(&self) -> Option<&[u8]> {
+    #[inline]
+    pub fn view(&self) -> ObjectRef<'_> {
         match self {
-            Self::String(bytes) => Some(bytes),
-            Self::Fenced(fenced) => Some(&fenced.value),
-            _ => None,
-        }
-    }
-
-    /// Returns the value as a collection of elements; `None` for a string.
-    #[must_use]
-    pub fn elements(&self) -> Option<&dyn Elements> {
-        match self {
-            Self::String(_) | Self::Fenced(_) => None,
-            Self::List(list) => Some(list),
-            Self::Set(set) => Some(set),
-            Self::Hash(hash) => Some(hash),
-            Self::SortedSet(set) => Some(set),
-            Self::Stream(stream) => Some(stream),
+            Self::String(bytes) => ObjectRef::String(bytes),
+            Self::Fenced(fenced) => ObjectRef::Fenced(fenced),
+            Self::List(list) => ObjectRef::List(list),
+            Self::Set(set) => ObjectRef::Set(set),
+            Self::Hash(hash) => ObjectRef::Hash(hash.view()),
+            Self::SortedSet(set) => ObjectRef::SortedSet(set.view()),
+            Self::Stream(stream) => ObjectRef::Stream(stream),
         }
     }
 
@@ -83,7 +78,8 @@ impl Object {
             Self::Stream(_) => HEAVY_PIECES,
             _ => HEAVY_ELEMENTS,
         };
-        self.elements()
+        self.view()
+            .elements()
             .is_some_and(|elements| elements.len() > most)
     }
 
@@ -106,10 +102,50 @@ impl Object {
     }
 }
 
+/// An [`Object`] for reading, whether it has an allocation of its own or is embedded in an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectRef<'a> {
+    String(&'a [u8]),
+    Fenced(&'a Fenced),
+    List(&'a List),
+    Set(&'a Set),
+    Hash(HashRef<'a>),
+    SortedSet(SortedSetRef<'a>),
+    Stream(&'a Stream),
+}
+
+impl<'a> ObjectRef<'a> {
+    /// Returns the bytes, if the object is a string.
+    #[must_use]
+    pub fn as_string(self) -> Option<&'a [u8]> {
+        match self {
+            Self::String(bytes) => Some(bytes),
+            Self::Fenced(fenced) => Some(&fenced.value),
+            _ => None,
+        }
+    }
+
+    /// Returns the value as a collection of elements; `None` for a string.
+    #[must_use]
+    pub fn elements(&self) -> Option<&dyn Elements> {
+        match self {
+            Self::String(_) | Self::Fenced(_) => None,
+            Self::List(list) => Some(*list),
+            Self::Set(set) => Some(*set),
+            Self::Hash(hash) => Some(hash),
+            Self::SortedSet(set) => Some(set),
+            Self::Stream(stream) => Some(*stream),
+        }
+    }
+}
+
 /// A type of values. `default` returns an empty value in the representation of a new key.
 pub trait Aggregate: Elements + Restore + Clone + Default {
+    /// A value of this type for reading.
+    type Ref<'a>;
+
     /// Returns the value in `object`, if it is of this type.
-    fn of(object: &Object) -> Option<&Self>;
+    fn of(object: ObjectRef<'_>) -> Option<Self::Ref<'_>>;
 
     /// Returns the value in `object` for editing, if it is of this type.
     fn of_mut(object: &mut Object) -> Option<&mut Self>;
@@ -120,15 +156,19 @@ pub trait Aggregate: Elements + Restore + Clone + Default {
 
 /// Implements [`Aggregate`] for types that are also the names of their variants of [`Object`].
 macro_rules! aggregates {
-    ($($variant:ident),*) => {$(
+    ($($variant:ident: $view:ty),*) => {$(
         impl Aggregate for $variant {
-            fn of(object: &Object) -> Option<&Self> {
+            type Ref<'a> = $view;
+
+            #[inline]
+            fn of(object: ObjectRef<'_>) -> Option<Self::Ref<'_>> {
                 match object {
-                    Object::$variant(held) => Some(held),
+                    ObjectRef::$variant(held) => Some(held),
                     _ => None,
                 }
             }
 
+            #[inline]
             fn of_mut(object: &mut Object) -> Option<&mut Self> {
                 match object {
                     Object::$variant(held) => Some(held),
@@ -142,7 +182,13 @@ macro_rules! aggregates {
         }
     )*};
 }
-aggregates!(List, Set, Hash, SortedSet, Stream);
+aggregates!(
+    List: &'a List,
+    Set: &'a Set,
+    Hash: HashRef<'a>,
+    SortedSet: SortedSetRef<'a>,
+    Stream: &'a Stream
+);
 
 /// A borrowed view of an entry's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,13 +198,13 @@ pub enum ValueRef<'a> {
     /// A string stored in the entry.
     String(&'a [u8]),
     /// Anything else.
-    Object(&'a Object),
+    Object(ObjectRef<'a>),
 }
 
-impl<'a> ValueRef<'a> {
+impl ValueRef<'_> {
     /// Returns the value as a collection of elements; `None` for a string.
     #[must_use]
-    pub fn elements(&self) -> Option<&'a dyn Elements> {
+    pub fn elements(&self) -> Option<&dyn Elements> {
         match self {
             Self::Object(object) => object.elements(),
             Self::Int(_) | Self::String(_) => None,
@@ -170,12 +216,12 @@ impl<'a> ValueRef<'a> {
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Int(_) | Self::String(_) => "string",
-            Self::Object(Object::String(_) | Object::Fenced(_)) => "string",
-            Self::Object(Object::List(_)) => "list",
-            Self::Object(Object::Set(_)) => "set",
-            Self::Object(Object::Hash(_)) => "hash",
-            Self::Object(Object::SortedSet(_)) => "zset",
-            Self::Object(Object::Stream(_)) => "stream",
+            Self::Object(ObjectRef::String(_) | ObjectRef::Fenced(_)) => "string",
+            Self::Object(ObjectRef::List(_)) => "list",
+            Self::Object(ObjectRef::Set(_)) => "set",
+            Self::Object(ObjectRef::Hash(_)) => "hash",
+            Self::Object(ObjectRef::SortedSet(_)) => "zset",
+            Self::Object(ObjectRef::Stream(_)) => "stream",
         }
     }
 
@@ -186,7 +232,9 @@ impl<'a> ValueRef<'a> {
             Self::Int(_) => "int",
             Self::String(bytes) if bytes.len() <= EMBSTR_MAX_BYTES => "embstr",
             Self::String(_) => "raw",
-            Self::Object(Object::Fenced(fenced)) => NewValue::from_bytes(&fenced.value).encoding(),
+            Self::Object(ObjectRef::Fenced(fenced)) => {
+                NewValue::from_bytes(&fenced.value).encoding()
+            }
             Self::Object(object) => object.elements().map_or("raw", Elements::encoding),
         }
     }
@@ -218,7 +266,7 @@ impl<'a> NewValue<'a> {
         match self {
             Self::Int(number) => ValueRef::Int(*number).encoding(),
             Self::String(bytes) => ValueRef::String(bytes).encoding(),
-            Self::Object(object) => ValueRef::Object(object).encoding(),
+            Self::Object(object) => ValueRef::Object(object.view()).encoding(),
             Self::Same(entry) => entry.value().encoding(),
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::hash_map::{DefaultHasher, Entry};
 use std::hash::{Hash, Hasher};
 
-use bailiwick_keyspace::{Object, ValueRef};
+use bailiwick_keyspace::{ObjectRef, ValueRef};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
@@ -119,7 +119,7 @@ fn digest(state: &State) -> u64 {
             match entry.value() {
                 ValueRef::Int(number) => number.hash(&mut hasher),
                 ValueRef::String(bytes) => hash_value(bytes, &mut hasher),
-                ValueRef::Object(Object::String(bytes)) => hash_value(bytes, &mut hasher),
+                ValueRef::Object(ObjectRef::String(bytes)) => hash_value(bytes, &mut hasher),
                 ValueRef::Object(object) => {
                     let elements = object.elements().expect("all but strings have elements");
                     elements.encoding().hash(&mut hasher);

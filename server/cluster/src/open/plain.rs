@@ -1,7 +1,8 @@
 //! Conversion between the values of groups and those of open prefixes, for moves and for DUMP.
 
 use bailiwick_keyspace::{
-    Elements, Entry, Hash, Layout, Member, NewValue, Object, Set, SortedSet, Stamp, ValueRef,
+    Elements, Entry, Hash, Layout, Member, NewValue, Object, ObjectRef, Set, SortedSet, Stamp,
+    ValueRef,
 };
 use bailiwick_open::{PlainKey, PlainValue};
 use bailiwick_state_machine::commands::CommandError;
@@ -17,28 +18,28 @@ pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, Com
     let value = match entry.value() {
         ValueRef::Int(number) => PlainValue::String(number.to_string().into_bytes()),
         ValueRef::String(bytes) => PlainValue::String(bytes.to_vec()),
-        ValueRef::Object(Object::String(bytes)) => PlainValue::String(bytes.clone()),
-        ValueRef::Object(Object::Set(set)) => PlainValue::Set(
+        ValueRef::Object(ObjectRef::String(bytes)) => PlainValue::String(bytes.to_vec()),
+        ValueRef::Object(ObjectRef::Set(set)) => PlainValue::Set(
             set.iter_from(0)
                 .map(|member| member.with_bytes(<[u8]>::to_vec))
                 .collect(),
         ),
-        ValueRef::Object(Object::Hash(hash)) if hash.next_expiry_ms().is_some() => {
+        ValueRef::Object(ObjectRef::Hash(hash)) if hash.next_expiry_ms().is_some() => {
             return Err(refused("hash with expiring fields"));
         }
-        ValueRef::Object(Object::Hash(hash)) => {
+        ValueRef::Object(ObjectRef::Hash(hash)) => {
             let mut pairs = Vec::new();
             hash.visit_pairs(0, hash.len(), |field, value| {
                 pairs.push((field.to_vec(), value.to_vec()))
             });
             PlainValue::Hash(pairs)
         }
-        ValueRef::Object(Object::SortedSet(set)) => PlainValue::SortedSet(
+        ValueRef::Object(ObjectRef::SortedSet(set)) => PlainValue::SortedSet(
             set.iter()
                 .map(|(member, score)| (member.to_vec(), score))
                 .collect(),
         ),
-        ValueRef::Object(Object::Fenced(_)) => return Err(refused("lock with a fencing token")),
+        ValueRef::Object(ObjectRef::Fenced(_)) => return Err(refused("lock with a fencing token")),
         other => return Err(refused(other.type_name())),
     };
     Ok(PlainKey {

@@ -14,6 +14,7 @@ pub(crate) struct Totals {
 
 impl Keyspace {
     /// Changes a key's table in a partition, creating the table if needed.
+    #[inline]
     pub(super) fn change_in<R>(
         &mut self,
         slot: usize,
@@ -32,6 +33,7 @@ impl Keyspace {
 
     /// Changes a key's table in a partition, if the table exists. The caller decides whether the
     /// key's waiters are notified.
+    #[inline]
     pub(super) fn change_present<R>(
         &mut self,
         slot: usize,
@@ -75,6 +77,7 @@ impl Keyspace {
     }
 
     /// Changes a key's table, if it exists.
+    #[inline]
     pub(super) fn change<R>(
         &mut self,
         database: usize,
@@ -86,6 +89,7 @@ impl Keyspace {
     }
 
     /// Changes a table and updates the totals.
+    #[inline]
     pub(super) fn change_table<R>(
         &mut self,
         slot: usize,

@@ -9,6 +9,7 @@
 //! partitions come and go in `partitions`.
 
 mod change;
+mod edit;
 mod field_expiries;
 mod partitions;
 mod undo;
@@ -20,8 +21,8 @@ pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    AccessClock, Awaited, Edit, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, Object,
-    PrefixMap, Stamp, Table, Thresholds, Visibility,
+    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, Stamp, Table,
+    Thresholds, Visibility,
 };
 use change::Totals;
 use undo::Undo;
@@ -151,6 +152,7 @@ impl Keyspace {
 
     /// Returns the entry of `key` unless it has expired at `now_ms`.
     #[must_use]
+    #[inline]
     pub fn get(&self, database: usize, key: &[u8], now_ms: i64) -> Option<&Entry> {
         self.entry(database, key)
             .filter(|entry| !entry.is_expired(now_ms) || self.ignores_expiry)
@@ -158,6 +160,7 @@ impl Keyspace {
 
     /// Returns the entry of `key`, expired or not.
     #[must_use]
+    #[inline]
     pub fn entry(&self, database: usize, key: &[u8]) -> Option<&Entry> {
         self.table_of(database, key)?.get(key)
     }
@@ -201,32 +204,6 @@ impl Keyspace {
         let stamp = self.stamp(access);
         let set = self.change(database, key, |table| table.set_expiry(key, at_ms, stamp));
         set.unwrap_or(false)
-    }
-
-    /// Edits the object of `key` in place if `accepts` holds for it, which counts as an access.
-    /// `change` also returns whether it has changed anything; if not, WATCH does not notice.
-    pub fn edit<R>(
-        &mut self,
-        database: usize,
-        key: &[u8],
-        clock: &AccessClock,
-        accepts: impl FnOnce(&Object) -> bool,
-        change: impl FnOnce(&mut Object) -> (R, bool),
-    ) -> Edit<R> {
-        let version = self.version.wrapping_add(1);
-        let mut has_changed = false;
-        let edit = self.change(database, key, |table| {
-            table.edit(key, version, clock, accepts, |object| {
-                let (result, changed) = change(object);
-                has_changed = changed;
-                (result, changed)
-            })
-        });
-        if has_changed {
-            self.version = version;
-            self.awaited.note_change(database, key);
-        }
-        edit.unwrap_or(Edit::Absent)
     }
 
     /// Removes `key`, expired or not, and returns its entry for inspection; dropping it is cheap.
@@ -297,6 +274,7 @@ impl Keyspace {
     }
 
     /// Removes `key` if it has expired, and returns its entry for inspection.
+    #[inline]
     pub fn remove_if_expired(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<Entry> {
         let table = self.table_of(database, key)?;
         // Most tables have nothing that has expired, which is cheaper to check.

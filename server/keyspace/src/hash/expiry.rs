@@ -2,19 +2,20 @@
 //!
 //! A small hash looks through its fields, as it does for everything. A large one asks its index.
 
+use super::view::{FieldsRef, HashRef};
 use super::{Fields, Hash, HashField, small};
 use crate::Elements;
 use crate::packed::Packed;
 
-impl Hash {
+impl<'a> HashRef<'a> {
     /// Returns a field unless it has expired at `now_ms`.
     #[must_use]
-    pub fn live_field(&self, name: &[u8], now_ms: i64) -> Option<HashField<'_>> {
+    pub fn live_field(self, name: &[u8], now_ms: i64) -> Option<HashField<'a>> {
         self.field(name).filter(|field| !field.is_expired(now_ms))
     }
 
     /// Calls `visit` with all fields that have not expired at `now_ms`.
-    pub fn visit_live<'a>(&'a self, now_ms: i64, mut visit: impl FnMut(HashField<'a>)) {
+    pub fn visit_live(self, now_ms: i64, mut visit: impl FnMut(HashField<'a>)) {
         self.visit_fields(0, usize::MAX, |field| {
             if !field.is_expired(now_ms) {
                 visit(field);
@@ -24,31 +25,31 @@ impl Hash {
 
     /// Counts the fields that have not expired at `now_ms`.
     #[must_use]
-    pub fn live_len(&self, now_ms: i64) -> usize {
+    pub fn live_len(self, now_ms: i64) -> usize {
         self.len() - self.expired_len(now_ms)
     }
 
     /// Counts the fields that have expired at `now_ms` and are still to be removed.
     #[must_use]
-    pub fn expired_len(&self, now_ms: i64) -> usize {
-        match &self.0 {
-            Fields::Packed(_) => 0,
-            Fields::Expiring(packed) => small::expiring(packed)
+    pub fn expired_len(self, now_ms: i64) -> usize {
+        match self.0 {
+            FieldsRef::Packed(_) => 0,
+            FieldsRef::Expiring(packed) => small::expiring(packed)
                 .filter(|field| field.is_expired(now_ms))
                 .count(),
-            Fields::Large(large) => large.expiries.count_before(now_ms),
+            FieldsRef::Large(large) => large.expiries.count_before(now_ms),
         }
     }
 
     /// Whether all fields have expired at `now_ms`.
     #[must_use]
-    pub fn is_expired(&self, now_ms: i64) -> bool {
-        match &self.0 {
-            Fields::Packed(_) => false,
-            Fields::Expiring(packed) => {
+    pub fn is_expired(self, now_ms: i64) -> bool {
+        match self.0 {
+            FieldsRef::Packed(_) => false,
+            FieldsRef::Expiring(packed) => {
                 small::expiring(packed).all(|field| field.is_expired(now_ms))
             }
-            Fields::Large(large) => {
+            FieldsRef::Large(large) => {
                 large.expiries.len() == large.tree.len() && large.expiries.last_ms() < Some(now_ms)
             }
         }
@@ -56,16 +57,18 @@ impl Hash {
 
     /// Returns the earliest expiry of a field, which may have passed.
     #[must_use]
-    pub fn next_expiry_ms(&self) -> Option<i64> {
-        match &self.0 {
-            Fields::Packed(_) => None,
-            Fields::Expiring(packed) => small::expiring(packed)
+    pub fn next_expiry_ms(self) -> Option<i64> {
+        match self.0 {
+            FieldsRef::Packed(_) => None,
+            FieldsRef::Expiring(packed) => small::expiring(packed)
                 .filter_map(|field| field.expires_at_ms)
                 .min(),
-            Fields::Large(large) => large.expiries.first().map(|(at_ms, _)| at_ms),
+            FieldsRef::Large(large) => large.expiries.first().map(|(at_ms, _)| at_ms),
         }
     }
+}
 
+impl Hash {
     /// Removes fields that have expired at `now_ms` and passes their names to `gone`: all of a
     /// small hash, up to `limit` of a large one. Returns the number of fields that it looked at.
     pub fn remove_expired(
@@ -79,7 +82,7 @@ impl Hash {
             Fields::Packed(_) => 0,
             Fields::Expiring(packed) => {
                 let mut left = Packed::default();
-                for field in small::expiring(packed) {
+                for field in small::expiring(packed.view()) {
                     match field.is_expired(now_ms) {
                         true => gone(field.name),
                         false => small::push_expiring(&mut left, field),

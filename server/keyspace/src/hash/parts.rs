@@ -4,6 +4,7 @@
 //! is followed by the field's expiry, in the same part.
 
 use super::large::LargeHash;
+use super::view::{FieldsRef, HashRef};
 use super::{Fields, Hash, HashField, max_fields, small};
 use crate::packed::{Packed, Parts};
 use crate::{Elements, Layout, Restore, Threshold, field_expiry};
@@ -13,28 +14,29 @@ const LARGE: u8 = 1;
 const PACKED_EXPIRING: u8 = 2;
 const LARGE_EXPIRING: u8 = 3;
 
-impl Elements for Hash {
+impl Elements for HashRef<'_> {
+    #[inline]
     fn len(&self) -> usize {
         match &self.0 {
-            Fields::Packed(packed) => packed.len() / 2,
-            Fields::Expiring(packed) => packed.len() / 2,
-            Fields::Large(large) => large.tree.len(),
+            FieldsRef::Packed(packed) => packed.len() / 2,
+            FieldsRef::Expiring(packed) => packed.len() / 2,
+            FieldsRef::Large(large) => large.tree.len(),
         }
     }
 
     fn encoding(&self) -> &'static str {
         match &self.0 {
-            Fields::Packed(_) => "listpack",
-            Fields::Expiring(_) => "listpackex",
-            Fields::Large(_) => "hashtable",
+            FieldsRef::Packed(_) => "listpack",
+            FieldsRef::Expiring(_) => "listpackex",
+            FieldsRef::Large(_) => "hashtable",
         }
     }
 
     fn heap_bytes(&self) -> usize {
         match &self.0 {
-            Fields::Packed(packed) => packed.heap_bytes(),
-            Fields::Expiring(packed) => packed.heap_bytes(),
-            Fields::Large(large) => {
+            FieldsRef::Packed(packed) => packed.bytes.len(),
+            FieldsRef::Expiring(packed) => packed.bytes.len(),
+            FieldsRef::Large(large) => {
                 size_of::<LargeHash>() + large.tree.heap_bytes() + large.expiries.heap_bytes()
             }
         }
@@ -42,15 +44,15 @@ impl Elements for Hash {
 
     fn representation(&self) -> u8 {
         match &self.0 {
-            Fields::Packed(_) => PACKED,
-            Fields::Expiring(_) => PACKED_EXPIRING,
-            Fields::Large(large) if large.expiries.len() == 0 => LARGE,
-            Fields::Large(_) => LARGE_EXPIRING,
+            FieldsRef::Packed(_) => PACKED,
+            FieldsRef::Expiring(_) => PACKED_EXPIRING,
+            FieldsRef::Large(large) if large.expiries.len() == 0 => LARGE,
+            FieldsRef::Large(_) => LARGE_EXPIRING,
         }
     }
 
     fn hash_ordered(&self) -> Option<usize> {
-        matches!(self.0, Fields::Large(_)).then_some(2)
+        matches!(self.0, FieldsRef::Large(_)).then_some(2)
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
@@ -62,6 +64,36 @@ impl Elements for Hash {
                 false => visit(field.value),
             }
         });
+    }
+}
+
+impl Elements for Hash {
+    #[inline]
+    fn len(&self) -> usize {
+        self.view().len()
+    }
+
+    fn encoding(&self) -> &'static str {
+        self.view().encoding()
+    }
+
+    fn heap_bytes(&self) -> usize {
+        match &self.0 {
+            Fields::Packed(packed) => packed.heap_bytes(),
+            _ => self.view().heap_bytes(),
+        }
+    }
+
+    fn representation(&self) -> u8 {
+        self.view().representation()
+    }
+
+    fn hash_ordered(&self) -> Option<usize> {
+        self.view().hash_ordered()
+    }
+
+    fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
+        self.view().visit(from, count, visit);
     }
 }
 
@@ -82,7 +114,7 @@ impl Restore for Hash {
             _ if *layout != Layout::of_anything(layout.seed) => return None,
             PACKED_EXPIRING => {
                 Fields::Expiring(packed().map(Packed::into_tight).filter(|packed| {
-                    small::plain(packed).all(|stored| field_expiry::is_valid(stored.value))
+                    small::plain(packed.view()).all(|stored| field_expiry::is_valid(stored.value))
                 })?)
             }
             LARGE_EXPIRING => restore_large(parts, layout.seed, true)?,

@@ -1,22 +1,18 @@
 //! The representations of a small hash: names and values in turn. Once a field has had an expiry,
 //! every value ends with one.
 
-use std::ops::Deref;
-
 use super::HashField;
-use crate::field_expiry;
-use crate::packed::{Packed, TightPacked};
+use crate::packed::{Packed, PackedRef};
+use crate::{embedded, field_expiry};
 
 /// Returns the fields of a hash without expiries.
-pub(super) fn plain(
-    packed: &Packed<impl Deref<Target = [u8]>>,
-) -> impl Iterator<Item = HashField<'_>> {
+pub(super) fn plain(packed: PackedRef<'_>) -> impl Iterator<Item = HashField<'_>> {
     let mut parts = packed.iter();
     std::iter::from_fn(move || Some(HashField::new(parts.next()?, parts.next()?, None)))
 }
 
 /// Returns the fields of a hash with expiries.
-pub(super) fn expiring(packed: &TightPacked) -> impl Iterator<Item = HashField<'_>> {
+pub(super) fn expiring(packed: PackedRef<'_>) -> impl Iterator<Item = HashField<'_>> {
     plain(packed).map(|stored| decode(stored.name, stored.value))
 }
 
@@ -38,29 +34,31 @@ pub(super) fn push_expiring(packed: &mut Packed, field: HashField<'_>) {
 }
 
 /// Returns a name and what is stored under it.
-pub(super) fn get<'a>(
-    packed: &'a Packed<impl Deref<Target = [u8]>>,
-    name: &[u8],
-) -> Option<(&'a [u8], &'a [u8])> {
+pub(super) fn get<'a>(packed: PackedRef<'a>, name: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
     let place = packed.find(name, 2)?;
     Some((packed.at(place), packed.at(packed.behind(place))))
 }
 
 /// Stores bytes under a name; true if the name is new.
 pub(super) fn put(packed: &mut Packed, name: &[u8], stored: &[u8]) -> bool {
-    let found = packed.find(name, 2);
+    let found = packed.view().find(name, 2);
     match found {
-        Some(place) => packed.replace(packed.behind(place), stored),
+        Some(place) => packed.replace(packed.view().behind(place), stored),
         None => {
             packed.push(name);
             packed.push(stored);
         }
     }
+    embedded::shrink(&mut packed.bytes);
     found.is_none()
 }
 
 /// Removes a name and what is stored under it; false if it does not exist.
 pub(super) fn remove(packed: &mut Packed, name: &[u8]) -> bool {
-    let found = packed.find(name, 2);
-    found.map(|place| packed.remove(place, 2)).is_some()
+    let Some(place) = packed.view().find(name, 2) else {
+        return false;
+    };
+    packed.remove(place, 2);
+    embedded::shrink(&mut packed.bytes);
+    true
 }

@@ -14,7 +14,7 @@ const LAYOUT: Layout = Layout::new(11);
 
 fn content(hash: &Hash) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut pairs = BTreeMap::new();
-    hash.visit_pairs(0, hash.len(), |field, value| {
+    hash.view().visit_pairs(0, hash.len(), |field, value| {
         assert!(pairs.insert(field.to_vec(), value.to_vec()).is_none());
     });
     pairs
@@ -47,7 +47,7 @@ proptest! {
             } else {
                 let is_new = model.insert(field.clone(), value.clone()).is_none();
                 prop_assert_eq!(hash.set(&field, &value, &LAYOUT), is_new);
-                prop_assert_eq!(hash.get(&field), Some(&value[..]));
+                prop_assert_eq!(hash.view().get(&field), Some(&value[..]));
             }
             if at % 300 == 7 {
                 prop_assert_eq!(&content(&older), &older_model);
@@ -84,7 +84,7 @@ fn a_scan_returns_every_field_that_is_there_throughout_once() {
     }
     let (mut seen, mut cursor, mut round) = (BTreeMap::new(), 0, 0);
     loop {
-        cursor = hash.scan(cursor, 17, |field| {
+        cursor = hash.view().scan(cursor, 17, |field| {
             *seen.entry(field.name.to_vec()).or_insert(0) += 1;
         });
         if cursor == 0 {
@@ -130,7 +130,11 @@ fn hashes_take_little_memory() {
             &LAYOUT,
         );
     }
-    assert!(small.heap_bytes() <= 384, "{}", small.heap_bytes());
+    assert!(
+        small.view().heap_bytes() <= 384,
+        "{}",
+        small.view().heap_bytes()
+    );
     let mut large = Hash::default();
     for number in 0..100_000 {
         large.set(

@@ -1,7 +1,10 @@
 //! A leaf of a hash tree: a few dozen records in one block of memory.
 
+use super::interpolation::Fraction;
+use crate::cache::{LINE_BYTES, prefetch_line};
 use crate::field_expiry::{self, EXPIRY_BYTES};
 use crate::packed;
+use crate::same_bytes::same_bytes;
 
 /// Maximum number of records; a leaf with more is split.
 const MAX_RECORDS: usize = 64;
@@ -71,6 +74,7 @@ impl Leaf {
         self.heads[at].hash()
     }
 
+    #[inline]
     pub(super) fn record(&self, at: usize, with_values: bool) -> Record<'_> {
         let mut record = self.slice(at);
         if !with_values {
@@ -94,15 +98,26 @@ impl Leaf {
     }
 
     /// Returns the position of `key`, or the one where it would be inserted.
-    pub(super) fn find(&self, hash: u64, key: &[u8], with_values: bool) -> Result<usize, usize> {
-        let mut at = self.heads.partition_point(|head| head.hash() < hash);
+    pub(super) fn find(
+        &self,
+        hash: u64,
+        guess: Fraction,
+        key: &[u8],
+        with_values: bool,
+    ) -> Result<usize, usize> {
+        prefetch_around(&self.heads, guess);
+        prefetch_around(&self.bytes, guess);
+        let mut at = guess.partition_point(&self.heads, |head| head.hash() < hash);
         while at < self.heads.len() && self.heads[at].hash() == hash {
-            // Two keys with the same hash are rare.
-            match self.record(at, with_values).key.cmp(key) {
-                std::cmp::Ordering::Less => at += 1,
-                std::cmp::Ordering::Equal => return Ok(at),
-                std::cmp::Ordering::Greater => break,
+            let present = self.record(at, with_values).key;
+            if same_bytes(present, key) {
+                return Ok(at);
             }
+            // Two keys with the same hash are rare.
+            if present > key {
+                break;
+            }
+            at += 1;
         }
         Err(at)
     }
@@ -204,6 +219,9 @@ impl Leaf {
 
     /// Moves the bytes after a record, so that it has `new` bytes instead of `old`.
     fn resize_record(&mut self, at: usize, old: usize, new: usize) {
+        if new == old {
+            return;
+        }
         let end = self.start(at) + old;
         let len = self.bytes.len();
         if new > old {
@@ -233,6 +251,14 @@ impl Leaf {
             self.bytes[start..start + record.key.len()].copy_from_slice(record.key);
         }
     }
+}
+
+#[inline]
+fn prefetch_around<T>(items: &[T], guess: Fraction) {
+    let middle = items.as_ptr().wrapping_add(guess.of(items.len()));
+    prefetch_line(middle);
+    prefetch_line(middle.wrapping_byte_sub(LINE_BYTES));
+    prefetch_line(middle.wrapping_byte_add(LINE_BYTES));
 }
 
 /// Returns the length of the key with one more bit, which tells whether the record has an expiry.

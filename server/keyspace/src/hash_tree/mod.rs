@@ -14,6 +14,7 @@
 //! **Bounds.** A change moves at most the bytes of one leaf (a few kilobytes, or one long record),
 //! sometimes the pointers of a page, and once in some thousand changes the pointers to all pages.
 
+mod interpolation;
 mod leaf;
 mod page;
 #[cfg(test)]
@@ -21,6 +22,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use interpolation::Fraction;
 use leaf::Leaf;
 pub(super) use leaf::Record;
 use page::{LeafRef, Page};
@@ -228,12 +230,16 @@ impl HashTree {
     fn find(&self, key: &[u8]) -> RecordPosition {
         let hash = self.hash(key);
         let page = self.page_of(hash);
-        let leaves = &self.pages[page].page;
-        let leaf = leaves.index_of(hash);
+        let leaves = &self.pages[page].page.leaves;
+        let high = self.pages.get(page + 1).map_or(u64::MAX, |next| next.low);
+        let guess = Fraction::new(hash, self.pages[page].low, high);
+        let leaf = guess.partition_point(leaves, |leaf| leaf.low <= hash) - 1;
+        let high = leaves.get(leaf + 1).map_or(high, |next| next.low);
+        let guess = Fraction::new(hash, leaves[leaf].low, high);
         RecordPosition {
             page,
             leaf,
-            at: leaves.leaves[leaf].leaf.find(hash, key, self.with_values),
+            at: leaves[leaf].leaf.find(hash, guess, key, self.with_values),
             hash,
         }
     }

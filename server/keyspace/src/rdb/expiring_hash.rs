@@ -14,7 +14,7 @@ use super::listpack::elements;
 use super::output::{put_length, put_string};
 use super::{FIELD_EXPIRY_VERSION, VALKEY_VERSION, kind};
 use crate::list::Element;
-use crate::{FIELD_EXPIRY_MAX_MS, Hash, HashField, Layout};
+use crate::{FIELD_EXPIRY_MAX_MS, Hash, HashField, HashRef, Layout};
 
 /// Parses a hash of one of these types. Fields that have expired are included.
 pub(super) fn take(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Result<Hash, Stop> {
@@ -65,7 +65,7 @@ pub(super) fn take(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Result<H
 }
 
 /// Writes a type and the fields that have not expired at `now_ms`, as this version has them.
-pub(super) fn put(hash: &Hash, version: u16, now_ms: i64, out: &mut Vec<u8>) {
+pub(super) fn put(hash: HashRef<'_>, version: u16, now_ms: i64, out: &mut Vec<u8>) {
     let kind = match version {
         VALKEY_VERSION.. => kind::HASH_EXPIRING_PREVIEW,
         FIELD_EXPIRY_VERSION.. => kind::HASH_EXPIRING,

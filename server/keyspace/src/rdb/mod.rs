@@ -181,7 +181,7 @@ pub fn is_readable(version: u16) -> bool {
 #[must_use]
 pub fn value_of(object: &Object) -> Vec<u8> {
     let mut out = Vec::new();
-    write::put_value(ValueRef::Object(object), &mut out);
+    write::put_value(ValueRef::Object(object.view()), &mut out);
     out
 }
 

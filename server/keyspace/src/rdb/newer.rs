@@ -33,7 +33,7 @@ pub fn keep(kind: u8, value: &[u8], now_ms: i64) -> Result<Converted<'_>, Malfor
         kind::ARRAY => Ok(Converted::OfModule("array".to_owned())),
         kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING | kind::HASH_OF_VALKEY => {
             let hash = expiring_hash::take(kind, &mut input, &Layout::new(0));
-            hash.map(|hash| match hash.is_expired(now_ms) {
+            hash.map(|hash| match hash.view().is_expired(now_ms) {
                 true => Converted::Expired,
                 false => whole,
             })

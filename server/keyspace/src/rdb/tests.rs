@@ -6,8 +6,8 @@ use super::input::Input;
 use super::{RestoreError, Value, dump, kind, put_footer, read, restore, skip, stream};
 use crate::list::{End, PackLimit};
 use crate::{
-    Aggregate, Elements, Entry, Hash, Layout, List, Member, NewValue, Object, Set, SortedSet,
-    Stamp, ValueRef,
+    Aggregate, Elements, Entry, Hash, Layout, List, Member, NewValue, Object, ObjectRef, Set,
+    SortedSet, Stamp, ValueRef,
 };
 
 const LAYOUT: Layout = Layout::new(42);
@@ -130,7 +130,7 @@ fn content(value: ValueRef<'_>) -> Vec<Vec<u8>> {
         return vec![match value {
             ValueRef::Int(number) => number.to_string().into_bytes(),
             ValueRef::String(bytes) => bytes.to_vec(),
-            ValueRef::Object(Object::String(bytes)) => bytes.clone(),
+            ValueRef::Object(ObjectRef::String(bytes)) => bytes.to_vec(),
             ValueRef::Object(other) => panic!("{other:?} is no string"),
         }];
     };
@@ -147,7 +147,10 @@ fn every_value_comes_back_as_it_was() {
         let (was, is) = (sample.value(), back.value());
         assert_eq!(was.type_name(), is.type_name());
         assert_eq!(content(was), content(is));
-        if !matches!(was, ValueRef::Object(Object::String(_) | Object::Set(_))) {
+        if !matches!(
+            was,
+            ValueRef::Object(ObjectRef::String(_) | ObjectRef::Set(_))
+        ) {
             assert_eq!(was.encoding(), is.encoding(), "{was:?}");
         }
         let value = super::without_footer(&bytes).expect("a footer");
@@ -238,14 +241,17 @@ fn what_old_versions_wrote_is_read() {
     let Ok(Value::Object(Object::Hash(hash))) = of_kind(kind::HASH_ZIPLIST, &string(&block)) else {
         panic!("a hash")
     };
-    assert_eq!((hash.get(b"de"), hash.len()), (Some(&b"32767"[..]), 5));
+    assert_eq!(
+        (hash.view().get(b"de"), hash.len()),
+        (Some(&b"32767"[..]), 5)
+    );
 
     let map = b"\x02\x01a\x02\x03bcxxx\xfe\x01\0\0\0d\0\0\xff";
     let Ok(Value::Object(Object::Hash(hash))) = of_kind(kind::HASH_ZIPMAP, &string(map)) else {
         panic!("a hash")
     };
     assert_eq!(
-        (hash.get(b"a"), hash.get(b"d")),
+        (hash.view().get(b"a"), hash.view().get(b"d")),
         (Some(&b"bc"[..]), Some(&b""[..]))
     );
 
@@ -254,7 +260,10 @@ fn what_old_versions_wrote_is_read() {
     else {
         panic!("a sorted set")
     };
-    assert_eq!((set.score(b"a"), set.score(b"b")), (Some(1.5), Some(2.0)));
+    assert_eq!(
+        (set.view().score(b"a"), set.view().score(b"b")),
+        (Some(1.5), Some(2.0))
+    );
 
     let Ok(Value::Object(Object::SortedSet(set))) =
         of_kind(kind::ZSET, b"\x03\x01a\x0231\x01b\xfe\x01c\xff")
@@ -262,7 +271,7 @@ fn what_old_versions_wrote_is_read() {
         panic!("a sorted set")
     };
     assert_eq!(
-        (set.score(b"a"), set.score(b"b")),
+        (set.view().score(b"a"), set.view().score(b"b")),
         (Some(31.0), Some(f64::INFINITY))
     );
 }
@@ -270,7 +279,7 @@ fn what_old_versions_wrote_is_read() {
 #[test]
 fn the_representation_is_the_one_that_loading_in_redis_gives() {
     let encoding = |value| match value {
-        Ok(Value::Object(object)) => object.elements().expect("elements").encoding(),
+        Ok(Value::Object(object)) => object.view().elements().expect("elements").encoding(),
         other => panic!("{other:?}"),
     };
     // Numbers that once had a string among them, in the format of Redis 7.2.

@@ -3,7 +3,7 @@
 use super::listpack::{self, Writer};
 use super::output::{put_bytes, put_length, put_string};
 use super::{FIELD_EXPIRY_VERSION, expiring_hash, kind, old, stream, stream_value};
-use crate::{Elements, Hash, List, Member, Object, Set, SortedSet, ValueRef};
+use crate::{Elements, HashRef, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
 
 /// Format of a list node that is a listpack.
 const NODE_PACKED: u64 = 2;
@@ -22,20 +22,20 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut Vec<u8>) {
             out.push(kind::STRING);
             put_string(bytes, out);
         }
-        ValueRef::Object(Object::String(bytes)) => {
+        ValueRef::Object(ObjectRef::String(bytes)) => {
             out.push(kind::STRING);
             put_string(bytes, out);
         }
         // The token is only valid in this cluster.
-        ValueRef::Object(Object::Fenced(fenced)) => {
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => {
             out.push(kind::STRING);
             put_string(&fenced.value, out);
         }
-        ValueRef::Object(Object::List(list)) => put_list(list, out),
-        ValueRef::Object(Object::Set(set)) => put_set(set, out),
-        ValueRef::Object(Object::Hash(hash)) => put_hash(hash, out),
-        ValueRef::Object(Object::SortedSet(set)) => put_sorted_set(set, out),
-        ValueRef::Object(Object::Stream(value)) => {
+        ValueRef::Object(ObjectRef::List(list)) => put_list(list, out),
+        ValueRef::Object(ObjectRef::Set(set)) => put_set(set, out),
+        ValueRef::Object(ObjectRef::Hash(hash)) => put_hash(hash, out),
+        ValueRef::Object(ObjectRef::SortedSet(set)) => put_sorted_set(set, out),
+        ValueRef::Object(ObjectRef::Stream(value)) => {
             out.push(kind::STREAM_2);
             stream::put(&stream_value::to_plain(value), out);
         }
@@ -70,7 +70,7 @@ fn put_set(set: &Set, out: &mut Vec<u8>) {
     set.visit(0, set.len(), &mut |member| put_string(member, out));
 }
 
-fn put_hash(hash: &Hash, out: &mut Vec<u8>) {
+fn put_hash(hash: HashRef<'_>, out: &mut Vec<u8>) {
     if hash.next_expiry_ms().is_some() {
         // Expired fields are written with their times, so the reader hides them too.
         return expiring_hash::put(hash, FIELD_EXPIRY_VERSION, 0, out);
@@ -90,7 +90,7 @@ fn put_hash(hash: &Hash, out: &mut Vec<u8>) {
     hash.visit(0, hash.len(), &mut |part| put_string(part, out));
 }
 
-fn put_sorted_set(set: &SortedSet, out: &mut Vec<u8>) {
+fn put_sorted_set(set: SortedSetRef<'_>, out: &mut Vec<u8>) {
     if set.encoding() == "listpack" {
         let mut writer = Writer::default();
         for (member, score) in set.iter() {

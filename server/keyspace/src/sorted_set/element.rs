@@ -1,7 +1,5 @@
 //! [`ScoredMember`]: a member with its score, shared by the table and the tree of a large set.
 
-use std::cmp::Ordering;
-
 use super::Scored;
 use crate::{Entry, NewValue, Stamp, ValueRef};
 
@@ -21,7 +19,12 @@ impl ScoredMember {
     pub(super) fn new(member: &[u8], score: f64) -> Self {
         Self {
             score,
-            block: Entry::new(member, score_value(score), None, Stamp::default()),
+            block: Entry::new(
+                member,
+                NewValue::Int(score_bits(score)),
+                None,
+                Stamp::default(),
+            ),
         }
     }
 
@@ -42,21 +45,39 @@ impl ScoredMember {
     pub(super) fn scored(&self) -> Scored<'_> {
         (self.block.key(), self.score)
     }
-
-    /// Compares the element with a place.
-    pub(super) fn cmp(&self, (member, score): Scored<'_>) -> Ordering {
-        // `order` is not used here: it needs the member's bytes, and so the block, even if scores
-        // differ.
-        match self.score.partial_cmp(&score) {
-            Some(Ordering::Equal) | None => self.block.key().cmp(member),
-            Some(different) => different,
-        }
-    }
 }
 
-/// Returns the value of a block for this score.
-pub(super) fn score_value(score: f64) -> NewValue<'static> {
-    NewValue::Int(score.to_bits() as i64)
+/// Returns the number of ordered items whose elements are before a place.
+#[inline]
+pub(super) fn count_before<T>(
+    items: &[T],
+    element: impl Fn(&T) -> &ScoredMember,
+    (member, score): Scored<'_>,
+) -> usize {
+    let lower = count_leading(items, |item| element(item).score < score);
+    let rest = &items[lower..];
+    let is_tied = |item: &T| element(item).score == score;
+    if !rest.first().is_some_and(is_tied) {
+        return lower;
+    }
+    let tied = &rest[..count_leading(rest, is_tied)];
+    lower + tied.partition_point(|item| element(item).block.key() < member)
+}
+
+/// Like `partition_point`, in two rounds. The reads of a round do not depend on each other, so
+/// their cache misses overlap, unlike those of a binary search.
+#[inline]
+fn count_leading<T>(items: &[T], holds: impl Fn(&T) -> bool) -> usize {
+    const STRIDE: usize = 8;
+    let (chunks, _) = items.as_chunks::<STRIDE>();
+    let passed = STRIDE * chunks.iter().filter(|[.., last]| holds(last)).count();
+    let rest = &items[passed..items.len().min(passed + STRIDE - 1)];
+    passed + rest.iter().filter(|item| holds(item)).count()
+}
+
+/// Returns the number that a block holds for this score.
+pub(super) fn score_bits(score: f64) -> i64 {
+    score.to_bits() as i64
 }
 
 /// Returns the score stored in a block.

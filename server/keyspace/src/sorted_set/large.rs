@@ -8,9 +8,9 @@
 //! pauses, scans in hash order with Redis's guarantee, and memory accounting.
 
 use super::Scored;
-use super::element::{ScoredMember, score_of, score_value};
+use super::element::{ScoredMember, score_bits, score_of};
 use super::tree::{Tree, TreeWalk};
-use crate::{Expiry, Stamp, Table};
+use crate::{Stamp, Table};
 
 /// A large sorted set. Invariant: the table and the tree hold the same blocks.
 #[derive(Clone)]
@@ -52,10 +52,10 @@ impl Large {
         // The element is removed from the tree first: a block that only the index holds is written
         // in place.
         drop(self.tree.remove(self.tree.rank((member, old))));
-        let stamp = Stamp::default();
-        self.index
-            .set(member, score_value(new), Expiry::None, stamp);
-        let block = self.index.get(member).expect("it has just been set");
+        let block = self
+            .index
+            .change_number(member, Stamp::default(), |_| Some(score_bits(new)));
+        let block = block.expect("a member of the tree is in the index");
         self.tree.insert(ScoredMember::of(block));
     }
 

@@ -14,6 +14,7 @@ mod small;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod view;
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -21,6 +22,7 @@ use std::ops::Range;
 
 use self::large::Large;
 use self::small::Small;
+pub use self::view::{SortedSetRef, Walk};
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Threshold};
 use super::packed::Parts;
@@ -67,21 +69,12 @@ impl SortedSet {
         }
     }
 
-    /// Returns the score of a member.
-    #[must_use]
-    pub fn score(&self, member: &[u8]) -> Option<f64> {
-        match &self.0 {
-            SortedSetEncoding::Small(small) => small.score(member),
-            SortedSetEncoding::Large(large) => large.score(member),
-        }
-    }
-
     /// Sets the score of a member, and returns the old one. `layout` is the keyspace's.
     ///
     /// # Panics
     /// If the score is not a number.
     pub fn set(&mut self, member: &[u8], score: f64, layout: &Layout) -> Option<f64> {
-        let present = self.score(member);
+        let present = self.view().score(member);
         self.replace(member, present, score, layout);
         present
     }
@@ -89,7 +82,7 @@ impl SortedSet {
     /// Like [`SortedSet::set`], for callers that have just looked up the member's current score.
     pub fn replace(&mut self, member: &[u8], present: Option<f64>, score: f64, layout: &Layout) {
         assert!(!score.is_nan(), "a score that is not a number");
-        debug_assert_eq!(present, self.score(member));
+        debug_assert_eq!(present, self.view().score(member));
         match present {
             Some(present) => self.rescore(member, present, score),
             None => self.insert(member, score, layout),
@@ -98,8 +91,8 @@ impl SortedSet {
 
     /// Removes a member and returns its score.
     pub fn remove(&mut self, member: &[u8]) -> Option<f64> {
-        let score = self.score(member)?;
-        let rank = self.rank((member, score));
+        let score = self.view().score(member)?;
+        let rank = self.view().rank((member, score));
         self.remove_ranks(rank..rank + 1);
         Some(score)
     }
@@ -119,75 +112,24 @@ impl SortedSet {
         }
     }
 
-    /// Returns the number of members before a place, whether or not there is a member at that
-    /// place.
-    #[must_use]
-    pub fn rank(&self, place: Scored<'_>) -> usize {
-        match &self.0 {
-            SortedSetEncoding::Small(small) => small
-                .iter()
-                .take_while(|&element| order(element, place).is_lt())
-                .count(),
-            SortedSetEncoding::Large(large) => large.tree().rank(place),
+    /// Returns the bytes of a small set.
+    #[inline]
+    pub(crate) fn packed_mut(&mut self) -> Option<&mut Vec<u8>> {
+        match &mut self.0 {
+            SortedSetEncoding::Small(small) => Some(&mut small.0),
+            SortedSetEncoding::Large(_) => None,
         }
     }
 
-    /// Returns the number of members before the first one for which `before` is false. If `before`
-    /// is true again for a later member, the result is any such boundary in a large set, and the
-    /// first one in a small set.
-    #[must_use]
-    pub fn partition_point(&self, before: impl Fn(Scored<'_>) -> bool) -> usize {
-        match &self.0 {
-            SortedSetEncoding::Small(small) => {
-                small.iter().take_while(|&element| before(element)).count()
-            }
-            SortedSetEncoding::Large(large) => large.tree().partition_point(before),
-        }
-    }
-
-    /// Returns all members in order.
-    pub fn iter(&self) -> Walk<'_> {
-        self.walk(0..self.len(), false)
-    }
-
-    /// Returns the members with these ranks in order, or in reverse order if `reverse`.
-    ///
-    /// # Panics
-    /// If a rank does not exist.
-    #[must_use]
-    pub fn walk(&self, ranks: Range<usize>, reverse: bool) -> Walk<'_> {
-        Walk(match &self.0 {
-            SortedSetEncoding::Large(large) => {
-                Steps::Large(large.walk(ranks.start, ranks.end, reverse))
-            }
-            SortedSetEncoding::Small(small) => {
-                let len = ranks.len();
-                let mut iter = small.iter();
-                iter.by_ref().take(ranks.start).for_each(drop);
-                if reverse {
-                    Steps::Backward(iter.take(len).collect())
-                } else {
-                    Steps::Forward(iter.take(len))
-                }
-            }
-        })
-    }
-
-    /// Visits about `count` members from a cursor on, and returns the next cursor, or 0 at the end.
-    /// Every member that exists throughout a scan is visited; a small set is visited all at once.
-    pub fn scan<'a>(&'a self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
-        match &self.0 {
-            SortedSetEncoding::Small(small) => {
-                small.iter().for_each(visit);
-                0
-            }
-            SortedSetEncoding::Large(large) => large.scan(cursor, count, visit),
-        }
+    /// Creates a set of bytes from [`SortedSet::packed_mut`].
+    #[inline]
+    pub(crate) fn from_packed(bytes: Vec<u8>) -> Self {
+        Self(SortedSetEncoding::Small(Small(bytes)))
     }
 
     fn insert(&mut self, member: &[u8], score: f64, layout: &Layout) {
         if let SortedSetEncoding::Small(small) = &self.0
-            && (small.len() >= max_members(layout)
+            && (small.view().len() >= max_members(layout)
                 || member.len() > layout.most(Threshold::ZsetValue))
         {
             self.enlarge(layout.seed);
@@ -207,7 +149,7 @@ impl SortedSet {
             SortedSetEncoding::Large(large) => large.rescore(member, old, new),
             SortedSetEncoding::Small(small) => {
                 let before = |&element: &Scored<'_>| order(element, (member, old)).is_lt();
-                let rank = small.iter().take_while(before).count();
+                let rank = small.view().iter().take_while(before).count();
                 small.remove(rank..rank + 1);
                 small.insert(member, new);
             }
@@ -217,7 +159,7 @@ impl SortedSet {
     fn enlarge(&mut self, seed: u64) {
         if let SortedSetEncoding::Small(small) = &self.0 {
             let mut large = Large::new(seed);
-            for (member, score) in small.iter() {
+            for (member, score) in small.view().iter() {
                 large.insert(member, score);
             }
             self.0 = SortedSetEncoding::Large(Box::new(large));
@@ -226,41 +168,28 @@ impl SortedSet {
 }
 
 impl Elements for SortedSet {
+    #[inline]
     fn len(&self) -> usize {
-        match &self.0 {
-            SortedSetEncoding::Small(small) => small.len(),
-            SortedSetEncoding::Large(large) => large.len(),
-        }
+        self.view().len()
     }
 
     fn encoding(&self) -> &'static str {
-        match &self.0 {
-            SortedSetEncoding::Small(_) => "listpack",
-            SortedSetEncoding::Large(_) => "skiplist",
-        }
+        self.view().encoding()
     }
 
     fn heap_bytes(&self) -> usize {
         match &self.0 {
-            SortedSetEncoding::Small(small) => small.heap_bytes(),
-            SortedSetEncoding::Large(large) => large.heap_bytes(),
+            SortedSetEncoding::Small(small) => small.0.capacity(),
+            _ => self.view().heap_bytes(),
         }
     }
 
     fn representation(&self) -> u8 {
-        match &self.0 {
-            SortedSetEncoding::Small(_) => REPRESENTATION_SMALL,
-            SortedSetEncoding::Large(_) => REPRESENTATION_LARGE,
-        }
+        self.view().representation()
     }
 
     fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
-        let start = from.min(self.len());
-        let end = start.saturating_add(count).min(self.len());
-        for (member, score) in self.walk(start..end, false) {
-            visit(member);
-            visit(&score.to_le_bytes());
-        }
+        self.view().visit(from, count, visit);
     }
 }
 
@@ -301,10 +230,7 @@ fn max_members(layout: &Layout) -> usize {
 
 impl PartialEq for SortedSet {
     fn eq(&self, other: &Self) -> bool {
-        let bits = |(member, score): Scored<'_>| (member.to_vec(), score.to_bits());
-        self.representation() == other.representation()
-            && self.len() == other.len()
-            && self.iter().map(bits).eq(other.iter().map(bits))
+        self.view() == other.view()
     }
 }
 
@@ -312,31 +238,7 @@ impl Eq for SortedSet {}
 
 impl fmt::Debug for SortedSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let shown = |(member, score): Scored<'_>| (member.escape_ascii().to_string(), score);
-        write!(f, "{} ", self.encoding())?;
-        f.debug_map().entries(self.iter().map(shown)).finish()
-    }
-}
-
-/// Iterator over members with consecutive ranks.
-pub struct Walk<'a>(Steps<'a>);
-
-enum Steps<'a> {
-    Forward(std::iter::Take<small::SmallIter<'a>>),
-    /// Members in ascending order, which are taken from the end.
-    Backward(Vec<Scored<'a>>),
-    Large(tree::TreeWalk<'a>),
-}
-
-impl<'a> Iterator for Walk<'a> {
-    type Item = Scored<'a>;
-
-    fn next(&mut self) -> Option<Scored<'a>> {
-        match &mut self.0 {
-            Steps::Forward(steps) => steps.next(),
-            Steps::Backward(steps) => steps.pop(),
-            Steps::Large(steps) => steps.next(),
-        }
+        self.view().fmt(f)
     }
 }
 

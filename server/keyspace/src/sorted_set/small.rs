@@ -6,16 +6,15 @@
 //!         | 253 i16 | 254 i32 | 255 f64
 //! ```
 //!
-//! Elements are stored in order, numbers are little-endian, a length is a LEB128 number. The block
-//! is always exactly as long as its content. So a change copies it, which for the few elements of a
-//! small set costs about as much as moving the bytes after the change.
+//! Elements are stored in order, numbers are little-endian, a length is a LEB128 number.
 //!
 //! A score of -0 becomes 0, as in Redis's compact format. No operation fails.
 
 use std::ops::Range;
 
 use super::{Scored, order};
-use crate::packed;
+use crate::same_bytes::same_bytes;
+use crate::{embedded, packed};
 
 /// Maximum number of elements that can be counted.
 pub(super) const MAX_MEMBERS: usize = u16::MAX as usize;
@@ -30,21 +29,18 @@ const FLOAT: u8 = 255;
 
 /// A small sorted set. Invariant: the elements are ascending, and no member is duplicated.
 #[derive(Clone, Debug)]
-pub(super) struct Small(Box<[u8]>);
+pub(super) struct Small(pub(super) Vec<u8>);
 
 impl Default for Small {
     fn default() -> Self {
-        Self(Box::new([0; COUNT_BYTES]))
+        Self(embedded::buffer_with(&[0; COUNT_BYTES]))
     }
 }
 
 impl Small {
-    pub(super) fn len(&self) -> usize {
-        usize::from(u16::from_le_bytes([self.0[0], self.0[1]]))
-    }
-
-    pub(super) fn heap_bytes(&self) -> usize {
-        self.0.len()
+    #[inline]
+    pub(super) fn view(&self) -> SmallRef<'_> {
+        SmallRef(&self.0)
     }
 
     /// Creates a set of these elements; `None` if there are more than `most`, one is longer than
@@ -63,55 +59,40 @@ impl Small {
             if !is_next || count == most || member.len() > longest {
                 return None;
             }
+            packed::reserve(&mut bytes, size_bytes(element));
             put(&mut bytes, element);
             count += 1;
             before = Some(element);
         }
-        let mut set = Self(bytes.into());
+        let mut set = Self(bytes);
         set.set_len(count);
-        let members = set.iter().map(|element| element.0);
+        let members = set.view().iter().map(|element| element.0);
         packed::are_distinct(members, count).then_some(set)
-    }
-
-    pub(super) fn iter(&self) -> SmallIter<'_> {
-        SmallIter {
-            rest: &self.0[COUNT_BYTES..],
-        }
-    }
-
-    pub(super) fn score(&self, member: &[u8]) -> Option<f64> {
-        self.iter()
-            .find(|element| element.0 == member)
-            .map(|element| element.1)
     }
 
     /// Adds a member that does not exist yet, for which there must be room.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) {
-        debug_assert!(self.len() < MAX_MEMBERS && self.score(member).is_none());
-        let new = (member, score);
-        let rank = self
-            .iter()
-            .take_while(|&present| order(present, new).is_lt())
-            .count();
-        let at = self.offset(rank);
-        let mut bytes = Vec::with_capacity(self.0.len() + size_bytes(new));
-        bytes.extend_from_slice(&self.0[..at]);
-        put(&mut bytes, new);
-        bytes.extend_from_slice(&self.0[at..]);
-        let len = self.len() + 1;
-        self.0 = bytes.into();
-        self.set_len(len);
+        debug_assert!(self.view().score(member).is_none());
+        let (new, end) = ((member, score), self.0.len());
+        let (mut iter, mut at) = (self.view().iter(), COUNT_BYTES);
+        while iter
+            .next()
+            .is_some_and(|present| order(present, new).is_lt())
+        {
+            at = end - iter.rest.len();
+        }
+        packed::reserve(&mut self.0, size_bytes(new));
+        put(&mut self.0, new);
+        self.0[at..].rotate_left(end - at);
+        self.set_len(self.view().len() + 1);
     }
 
     /// Removes the elements with these ranks.
     pub(super) fn remove(&mut self, ranks: Range<usize>) {
-        let (from, to) = (self.offset(ranks.start), self.offset(ranks.end));
-        let mut bytes = Vec::with_capacity(self.0.len() - (to - from));
-        bytes.extend_from_slice(&self.0[..from]);
-        bytes.extend_from_slice(&self.0[to..]);
-        let len = self.len() - ranks.len();
-        self.0 = bytes.into();
-        self.set_len(len);
+        let from = self.skip(COUNT_BYTES, ranks.start);
+        self.0.drain(from..self.skip(from, ranks.len()));
+        self.set_len(self.view().len() - ranks.len());
+        embedded::shrink(&mut self.0);
     }
 
     fn set_len(&mut self, len: usize) {
@@ -119,11 +100,36 @@ impl Small {
         self.0[..COUNT_BYTES].copy_from_slice(&len.to_le_bytes());
     }
 
-    /// Returns the start of the element with this rank, or the end of the last one.
-    fn offset(&self, rank: usize) -> usize {
-        let mut iter = self.iter();
-        iter.by_ref().take(rank).for_each(drop);
+    /// Returns the end of `count` elements that start at the offset `from`.
+    fn skip(&self, from: usize, count: usize) -> usize {
+        let mut iter = SmallIter {
+            rest: &self.0[from..],
+        };
+        iter.by_ref().take(count).for_each(drop);
         self.0.len() - iter.rest.len()
+    }
+}
+
+/// The bytes of a [`Small`], wherever they are.
+#[derive(Clone, Copy)]
+pub(super) struct SmallRef<'a>(pub(super) &'a [u8]);
+
+impl<'a> SmallRef<'a> {
+    #[inline]
+    pub(super) fn len(self) -> usize {
+        usize::from(u16::from_le_bytes([self.0[0], self.0[1]]))
+    }
+
+    pub(super) fn iter(self) -> SmallIter<'a> {
+        SmallIter {
+            rest: &self.0[COUNT_BYTES..],
+        }
+    }
+
+    pub(super) fn score(self, member: &[u8]) -> Option<f64> {
+        self.iter()
+            .find(|element| same_bytes(element.0, member))
+            .map(|element| element.1)
     }
 }
 
@@ -136,6 +142,7 @@ pub(super) struct SmallIter<'a> {
 impl<'a> Iterator for SmallIter<'a> {
     type Item = Scored<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<Scored<'a>> {
         let (&tag, rest) = self.rest.split_first()?;
         let (score, rest) = match tag {
@@ -215,8 +222,11 @@ mod tests {
         ] {
             let mut set = Small::default();
             set.insert(b"member", score);
-            assert_eq!(set.heap_bytes(), COUNT_BYTES + size + 7, "{score}");
-            assert_eq!(set.iter().collect::<Vec<_>>(), [(&b"member"[..], score)]);
+            assert_eq!(set.0.len(), COUNT_BYTES + size + 7, "{score}");
+            assert_eq!(
+                set.view().iter().collect::<Vec<_>>(),
+                [(&b"member"[..], score)]
+            );
         }
     }
 
@@ -224,7 +234,7 @@ mod tests {
     fn a_negative_zero_loses_its_sign() {
         let mut set = Small::default();
         set.insert(b"m", -0.0);
-        assert!(set.score(b"m").is_some_and(f64::is_sign_positive));
+        assert!(set.view().score(b"m").is_some_and(f64::is_sign_positive));
     }
 
     #[test]
@@ -233,6 +243,6 @@ mod tests {
         for number in 0..10 {
             set.insert(format!("member:{number:09}").as_bytes(), f64::from(number));
         }
-        assert_eq!(set.heap_bytes(), COUNT_BYTES + 10 * 18);
+        assert_eq!(set.0.len(), COUNT_BYTES + 10 * 18);
     }
 }

@@ -85,7 +85,7 @@ fn name(member: u16) -> Vec<u8> {
 }
 
 fn agrees(set: &SortedSet, model: &Model) {
-    assert_eq!(shown(set.iter()), model.0);
+    assert_eq!(shown(set.view().iter()), model.0);
     check(set);
 }
 
@@ -97,7 +97,7 @@ fn run(steps: Vec<Step>, mut set: SortedSet) {
             Step::Set(member, score) => {
                 let (member, score) = (name(member), f64::from(score / 4) / 2.0);
                 assert_eq!(set.set(&member, score, &LAYOUT), model.set(&member, score));
-                let rank = set.rank((&member, score));
+                let rank = set.view().rank((&member, score));
                 assert_eq!(model.0[rank].0, member);
             }
             Step::Remove(member) => {
@@ -140,17 +140,17 @@ proptest! {
         bound in any::<i8>(),
     ) {
         let set = numbered(scores.len(), |at| scores[at].into());
-        let all = shown(set.iter());
+        let all = shown(set.view().iter());
         let (from, to) = (from.index(all.len() + 1), to.index(all.len() + 1));
         let (from, to) = (from.min(to), from.max(to));
-        prop_assert_eq!(&shown(set.walk(from..to, false))[..], &all[from..to]);
-        let mut backwards = shown(set.walk(from..to, true));
+        prop_assert_eq!(&shown(set.view().walk(from..to, false))[..], &all[from..to]);
+        let mut backwards = shown(set.view().walk(from..to, true));
         backwards.reverse();
         prop_assert_eq!(&backwards[..], &all[from..to]);
         let below = all.iter().filter(|(_, score)| *score < bound.into()).count();
-        prop_assert_eq!(set.partition_point(|(_, score)| score < bound.into()), below);
+        prop_assert_eq!(set.view().partition_point(|(_, score)| score < bound.into()), below);
         for (rank, (member, score)) in all.iter().enumerate().step_by(7) {
-            prop_assert_eq!(set.rank((member, *score)), rank);
+            prop_assert_eq!(set.view().rank((member, *score)), rank);
         }
     }
 }
@@ -195,10 +195,10 @@ fn both_representations_hold_every_kind_of_score() {
         for (at, score) in scores.iter().enumerate().rev() {
             assert_eq!(set.set(&[at as u8], *score, &LAYOUT), None);
         }
-        let held: Vec<f64> = set.iter().map(|(_, score)| score).collect();
+        let held: Vec<f64> = set.view().iter().map(|(_, score)| score).collect();
         assert_eq!(held, scores);
         for (at, score) in scores.iter().enumerate() {
-            assert_eq!(set.score(&[at as u8]), Some(*score));
+            assert_eq!(set.view().score(&[at as u8]), Some(*score));
         }
     }
 }
@@ -220,7 +220,7 @@ fn members_that_come_in_order_fill_the_nodes() {
 fn a_set_takes_less_memory_than_in_redis() {
     // MEMORY USAGE in redis-server 7.0.15 for the same members and scores, without the key.
     let small = numbered(10, |number| number as f64);
-    assert!(size_of::<SortedSet>() + small.heap_bytes() <= 232);
+    assert!(small.view().heap_bytes() <= 208);
     let large = numbered(100_000, |number| mixed(number) as f64 / 3.0);
     let bytes = large.heap_bytes() as f64 / 100_000.0;
     assert!(bytes < 100.0, "{bytes} bytes a member");
@@ -247,7 +247,7 @@ fn a_scan_visits_all_that_stays_once_whatever_comes_and_goes() {
     let mut seen = std::collections::BTreeMap::new();
     let (mut cursor, mut round) = (0, 0);
     loop {
-        cursor = set.scan(cursor, 50, |(member, _)| {
+        cursor = set.view().scan(cursor, 50, |(member, _)| {
             *seen.entry(member.to_vec()).or_insert(0) += 1;
         });
         if cursor == 0 {
@@ -272,7 +272,7 @@ fn a_scan_visits_all_that_stays_once_whatever_comes_and_goes() {
     }
     let small = numbered(100, |_| 1.0);
     let mut count = 0;
-    assert_eq!(small.scan(77, 1, |_| count += 1), 0);
+    assert_eq!(small.view().scan(77, 1, |_| count += 1), 0);
     assert_eq!(count, 100);
 }
 

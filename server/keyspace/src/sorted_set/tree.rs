@@ -18,12 +18,12 @@
 use std::sync::Arc;
 
 use super::Scored;
-use super::element::ScoredMember;
+use super::element::{ScoredMember, count_before};
 #[cfg(test)]
 use super::order;
 
-/// Maximum number of elements in a leaf, which then has 2 KiB.
-const LEAF_MAX: usize = 128;
+/// Maximum number of elements in a leaf, which then has 1 KiB.
+const LEAF_MAX: usize = 64;
 /// Maximum number of children of an inner node, which then has 2 KiB.
 const INNER_MAX: usize = 64;
 /// A node filled to less than one part in this many is merged with a neighbour if possible.
@@ -117,22 +117,33 @@ impl Tree {
 
     /// Returns the number of elements for which `before` is true. These must be the first ones.
     pub(super) fn partition_point(&self, before: impl Fn(Scored<'_>) -> bool) -> usize {
-        self.search(|element| before(element.scored()))
+        self.search(
+            |children| children.partition_point(|child| before(child.first.scored())),
+            |elements| elements.partition_point(|element| before(element.scored())),
+        )
     }
 
     /// Returns the number of elements before a place.
     pub(super) fn rank(&self, place: Scored<'_>) -> usize {
-        self.search(|element| element.cmp(place).is_lt())
+        self.search(
+            |children| count_before(children, |child| &child.first, place),
+            |elements| count_before(elements, |element| element, place),
+        )
     }
 
-    fn search(&self, before: impl Fn(&ScoredMember) -> bool) -> usize {
+    /// Returns the rank of a place, given how many children and elements of a node are before it.
+    fn search(
+        &self,
+        in_inner: impl Fn(&[Child]) -> usize,
+        in_leaf: impl Fn(&[ScoredMember]) -> usize,
+    ) -> usize {
         let mut passed = 0;
         let mut node = &*self.root;
         loop {
             match node {
-                Node::Leaf(elements) => return passed + elements.partition_point(&before),
+                Node::Leaf(elements) => return passed + in_leaf(elements),
                 Node::Inner(children) => {
-                    let next = children.partition_point(|child| before(&child.first));
+                    let next = in_inner(children);
                     let Some(at) = next.checked_sub(1) else {
                         return passed;
                     };
@@ -224,14 +235,13 @@ impl Node {
     fn insert(&mut self, element: ScoredMember, is_last: bool, nodes: &mut Nodes) -> Option<Self> {
         match self {
             Self::Leaf(elements) => {
-                let at = elements.partition_point(|present| present.cmp(element.scored()).is_lt());
+                let at = count_before(elements, |present| present, element.scored());
                 let right = insert_at(elements, at, element, LEAF_MAX, is_last)?;
                 nodes.leaves += 1;
                 Some(Self::Leaf(right))
             }
             Self::Inner(children) => {
-                let behind =
-                    children.partition_point(|child| child.first.cmp(element.scored()).is_lt());
+                let behind = count_before(children, |child| &child.first, element.scored());
                 let at = behind.saturating_sub(1);
                 let is_last_child = is_last && at + 1 == children.len();
                 let child = &mut children[at];

@@ -25,7 +25,7 @@ impl Table {
             }
             let segment = Self::unshare(&mut self.segments[index]);
             let before = segment.memory_bytes();
-            let taken = segment.remove_all_where(is_below);
+            let taken = segment.remove_all_where(is_below, self.seed);
             segment.shrink(self.seed);
             self.heap_bytes = self.heap_bytes - before + segment.memory_bytes();
             self.len -= taken.len();

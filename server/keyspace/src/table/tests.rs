@@ -13,7 +13,7 @@ fn bytes_of(entry: &Entry) -> Vec<u8> {
     match entry.value() {
         ValueRef::Int(number) => number.to_string().into_bytes(),
         ValueRef::String(bytes) => bytes.to_vec(),
-        ValueRef::Object(Object::String(bytes)) => bytes.clone(),
+        ValueRef::Object(ObjectRef::String(bytes)) => bytes.to_vec(),
         ValueRef::Object(other) => panic!("no string: {other:?}"),
     }
 }
@@ -93,10 +93,12 @@ fn apply(table: &mut Table, model: &mut Model, step: &Step) {
                 stamp,
             );
             let clock = AccessClock::default();
-            let is_string = |object: &Object| matches!(object, Object::String(_));
-            let edited = table.edit(&key, 1, &clock, is_string, |object| match object {
-                Object::String(bytes) => (bytes.push(byte), true),
-                other => panic!("no string: {other:?}"),
+            let edited = table.edit(&key, 1, &clock, |_| true, &mut |object| {
+                let Object::String(bytes) = object else {
+                    panic!("no string: {object:?}")
+                };
+                bytes.push(byte);
+                true
             });
             assert_eq!(edited, Edit::Done(()));
             value.push(byte);
@@ -250,4 +252,39 @@ fn random_reaches_every_key() {
         seen.insert(table.random(random).expect("not empty").key().to_vec());
     }
     assert_eq!(seen.len(), 500);
+}
+
+#[test]
+fn keys_that_expire_at_the_same_time_are_all_removed_in_hash_order() {
+    let mut table = Table::new(1);
+    for number in 0..5000 {
+        table.set(
+            &key_bytes(number),
+            NewValue::Int(1),
+            Expiry::At(5),
+            Stamp::default(),
+        );
+    }
+    let mut gone = Vec::new();
+    table.remove_expired(6, usize::MAX, |entry| {
+        gone.push(KeyHash::of(entry.key(), 1))
+    });
+    assert!(table.is_empty());
+    assert!(gone.is_sorted());
+}
+
+#[test]
+fn a_key_costs_at_most_sixteen_bytes_of_table_at_every_fill() {
+    let mut table = Table::new(1);
+    for number in 0..30_000 {
+        table.set(
+            &key_bytes(number),
+            NewValue::Int(1),
+            Expiry::None,
+            Stamp::default(),
+        );
+        if number > 5000 && number % 100 == 0 {
+            assert!(table.structure_bytes() <= 16 * table.len(), "at {number}");
+        }
+    }
 }

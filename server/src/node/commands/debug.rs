@@ -10,7 +10,9 @@ use std::time::Duration;
 
 use bailiwick_cluster::group::Group;
 use bailiwick_frame::Encoder;
-use bailiwick_keyspace::{AccessClock, Entry, Object, SEGMENT_MAX_ENTRIES, Table, ValueRef};
+use bailiwick_keyspace::{
+    AccessClock, Entry, Object, ObjectRef, SEGMENT_MAX_ENTRIES, Table, ValueRef,
+};
 use bailiwick_keyspace::{Frozen, parse_canonical_int};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -222,8 +224,8 @@ fn serialized_len(value: ValueRef<'_>) -> usize {
     match value {
         ValueRef::Int(number) => of_number(number),
         ValueRef::String(bytes) => of_text(bytes),
-        ValueRef::Object(Object::String(bytes)) => of_text(bytes),
-        ValueRef::Object(Object::Fenced(fenced)) => of_text(&fenced.value),
+        ValueRef::Object(ObjectRef::String(bytes)) => of_text(bytes),
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => of_text(&fenced.value),
         ValueRef::Object(object) => object.elements().map_or(0, |elements| {
             let mut len = 1;
             elements.visit(0, elements.len(), &mut |part| len += of_text(part));

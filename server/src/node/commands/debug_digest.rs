@@ -16,7 +16,7 @@ use std::fmt;
 
 use sha1::{Digest as _, Sha1};
 
-use bailiwick_keyspace::{Elements, Entry, Object, Stream, StreamId, ValueRef};
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, Stream, StreamId, ValueRef};
 
 /// Numbers of the types.
 const TYPE_STRING: u32 = 0;
@@ -88,35 +88,35 @@ impl Digest {
         let value = entry.value();
         let type_number = match value {
             ValueRef::Int(_) | ValueRef::String(_) => TYPE_STRING,
-            ValueRef::Object(Object::String(_) | Object::Fenced(_)) => TYPE_STRING,
-            ValueRef::Object(Object::List(_)) => TYPE_LIST,
-            ValueRef::Object(Object::Set(_)) => TYPE_SET,
-            ValueRef::Object(Object::Hash(_)) => TYPE_HASH,
-            ValueRef::Object(Object::SortedSet(_)) => TYPE_SORTED_SET,
-            ValueRef::Object(Object::Stream(_)) => TYPE_STREAM,
+            ValueRef::Object(ObjectRef::String(_) | ObjectRef::Fenced(_)) => TYPE_STRING,
+            ValueRef::Object(ObjectRef::List(_)) => TYPE_LIST,
+            ValueRef::Object(ObjectRef::Set(_)) => TYPE_SET,
+            ValueRef::Object(ObjectRef::Hash(_)) => TYPE_HASH,
+            ValueRef::Object(ObjectRef::SortedSet(_)) => TYPE_SORTED_SET,
+            ValueRef::Object(ObjectRef::Stream(_)) => TYPE_STREAM,
         };
         self.mix(&type_number.to_be_bytes());
         match value {
             ValueRef::Int(number) => self.mix(itoa::Buffer::new().format(number).as_bytes()),
             ValueRef::String(bytes) => self.mix(bytes),
-            ValueRef::Object(Object::String(bytes)) => self.mix(bytes),
-            ValueRef::Object(Object::Fenced(fenced)) => self.mix(&fenced.value),
-            ValueRef::Object(Object::List(list)) => {
+            ValueRef::Object(ObjectRef::String(bytes)) => self.mix(bytes),
+            ValueRef::Object(ObjectRef::Fenced(fenced)) => self.mix(&fenced.value),
+            ValueRef::Object(ObjectRef::List(list)) => {
                 list.visit(0, list.len(), &mut |element| self.mix(element));
             }
-            ValueRef::Object(Object::Set(set)) => {
+            ValueRef::Object(ObjectRef::Set(set)) => {
                 set.visit(0, set.len(), &mut |member| self.add(member));
             }
-            ValueRef::Object(Object::Hash(hash)) => hash.visit_live(now_ms, |field| {
+            ValueRef::Object(ObjectRef::Hash(hash)) => hash.visit_live(now_ms, |field| {
                 let is_marked = field.expires_at_ms.is_some() && style != DigestStyle::Valkey;
                 self.add_pair(field.name, field.value, is_marked);
             }),
-            ValueRef::Object(Object::SortedSet(set)) => {
+            ValueRef::Object(ObjectRef::SortedSet(set)) => {
                 for (member, score) in set.iter() {
                     self.add_pair(member, &style.score_text(score), false);
                 }
             }
-            ValueRef::Object(Object::Stream(stream)) => self.mix_entries(stream),
+            ValueRef::Object(ObjectRef::Stream(stream)) => self.mix_entries(stream),
         }
         if entry.expires_at_ms().is_some() {
             self.add(EXPIRES);

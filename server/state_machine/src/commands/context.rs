@@ -127,7 +127,7 @@ impl<'a> ReadContext<'a> {
     }
 
     /// Returns the value of type `T` at `key`; `WRONGTYPE` if it has another type.
-    pub fn object<T: Aggregate>(&self, key: &[u8]) -> Result<Option<&'a T>, CommandError> {
+    pub fn object<T: Aggregate>(&self, key: &[u8]) -> Result<Option<T::Ref<'a>>, CommandError> {
         self.get(key).map(held::<T>).transpose()
     }
 
@@ -157,7 +157,7 @@ pub(super) fn next_random(state: &mut u64) -> u64 {
 }
 
 /// Returns the value of type `T` in `entry`; `WRONGTYPE` if it has another type.
-pub(super) fn held<T: Aggregate>(entry: &Entry) -> Result<&T, CommandError> {
+pub(super) fn held<T: Aggregate>(entry: &Entry) -> Result<T::Ref<'_>, CommandError> {
     match entry.value() {
         ValueRef::Object(object) => T::of(object).ok_or(CommandError::WrongType),
         ValueRef::Int(_) | ValueRef::String(_) => Err(CommandError::WrongType),
@@ -167,7 +167,7 @@ pub(super) fn held<T: Aggregate>(entry: &Entry) -> Result<&T, CommandError> {
 /// Whether the entry is absent, or holds a value of type `T` that meets the condition.
 pub(super) fn is_absent_or<T: Aggregate>(
     entry: Option<&Entry>,
-    is_so: impl FnOnce(&T) -> bool,
+    is_so: impl FnOnce(T::Ref<'_>) -> bool,
 ) -> bool {
-    entry.is_none_or(|entry| held(entry).is_ok_and(is_so))
+    entry.is_none_or(|entry| held::<T>(entry).is_ok_and(is_so))
 }

@@ -8,10 +8,16 @@
 //! Neither accepts NaN. Hexadecimal numbers are exact up to 60 bits; further bits only affect the
 //! rounding of the last one.
 
+use bailiwick_keyspace::parse_canonical_int;
+
 use super::CommandError;
 
 /// Parses a complete number. Infinity must be written explicitly, and not result from an overflow.
 pub(super) fn double(arg: &[u8]) -> Result<f64, CommandError> {
+    // Most scores are integers. The conversion rounds to the nearest double, as parsing does.
+    if let Some(integer) = parse_canonical_int(arg) {
+        return Ok(integer as f64);
+    }
     read(arg)
         .filter(|number| !number.is_out_of_range)
         .map(|number| number.value)

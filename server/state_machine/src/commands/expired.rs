@@ -82,6 +82,7 @@ impl WriteContext<'_> {
             &mut |hash, gone| {
                 for name in &mut names {
                     if hash
+                        .view()
                         .field(name)
                         .is_some_and(|field| field.is_expired(now_ms))
                     {

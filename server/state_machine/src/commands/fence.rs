@@ -11,7 +11,7 @@
 //! not include tokens, since another cluster has its own counter.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Entry, Object, ValueRef};
+use bailiwick_keyspace::{Entry, ObjectRef, ValueRef};
 
 use super::flags::{FAST, READONLY, WRITE};
 use super::{
@@ -81,7 +81,7 @@ pub(super) fn holds(
 /// Returns the token stored with an entry.
 pub(super) fn token_of(entry: &Entry) -> Option<u64> {
     match entry.value() {
-        ValueRef::Object(Object::Fenced(fenced)) => Some(fenced.token),
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => Some(fenced.token),
         _ => None,
     }
 }

@@ -4,7 +4,7 @@
 //! hash that loses its last field is removed with its key.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::Hash;
+use bailiwick_keyspace::{Hash, HashRef};
 
 use super::context::{held, is_absent_or};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
@@ -57,11 +57,11 @@ pub(super) static COMMANDS: &[Command] = &[
             may_be: Command::is_shortest,
             when: |entry, args| {
                 // Whether a field has expired is for the log to decide.
-                let has_field = |hash: &Hash| {
+                let has_field = |hash: HashRef<'_>| {
                     hash.field(args.arg(2))
                         .is_some_and(|field| field.expires_at_ms.is_none())
                 };
-                entry.is_some_and(|entry| held(entry).is_ok_and(has_field))
+                entry.is_some_and(|entry| held::<Hash>(entry).is_ok_and(has_field))
             },
             reply: NoopReply::Zero,
         }),
@@ -130,7 +130,7 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(hdel),
         noop: Some(Noop {
             may_be: Command::is_shortest,
-            when: |entry, args| is_absent_or(entry, |hash: &Hash| hash.get(args.arg(2)).is_none()),
+            when: |entry, args| is_absent_or::<Hash>(entry, |hash| hash.get(args.arg(2)).is_none()),
             reply: NoopReply::Zero,
         }),
         key_uses: &[key_uses::TRIM],
@@ -176,7 +176,7 @@ fn hsetnx(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let (field, value, layout) = (args.arg(2), args.arg(3), ctx.layout());
     ctx.drop_expired_fields(args.arg(1), std::iter::once(field));
     let created = ctx.edit_or_create(args.arg(1), |hash: &mut Hash| {
-        let is_new = hash.get(field).is_none() && hash.set(field, value, &layout);
+        let is_new = hash.view().get(field).is_none() && hash.set(field, value, &layout);
         (is_new, u64::from(is_new))
     })?;
     out.integer(created.into());
@@ -200,7 +200,11 @@ fn hmget(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 }
 
 /// Returns the value of a field, unless it is absent or has expired.
-pub(super) fn live_value<'a>(hash: Option<&'a Hash>, name: &[u8], now_ms: i64) -> Option<&'a [u8]> {
+pub(super) fn live_value<'a>(
+    hash: Option<HashRef<'a>>,
+    name: &[u8],
+    now_ms: i64,
+) -> Option<&'a [u8]> {
     Some(hash?.live_field(name, now_ms)?.value)
 }
 

@@ -85,7 +85,7 @@ fn replace_number<R>(
     let (field, layout) = (args.arg(2), ctx.layout());
     ctx.drop_expired_fields(args.arg(1), std::iter::once(field));
     ctx.edit_or_create(args.arg(1), |hash: &mut Hash| {
-        let old = hash.field(field);
+        let old = hash.view().field(field);
         let expires_at_ms = old.and_then(|old| old.expires_at_ms);
         match change(old.map(|old| old.value)) {
             Ok((result, text)) => {

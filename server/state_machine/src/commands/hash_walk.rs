@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_keyspace::{Elements, Hash, HashField};
+use bailiwick_keyspace::{Elements, Hash, HashField, HashRef};
 use bailiwick_replication::Level;
 
 use super::flags::READONLY;
@@ -184,7 +184,7 @@ fn hrandfield(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 
 fn chosen_fields<'a>(
     ctx: &ReadContext<'_>,
-    hash: &'a Hash,
+    hash: HashRef<'a>,
     wanted: SampleSize,
 ) -> Vec<HashField<'a>> {
     let len = hash.live_len(ctx.now_ms);
@@ -209,7 +209,7 @@ fn chosen_fields<'a>(
 /// one is repeated.
 fn drawn_fields<'a>(
     ctx: &ReadContext<'_>,
-    hash: &'a Hash,
+    hash: HashRef<'a>,
     wanted: SampleSize,
 ) -> Vec<HashField<'a>> {
     let (SampleSize::Different(count) | SampleSize::Repeated(count)) = wanted;

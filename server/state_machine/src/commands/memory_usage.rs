@@ -6,7 +6,7 @@
 //! content, estimated from samples as in Redis.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Elements, Entry, Object, ValueRef, parse_canonical_int};
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, ValueRef, parse_canonical_int};
 
 use super::{CommandError, Outcome, ReadContext, is_option};
 
@@ -50,13 +50,13 @@ fn estimate(entry: &Entry, samples: usize) -> usize {
     let value = match entry.value() {
         ValueRef::Int(_) => size_of::<i64>(),
         ValueRef::String(bytes) => bytes.len(),
-        ValueRef::Object(Object::String(bytes)) => bytes.len(),
-        ValueRef::Object(Object::Fenced(fenced)) => fenced.value.len() + size_of::<u64>(),
-        ValueRef::Object(Object::List(list)) => elements(list, samples),
-        ValueRef::Object(Object::Set(set)) => elements(set, samples),
-        ValueRef::Object(Object::Hash(hash)) => elements(hash, samples),
-        ValueRef::Object(Object::SortedSet(set)) => elements(set, samples),
-        ValueRef::Object(Object::Stream(stream)) => elements(stream, samples),
+        ValueRef::Object(ObjectRef::String(bytes)) => bytes.len(),
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => fenced.value.len() + size_of::<u64>(),
+        ValueRef::Object(ObjectRef::List(list)) => elements(list, samples),
+        ValueRef::Object(ObjectRef::Set(set)) => elements(set, samples),
+        ValueRef::Object(ObjectRef::Hash(hash)) => elements(&hash, samples),
+        ValueRef::Object(ObjectRef::SortedSet(set)) => elements(&set, samples),
+        ValueRef::Object(ObjectRef::Stream(stream)) => elements(stream, samples),
     };
     KEY_BYTES + entry.key().len() + value
 }

@@ -90,6 +90,10 @@ fn decrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 }
 
 fn add(ctx: &mut WriteContext<'_>, key: &[u8], increment: i64, out: &mut Encoder<'_>) -> Outcome {
+    if let Some(sum) = ctx.increment(key, increment) {
+        out.integer(sum);
+        return Ok(());
+    }
     let number = match ctx.peek_string(key)? {
         None => 0,
         Some(StringRef::Int(number)) => number,

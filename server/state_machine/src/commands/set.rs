@@ -36,7 +36,7 @@ pub(super) static COMMANDS: &[Command] = &[
             may_be: Command::is_shortest,
             when: |entry, args| {
                 let is_member = |set: &Set| set.contains(Member::Bytes(args.arg(2)));
-                entry.is_some_and(|entry| held(entry).is_ok_and(is_member))
+                entry.is_some_and(|entry| held::<Set>(entry).is_ok_and(is_member))
             },
             reply: NoopReply::Zero,
         }),
@@ -54,7 +54,7 @@ pub(super) static COMMANDS: &[Command] = &[
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
-                is_absent_or(entry, |set: &Set| !set.contains(Member::Bytes(args.arg(2))))
+                is_absent_or::<Set>(entry, |set| !set.contains(Member::Bytes(args.arg(2))))
             },
             reply: NoopReply::Zero,
         }),

@@ -209,7 +209,7 @@ fn read_sets<'a, 'k>(
     ctx: &ReadContext<'a>,
     keys: impl Iterator<Item = &'k [u8]>,
 ) -> Result<Vec<Option<&'a Set>>, CommandError> {
-    keys.map(|key| ctx.object(key)).collect()
+    keys.map(|key| ctx.object::<Set>(key)).collect()
 }
 
 /// Visits the members that all sets have, until `visit` returns false.

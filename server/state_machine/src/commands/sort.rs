@@ -14,7 +14,7 @@ use std::cmp::Ordering;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::list::{Element, End};
-use bailiwick_keyspace::{Elements, Entry, List, Member, Object, Set, SortedSet, ValueRef};
+use bailiwick_keyspace::{Elements, Entry, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
 use bailiwick_replication::Level;
 
 use super::double::sort_weight;
@@ -356,16 +356,16 @@ enum SortSource<'a> {
     Nothing,
     List(&'a List),
     Set(&'a Set),
-    SortedSet(&'a SortedSet),
+    SortedSet(SortedSetRef<'a>),
 }
 
 impl<'a> SortSource<'a> {
     fn find(ctx: &ReadContext<'a>, key: &[u8]) -> Result<Self, CommandError> {
         match ctx.get(key).map(Entry::value) {
             None => Ok(Self::Nothing),
-            Some(ValueRef::Object(Object::List(list))) => Ok(Self::List(list)),
-            Some(ValueRef::Object(Object::Set(set))) => Ok(Self::Set(set)),
-            Some(ValueRef::Object(Object::SortedSet(set))) => Ok(Self::SortedSet(set)),
+            Some(ValueRef::Object(ObjectRef::List(list))) => Ok(Self::List(list)),
+            Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Set(set)),
+            Some(ValueRef::Object(ObjectRef::SortedSet(set))) => Ok(Self::SortedSet(set)),
             Some(_) => Err(CommandError::WrongType),
         }
     }

@@ -18,6 +18,7 @@ pub enum StringRef<'a> {
 
 impl<'a> StringRef<'a> {
     /// Returns the string in `entry`; `WRONGTYPE` if it has another type.
+    #[inline]
     pub fn of(entry: &'a Entry) -> Result<Self, CommandError> {
         match entry.value() {
             ValueRef::Int(number) => Ok(Self::Int(number)),

@@ -4,7 +4,8 @@
 
 use bailiwick_keyspace::list::PackLimit;
 use bailiwick_keyspace::{
-    AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ValueRef,
+    AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ObjectRef,
+    ValueRef,
 };
 use bailiwick_replication::Level;
 
@@ -113,13 +114,16 @@ impl WriteContext<'_> {
     }
 
     /// Returns the value of type `T` at `key`; `WRONGTYPE` if it has another type.
-    pub fn object<T: Aggregate>(&self, key: &[u8]) -> Result<Option<&T>, CommandError> {
+    pub fn object<T: Aggregate>(&self, key: &[u8]) -> Result<Option<T::Ref<'_>>, CommandError> {
         self.get(key).map(held::<T>).transpose()
     }
 
     /// Like [`WriteContext::object`], without counting an access, for commands that edit it
     /// afterwards.
-    pub fn peek_object<T: Aggregate>(&self, key: &[u8]) -> Result<Option<&T>, CommandError> {
+    pub fn peek_object<T: Aggregate>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<T::Ref<'_>>, CommandError> {
         self.peek(key).map(held::<T>).transpose()
     }
 
@@ -130,6 +134,18 @@ impl WriteContext<'_> {
         self.keyspace
             .set(self.database, key, value, expiry, self.clock.fresh());
         Counters::add(&self.counters.changes, 1);
+    }
+
+    /// Adds to the number at `key` and returns the sum. Does nothing if the value is not stored as
+    /// a number, or would overflow.
+    pub fn increment(&mut self, key: &[u8], by: i64) -> Option<i64> {
+        self.drop_if_expired(self.database, key);
+        let sum = self
+            .keyspace
+            .increment(self.database, key, by, self.clock.fresh())?;
+        self.note_change(self.database, key, false);
+        Counters::add(&self.counters.changes, 1);
+        Some(sum)
     }
 
     /// Stores a copy of `entry`, including its expiry, at `key` of `database`, replacing an
@@ -195,7 +211,7 @@ impl WriteContext<'_> {
         let is_new = self.peek(key).is_none();
         let raw = |bytes| NewValue::Object(Object::String(bytes));
         let other_form = match self.peek(key).map(Entry::value) {
-            Some(ValueRef::Object(Object::String(_))) => None,
+            Some(ValueRef::Object(ObjectRef::String(_))) => None,
             Some(ValueRef::Object(object)) => {
                 let bytes = object.as_string().ok_or(CommandError::WrongType)?;
                 Some(raw(bytes.to_vec()))
@@ -217,7 +233,7 @@ impl WriteContext<'_> {
             self.database,
             key,
             self.clock,
-            |object| matches!(object, Object::String(_)),
+            |object| matches!(object, ObjectRef::String(_)),
             |object| match object {
                 Object::String(bytes) => {
                     let (result, changed) = change(bytes);

@@ -21,8 +21,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{
-    Aggregate, Elements, Entry, Expiry, Fenced, Hash, Layout, List, NewValue, Object, Parts, Set,
-    SortedSet, Stamp, Stream, ValueRef,
+    Aggregate, Elements, Entry, Expiry, Fenced, Hash, Layout, List, NewValue, Object, ObjectRef,
+    Parts, Set, SortedSet, Stamp, Stream, ValueRef,
 };
 
 pub use import::MovedKey;
@@ -93,13 +93,13 @@ pub(crate) fn put_head(entry: &Entry, database: usize, stamp: Stamp, out: &mut V
     let kind = match value {
         ValueRef::Int(_) => KIND_INT,
         ValueRef::String(_) => KIND_STRING,
-        ValueRef::Object(Object::String(_)) => KIND_RAW,
-        ValueRef::Object(Object::Fenced(_)) => KIND_FENCED,
-        ValueRef::Object(Object::List(_)) => KIND_LIST,
-        ValueRef::Object(Object::Set(_)) => KIND_SET,
-        ValueRef::Object(Object::Hash(_)) => KIND_HASH,
-        ValueRef::Object(Object::SortedSet(_)) => KIND_SORTED_SET,
-        ValueRef::Object(Object::Stream(_)) => KIND_STREAM,
+        ValueRef::Object(ObjectRef::String(_)) => KIND_RAW,
+        ValueRef::Object(ObjectRef::Fenced(_)) => KIND_FENCED,
+        ValueRef::Object(ObjectRef::List(_)) => KIND_LIST,
+        ValueRef::Object(ObjectRef::Set(_)) => KIND_SET,
+        ValueRef::Object(ObjectRef::Hash(_)) => KIND_HASH,
+        ValueRef::Object(ObjectRef::SortedSet(_)) => KIND_SORTED_SET,
+        ValueRef::Object(ObjectRef::Stream(_)) => KIND_STREAM,
     };
     let expires_at_ms = entry.expires_at_ms();
     out.push(kind | if expires_at_ms.is_some() { EXPIRES } else { 0 });
@@ -113,8 +113,8 @@ pub(crate) fn put_head(entry: &Entry, database: usize, stamp: Stamp, out: &mut V
     match value {
         ValueRef::Int(number) => out.extend_from_slice(&number.to_le_bytes()),
         ValueRef::String(bytes) => put_bytes(out, bytes),
-        ValueRef::Object(Object::String(bytes)) => put_bytes(out, bytes),
-        ValueRef::Object(Object::Fenced(fenced)) => {
+        ValueRef::Object(ObjectRef::String(bytes)) => put_bytes(out, bytes),
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => {
             out.extend_from_slice(&fenced.token.to_le_bytes());
             put_bytes(out, &fenced.value);
         }
@@ -147,7 +147,8 @@ pub(crate) fn put_end(out: &mut Vec<u8>) {
 /// Returns the hash of the output of [`put_record`] for an entry with the default stamp. It is the
 /// same for two keyspaces with the same data, whatever their hash seeds.
 pub(crate) fn record_hash(entry: &Entry, database: usize, record: &[u8]) -> u64 {
-    let value = entry.value().elements();
+    let value = entry.value();
+    let value = value.elements();
     let Some((elements, parts)) = value.and_then(|value| Some((value, value.hash_ordered()?)))
     else {
         return xxh3_64(record);

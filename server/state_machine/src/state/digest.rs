@@ -14,11 +14,14 @@
 //! Key hashes are summed regardless of order, so it does not matter how a table grew. Access times
 //! are left out, as they are not part of the replicated state. Of a very long value, or one with
 //! many elements, only one stretch is digested, a different one each time.
+//!
+//! No digests are taken at level 5. Its builds can leave expired keys in memory, depending on the
+//! history of their tables. The first entry of level 6 removes these on all replicas.
 
 use std::collections::VecDeque;
 
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_keyspace::{Elements, Entry, Object, Thresholds, ValueRef};
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, Thresholds, ValueRef};
 use bailiwick_replication::LogIndex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -161,13 +164,13 @@ fn put_entry(out: &mut Vec<u8>, database: usize, entry: &Entry, round: u64) {
     let (kind, value) = match entry.value() {
         ValueRef::Int(number) => (0, number as u64),
         ValueRef::String(bytes) => (1, string(bytes, round)),
-        ValueRef::Object(Object::String(bytes)) => (2, string(bytes, round)),
-        ValueRef::Object(Object::Fenced(fenced)) => (16, string(&fenced.value, fenced.token)),
-        ValueRef::Object(Object::List(list)) => (3, elements(list, round)),
-        ValueRef::Object(Object::Set(set)) => (4, elements(set, round)),
-        ValueRef::Object(Object::Hash(hash)) => (5, elements(hash, round)),
-        ValueRef::Object(Object::SortedSet(set)) => (6, elements(set, round)),
-        ValueRef::Object(Object::Stream(stream)) => (7, elements(stream, round)),
+        ValueRef::Object(ObjectRef::String(bytes)) => (2, string(bytes, round)),
+        ValueRef::Object(ObjectRef::Fenced(fenced)) => (16, string(&fenced.value, fenced.token)),
+        ValueRef::Object(ObjectRef::List(list)) => (3, elements(list, round)),
+        ValueRef::Object(ObjectRef::Set(set)) => (4, elements(set, round)),
+        ValueRef::Object(ObjectRef::Hash(hash)) => (5, elements(&hash, round)),
+        ValueRef::Object(ObjectRef::SortedSet(set)) => (6, elements(&set, round)),
+        ValueRef::Object(ObjectRef::Stream(stream)) => (7, elements(stream, round)),
     };
     out.push(kind);
     out.extend_from_slice(&value.to_le_bytes());
@@ -199,9 +202,11 @@ fn stretch_of(len: usize, stretch: usize, round: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::state::EntryHead;
     use crate::state::testing::restored;
     use crate::state::{ConfigurationId, Member};
     use bailiwick_keyspace::{Expiry, Keyspace, NewValue, Stamp};
+    use bailiwick_replication::Level;
     use bailiwick_replication::NodeId;
     use proptest::prelude::*;
 
@@ -248,6 +253,30 @@ mod tests {
             assert_eq!(digest(&up), digest(&down), "{keys} keys");
             assert_eq!(digest(&restored(&up)), digest(&up), "{keys} keys");
         }
+    }
+
+    #[test]
+    fn an_expired_key_that_a_released_build_has_left_is_in_no_digest() {
+        let apply = |state: &mut State, round: u64, level| {
+            let index = LogIndex(round * DIGEST_EVERY);
+            state.applied = LogIndex(index.0 - 1);
+            let head = EntryHead {
+                level,
+                time_ms: state.time_ms + 10,
+                seed: 0,
+            };
+            state
+                .begin(index, head, &Default::default(), &Default::default())
+                .finish();
+            state.last_digest()
+        };
+        let (mut clean, mut littered) = (state(0), state(0));
+        put(&mut littered, 5, b"expires at 5 ms", 0);
+        assert_eq!(apply(&mut clean, 1, Level::RELEASED), None);
+        assert_eq!(apply(&mut littered, 1, Level::RELEASED), None);
+        assert_eq!(littered.keyspace.len(), 1);
+        let expected = apply(&mut clean, 2, Level::CURRENT).unwrap();
+        assert_eq!(apply(&mut littered, 2, Level::CURRENT), Some(expected));
     }
 
     #[test]

@@ -267,10 +267,16 @@ impl State {
             head.time_ms
         );
         self.applied = index;
-        self.time_ms = head.time_ms;
+        let previous_ms = std::mem::replace(&mut self.time_ms, head.time_ms);
+        let is_upgrade = self.level < head.level;
         self.level = self.level.max(head.level);
         self.outlet.begin_entry(&self.authority, &counters.effects);
-        self.applier(head, true, clock, counters)
+        let mut applier = self.applier(head, true, clock, counters);
+        if is_upgrade {
+            // Until now, replicas may have differed in these keys; see `digest`.
+            applier.expire_keys(previous_ms, usize::MAX);
+        }
+        applier
     }
 
     /// Runs reads as if within an entry with this head, but without an entry. Writes are refused.
@@ -496,16 +502,21 @@ impl Applier<'_> {
             return;
         }
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        self.expire_keys(self.head.time_ms, limit);
+        let keyspace = &mut self.state.keyspace;
+        crate::commands::expired::remove_fields(keyspace, self.counters, self.head.time_ms, limit);
+    }
+
+    fn expire_keys(&mut self, before_ms: i64, limit: usize) {
         let key_changes = &self.counters.key_changes;
         let gone = |database: usize, key: &[u8]| {
             key_changes.note(database, key, ChangeKind::Expired);
             self.counters.effects.delete(database, key);
         };
         let keyspace = &mut self.state.keyspace;
-        let removed = keyspace.remove_expired(self.head.time_ms, limit, gone);
+        let removed = keyspace.remove_expired(before_ms, limit, gone);
         let expired = &self.counters.expired;
         expired.set(expired.get() + removed as u64);
-        crate::commands::expired::remove_fields(keyspace, self.counters, self.head.time_ms, limit);
     }
 
     /// Removes a key to make room, unless it has been frozen since it was chosen.
@@ -574,7 +585,8 @@ impl Applier<'_> {
             self.state.outlet.end_entry(&self.state.authority, &effects);
         }
         let index = self.state.applied;
-        if self.logged && index.0.is_multiple_of(DIGEST_EVERY) {
+        if self.logged && index.0.is_multiple_of(DIGEST_EVERY) && self.state.level > Level::RELEASED
+        {
             let digest = digest::digest(self.state);
             self.state.digests.remember(index, digest);
         }

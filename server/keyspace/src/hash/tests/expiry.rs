@@ -36,15 +36,15 @@ proptest! {
         let mut copy = restored(&hash, &Layout::of_anything(LAYOUT.seed)).unwrap();
         for now_ms in 0..25 {
             let live = model.values().filter(|at| at.is_none_or(|at| at >= now_ms));
-            prop_assert_eq!(hash.live_len(now_ms), live.count());
-            prop_assert_eq!(hash.next_expiry_ms(), model.values().flatten().min().copied());
+            prop_assert_eq!(hash.view().live_len(now_ms), live.count());
+            prop_assert_eq!(hash.view().next_expiry_ms(), model.values().flatten().min().copied());
             hash.remove_expired(now_ms, 50, &mut |name| {
                 assert!(model.remove(name).unwrap().unwrap() < now_ms);
             });
-            copy.remove_expired(now_ms, 50, &mut |name| assert!(hash.get(name).is_none()));
+            copy.remove_expired(now_ms, 50, &mut |name| assert!(hash.view().get(name).is_none()));
         }
         for (name, &at_ms) in &model {
-            prop_assert_eq!(hash.field(name), Some(HashField::new(name, name, at_ms)));
+            prop_assert_eq!(hash.view().field(name), Some(HashField::new(name, name, at_ms)));
         }
         prop_assert_eq!(hash, copy);
     }

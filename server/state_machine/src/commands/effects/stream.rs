@@ -133,7 +133,7 @@ impl Executed<'_> {
 }
 
 fn stream_at<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Option<&'c Stream> {
-    ctx.peek_object(key).ok().flatten()
+    ctx.peek_object::<Stream>(key).ok().flatten()
 }
 
 fn words(text: &str) -> impl Iterator<Item = &[u8]> {

@@ -1,7 +1,7 @@
 //! Commands on single places: GEOADD, GEOPOS, GEODIST, GEOHASH.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::SortedSet;
+use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
 use super::position::Position;
 use super::{ROW, position, unit_m, write_distance, write_position};
@@ -122,6 +122,6 @@ fn geopos(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     Ok(())
 }
 
-fn place(set: Option<&SortedSet>, member: &[u8]) -> Option<Position> {
+fn place(set: Option<SortedSetRef<'_>>, member: &[u8]) -> Option<Position> {
     Some(Position::of_score(set?.score(member)?))
 }

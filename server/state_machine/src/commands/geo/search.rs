@@ -1,7 +1,7 @@
 //! Searches around a place: GEOSEARCH, GEOSEARCHSTORE, and the older GEORADIUS family.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::SortedSet;
+use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
 use super::position::Position;
 use super::search_options::{GeoOrder, GeoRequest, GeoSyntax};
@@ -175,7 +175,7 @@ fn search<'a, 's>(
     form: GeoSyntax,
 ) -> Result<(GeoRequest<'a>, Vec<GeoMatch<'s>>), CommandError> {
     let source = if form == GeoSyntax::SearchStore { 2 } else { 1 };
-    let set: Option<&SortedSet> = ctx.object(args.arg(source))?;
+    let set = ctx.object::<SortedSet>(args.arg(source))?;
     let request = GeoRequest::parse(args, form, set)?;
     let mut found = match set {
         Some(set) => find(set, &request),
@@ -197,7 +197,7 @@ fn search<'a, 's>(
     Ok((request, found))
 }
 
-fn find<'s>(set: &'s SortedSet, request: &GeoRequest<'_>) -> Vec<GeoMatch<'s>> {
+fn find<'s>(set: SortedSetRef<'s>, request: &GeoRequest<'_>) -> Vec<GeoMatch<'s>> {
     let mut found = Vec::new();
     let Some(shape) = request.shape() else {
         return found;

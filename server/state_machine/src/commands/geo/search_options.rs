@@ -1,7 +1,7 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS family.
 
 use bailiwick_frame::Args;
-use bailiwick_keyspace::SortedSet;
+use bailiwick_keyspace::SortedSetRef;
 
 use super::position::Position;
 use super::shape::{Extent, Shape};
@@ -93,7 +93,7 @@ impl<'a> GeoRequest<'a> {
     pub(super) fn parse(
         args: Args<'a>,
         form: GeoSyntax,
-        set: Option<&SortedSet>,
+        set: Option<SortedSetRef<'_>>,
     ) -> Result<Self, CommandError> {
         let mut request = Self {
             origin: None,
@@ -155,7 +155,7 @@ impl<'a> GeoRequest<'a> {
         args: Args<'a>,
         at: usize,
         form: GeoSyntax,
-        set: Option<&SortedSet>,
+        set: Option<SortedSetRef<'_>>,
     ) -> Result<usize, CommandError> {
         let behind = args.len() - at - 1;
         let is = |option| is_option(args, at, option);
@@ -197,7 +197,7 @@ impl<'a> GeoRequest<'a> {
         &mut self,
         args: Args<'a>,
         at: usize,
-        set: Option<&SortedSet>,
+        set: Option<SortedSetRef<'_>>,
     ) -> Result<usize, CommandError> {
         let behind = args.len() - at - 1;
         let is = |option| is_option(args, at, option);
@@ -226,7 +226,11 @@ impl<'a> GeoRequest<'a> {
         }
     }
 
-    fn set_member(&mut self, set: Option<&SortedSet>, member: &[u8]) -> Result<(), CommandError> {
+    fn set_member(
+        &mut self,
+        set: Option<SortedSetRef<'_>>,
+        member: &[u8],
+    ) -> Result<(), CommandError> {
         let center = match set {
             Some(set) => Some(Position::of_score(set.score(member).ok_or(NO_MEMBER)?)),
             None => None,

@@ -126,7 +126,10 @@ fn set_fields(ctx: &mut WriteContext<'_>, key: &[u8], pairs: Args<'_>, expiry: E
         for at in (0..pairs.len()).step_by(2) {
             let name = pairs.arg(at);
             let at_ms = match expiry {
-                Expiry::Keep => hash.field(name).and_then(|field| field.expires_at_ms),
+                Expiry::Keep => hash
+                    .view()
+                    .field(name)
+                    .and_then(|field| field.expires_at_ms),
                 _ => expiry.resolve(None),
             };
             hash.put(HashField::new(name, pairs.arg(at + 1), at_ms), &layout);

@@ -20,7 +20,7 @@ pub(super) fn update_fields(
     let changes = ctx.edit_or_create(key, |hash: &mut Hash| {
         let mut changes = 0;
         for name in names.iter() {
-            let field = hash.field(name);
+            let field = hash.view().field(name);
             if !decide(field) || field.is_none() {
                 continue;
             }

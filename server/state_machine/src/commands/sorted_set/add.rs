@@ -60,7 +60,7 @@ impl Options {
     fn parse(args: Args<'_>) -> (Self, usize) {
         let mut options = Self::default();
         let mut at = 2;
-        while at < args.len() {
+        while at < args.len() && args.arg(at).first().is_some_and(u8::is_ascii_alphabetic) {
             let option = match () {
                 () if is_option(args, at, "nx") => &mut options.only_new,
                 () if is_option(args, at, "xx") => &mut options.only_present,
@@ -163,6 +163,10 @@ fn add(
         return Err(CommandError::Syntax);
     }
     options.check(rest / 2)?;
+    if rest == 2 {
+        let pair = (double(args.arg(first))?, args.arg(first + 1));
+        return add_members(ctx, args.arg(1), &[pair], options);
+    }
     let mut pairs = Vec::with_capacity(rest / 2);
     for at in (first..args.len()).step_by(2) {
         pairs.push((double(args.arg(at))?, args.arg(at + 1)));
@@ -204,7 +208,7 @@ fn add_pairs(
 ) -> Result<Tally, CommandError> {
     let mut tally = Tally::default();
     for &(given, member) in pairs {
-        let present = set.score(member);
+        let present = set.view().score(member);
         tally.score = options.decide(present, given)?;
         let Some(score) = tally.score else {
             continue;

@@ -78,10 +78,10 @@ fn pop(ctx: &mut WriteContext<'_>, args: Args<'_>, end: End, out: &mut Encoder<'
     let keys = args.iter().take(last).skip(1);
     for key in keys.clone() {
         let popped = ctx.edit(key, |set: &mut SortedSet| {
-            let ranks = end.ranks(set, 1);
+            let ranks = end.ranks(set.view(), 1);
             out.array(3);
             out.bulk(key);
-            for (member, score) in set.walk(ranks.clone(), end == End::Highest) {
+            for (member, score) in set.view().walk(ranks.clone(), end == End::Highest) {
                 out.bulk(member);
                 out.double(score);
             }

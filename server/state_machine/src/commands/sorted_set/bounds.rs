@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::ops::Range;
 
-use bailiwick_keyspace::SortedSet;
+use bailiwick_keyspace::SortedSetRef;
 
 use crate::commands::CommandError;
 use crate::commands::double::loose_double;
@@ -58,7 +58,7 @@ impl ScoreRange {
     }
 
     /// Returns the ranks of the members with these scores.
-    pub(in crate::commands) fn ranks(&self, set: &SortedSet) -> Range<usize> {
+    pub(in crate::commands) fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
         let (min, max) = (self.min, self.max);
         let excludes = min.exclusive || max.exclusive;
         if min.score > max.score || (min.score == max.score && excludes) {
@@ -122,7 +122,7 @@ impl<'a> LexRange<'a> {
     }
 
     /// Returns the ranks of these members.
-    pub(super) fn ranks(&self, set: &SortedSet) -> Range<usize> {
+    pub(super) fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
         let start = set.partition_point(|(member, _)| match self.min.cmp(member) {
             Ordering::Equal => matches!(self.min, LexEnd::Excluding(_)),
             order => order.is_lt(),
@@ -141,8 +141,8 @@ mod tests {
     use super::*;
     use bailiwick_keyspace::Layout;
 
-    fn set(members: &[(&str, f64)]) -> SortedSet {
-        let mut set = SortedSet::default();
+    fn set(members: &[(&str, f64)]) -> bailiwick_keyspace::SortedSet {
+        let mut set = bailiwick_keyspace::SortedSet::default();
         for (member, score) in members {
             set.set(member.as_bytes(), *score, &Layout::new(0));
         }
@@ -166,7 +166,7 @@ mod tests {
             ("", "(1e1", 0..3),
         ] {
             let range = ScoreRange::parse(min.as_bytes(), max.as_bytes()).expect("well formed");
-            assert_eq!(range.ranks(&set), expected, "{min} {max}");
+            assert_eq!(range.ranks(set.view()), expected, "{min} {max}");
         }
         for bad in ["x", "((1", "nan", "(nan", "1 ", "[1"] {
             assert_eq!(ScoreRange::parse(bad.as_bytes(), b"1"), Err(NO_FLOAT));
@@ -189,7 +189,7 @@ mod tests {
             ("[", "(", 0..0),
         ] {
             let range = LexRange::parse(min.as_bytes(), max.as_bytes()).expect("well formed");
-            assert_eq!(range.ranks(&set), expected, "{min} {max}");
+            assert_eq!(range.ranks(set.view()), expected, "{min} {max}");
         }
         for bad in ["", "a", "+x", "--", "]a"] {
             assert_eq!(LexRange::parse(bad.as_bytes(), b"+"), Err(NO_MEMBER));

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Elements, Member, Object, Set, SortedSet, ValueRef};
+use bailiwick_keyspace::{Elements, Member, ObjectRef, Set, SortedSet, SortedSetRef, ValueRef};
 
 use super::combine_options::{Accepted, CombineOptions, keys};
 use super::{ROW, write_members};
@@ -209,7 +209,7 @@ fn store(
 enum InputSet<'a> {
     Absent,
     Plain(&'a Set),
-    Sorted(&'a SortedSet),
+    Sorted(SortedSetRef<'a>),
 }
 
 impl<'a> InputSet<'a> {
@@ -232,8 +232,8 @@ impl<'a> InputSet<'a> {
     fn find(ctx: &ReadContext<'a>, key: &[u8]) -> Result<Self, CommandError> {
         match ctx.get(key).map(|entry| entry.value()) {
             None => Ok(Self::Absent),
-            Some(ValueRef::Object(Object::SortedSet(set))) => Ok(Self::Sorted(set)),
-            Some(ValueRef::Object(Object::Set(set))) => Ok(Self::Plain(set)),
+            Some(ValueRef::Object(ObjectRef::SortedSet(set))) => Ok(Self::Sorted(set)),
+            Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Plain(set)),
             Some(_) => Err(CommandError::WrongType),
         }
     }

@@ -100,7 +100,7 @@ fn zmscore(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
 
 fn zcard(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let set = ctx.object::<SortedSet>(args.arg(1))?;
-    out.integer(set.map_or(0, Elements::len) as i64);
+    out.integer(set.map_or(0, |set| set.len()) as i64);
     Ok(())
 }
 

@@ -1,14 +1,14 @@
 //! Commands on ranges by rank, score and member: the ZRANGE family, ZRANGESTORE, ZCOUNT, ZLEXCOUNT.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::SortedSet;
+use bailiwick_keyspace::{SortedSet, SortedSetRef};
 
 use super::bounds::{LexRange, ScoreRange};
 use super::range_query::{By, RangeQuery, RangeSyntax};
 use super::{ROW, write_members};
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
 use crate::commands::key_uses;
-use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext};
+use crate::commands::{Command, Handler, Keys, Outcome, ReadContext, WriteContext};
 
 const LOG_N_M: &str =
     "O(log(N)+M) where N is the size of the sorted set and M the number of members returned";
@@ -201,10 +201,10 @@ fn zlexcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 fn write_count(
     ctx: &ReadContext<'_>,
     args: Args<'_>,
-    count: impl Fn(&SortedSet) -> usize,
+    count: impl Fn(SortedSetRef<'_>) -> usize,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let set: Result<Option<&SortedSet>, CommandError> = ctx.object(args.arg(1));
+    let set = ctx.object::<SortedSet>(args.arg(1));
     out.integer(set?.map_or(0, count) as i64);
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_keyspace::{Elements, SortedSet, Walk};
+use bailiwick_keyspace::{Elements, SortedSetRef, Walk};
 
 use super::bounds::{LexRange, ScoreRange};
 use crate::commands::parse::integer;
@@ -97,13 +97,13 @@ impl<'a> RangeQuery<'a> {
     }
 
     /// Returns the requested members of a set, and their number.
-    pub(super) fn members<'s>(&self, set: &'s SortedSet) -> (Walk<'s>, usize) {
+    pub(super) fn members<'s>(&self, set: SortedSetRef<'s>) -> (Walk<'s>, usize) {
         let ranks = self.ranks(set);
         let len = ranks.len();
         (set.walk(ranks, self.reverse), len)
     }
 
-    fn ranks(&self, set: &SortedSet) -> Range<usize> {
+    fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
         let window = match self.window {
             RangeBounds::Ranks(start, end) if self.reverse => {
                 let ranks = absolute(start, end, set.len());
@@ -139,7 +139,7 @@ impl<'a> RangeBounds<'a> {
     }
 
     /// Returns the ranks of the members in this range.
-    pub(super) fn ranks(&self, set: &SortedSet) -> Range<usize> {
+    pub(super) fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
         match self {
             Self::Ranks(start, end) => absolute(*start, *end, set.len()),
             Self::Scores(range) => range.ranks(set),

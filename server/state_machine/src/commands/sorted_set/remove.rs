@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_keyspace::{Elements, SortedSet};
+use bailiwick_keyspace::{Elements, SortedSet, SortedSetRef};
 
 use super::range_query::{By, RangeBounds};
 use super::{ROW, write_member, write_members};
@@ -40,7 +40,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         noop: Some(Noop {
             may_be: Command::is_shortest,
             when: |entry, args| {
-                is_absent_or(entry, |set: &SortedSet| set.score(args.arg(2)).is_none())
+                is_absent_or::<SortedSet>(entry, |set| set.score(args.arg(2)).is_none())
             },
             reply: NoopReply::Zero,
         }),
@@ -182,7 +182,7 @@ impl End {
     }
 
     /// Returns the ranks of the first `count` members from this end.
-    pub(super) fn ranks(self, set: &SortedSet, count: usize) -> Range<usize> {
+    pub(super) fn ranks(self, set: SortedSetRef<'_>, count: usize) -> Range<usize> {
         let count = count.min(set.len());
         match self {
             Self::Lowest => 0..count,
@@ -208,8 +208,11 @@ fn pop(ctx: &mut WriteContext<'_>, args: Args<'_>, end: End, out: &mut Encoder<'
         .map(|arg| number(arg, 0, NEGATIVE))
         .transpose()?;
     let popped = ctx.edit(args.arg(1), |set: &mut SortedSet| {
-        let ranks = end.ranks(set, count.unwrap_or(1));
-        let (len, members) = (ranks.len(), set.walk(ranks.clone(), end == End::Highest));
+        let ranks = end.ranks(set.view(), count.unwrap_or(1));
+        let (len, members) = (
+            ranks.len(),
+            set.view().walk(ranks.clone(), end == End::Highest),
+        );
         match count {
             Some(_) => write_members(members, len, true, out),
             // The reply is a list of pairs only if there is a count.
@@ -282,12 +285,12 @@ impl<'a> SortedSetMultiPop<'a> {
     ) -> Result<bool, CommandError> {
         for key in self.keys() {
             let popped = ctx.edit(key, |set: &mut SortedSet| {
-                let ranks = self.end.ranks(set, self.count);
+                let ranks = self.end.ranks(set.view(), self.count);
                 let len = ranks.len();
                 out.array(2);
                 out.bulk(key);
                 out.array(len);
-                for member in set.walk(ranks.clone(), self.end == End::Highest) {
+                for member in set.view().walk(ranks.clone(), self.end == End::Highest) {
                     // The reply has pairs in both versions of the protocol.
                     if out.protocol() == Protocol::Resp2 {
                         out.array(2);

@@ -3,7 +3,7 @@
 //! The command changes nothing, so it uses the node's own random sequence.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Elements, Scored, SortedSet};
+use bailiwick_keyspace::{Elements, Scored, SortedSet, SortedSetRef};
 
 use super::{ROW, write_members};
 use crate::commands::flags::READONLY;
@@ -62,7 +62,7 @@ fn zrandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     Ok(())
 }
 
-fn at(set: &SortedSet, rank: usize) -> Scored<'_> {
+fn at(set: SortedSetRef<'_>, rank: usize) -> Scored<'_> {
     let mut walk = set.walk(rank..rank + 1, false);
     walk.next()
         .expect("the rank is below the number of members")

@@ -248,7 +248,7 @@ fn content_of_version_1_restores() {
     assert_eq!(get(1, b"text").value(), ValueRef::String(b"value"));
     assert_eq!(get(1, b"text").expires_at_ms(), Some(1_700_000_001_000));
     let raw = Object::String(b"edited".to_vec());
-    assert_eq!(get(2, b"raw").value(), ValueRef::Object(&raw));
+    assert_eq!(get(2, b"raw").value(), ValueRef::Object(raw.view()));
     assert_eq!(get(2, b"raw").version(), 3);
 }
 
@@ -320,7 +320,7 @@ fn tokens_of_locks_and_their_counter_come_back() {
     restorer.block(&content(&state)).expect("well formed");
     let mut restored = restorer.finish().expect("complete");
     let entry = restored.keyspace.entry(1, b"lock").expect("restored");
-    assert_eq!(entry.value(), ValueRef::Object(&fenced));
+    assert_eq!(entry.value(), ValueRef::Object(fenced.view()));
     assert_eq!(restored.keyspace.next_fence(), token + 1);
 }
 

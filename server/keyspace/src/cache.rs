@@ -1,0 +1,17 @@
+//! Hints to the processor's cache.
+
+/// Size of a cache line.
+pub(crate) const LINE_BYTES: usize = 64;
+
+/// Starts to load the cache line at `address`, which need not be valid.
+#[inline]
+pub(crate) fn prefetch_line<T>(address: *const T) {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: a prefetch is a hint; it reads nothing and cannot fault.
+    unsafe {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        _mm_prefetch(address.cast(), _MM_HINT_T0);
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = address;
+}

@@ -1,0 +1,195 @@
+//! [`SortedSetRef`]: reading a sorted set.
+
+use std::fmt;
+use std::ops::Range;
+
+use super::large::Large;
+use super::small::{self, SmallRef};
+use super::{
+    REPRESENTATION_LARGE, REPRESENTATION_SMALL, Scored, SortedSet, SortedSetEncoding, order, tree,
+};
+use crate::Elements;
+
+/// A sorted set for reading, be it a [`SortedSet`] or embedded in an entry.
+#[derive(Clone, Copy)]
+pub struct SortedSetRef<'a>(EncodingRef<'a>);
+
+#[derive(Clone, Copy)]
+enum EncodingRef<'a> {
+    Small(SmallRef<'a>),
+    Large(&'a Large),
+}
+
+impl SortedSet {
+    /// Returns the set for reading.
+    #[must_use]
+    #[inline]
+    pub fn view(&self) -> SortedSetRef<'_> {
+        SortedSetRef(match &self.0 {
+            SortedSetEncoding::Small(small) => EncodingRef::Small(small.view()),
+            SortedSetEncoding::Large(large) => EncodingRef::Large(large),
+        })
+    }
+}
+
+impl<'a> SortedSetRef<'a> {
+    /// Reads bytes from [`SortedSet::packed_mut`].
+    #[inline]
+    pub(crate) fn from_packed(bytes: &'a [u8]) -> Self {
+        Self(EncodingRef::Small(SmallRef(bytes)))
+    }
+
+    /// Returns the score of a member.
+    #[must_use]
+    pub fn score(self, member: &[u8]) -> Option<f64> {
+        match self.0 {
+            EncodingRef::Small(small) => small.score(member),
+            EncodingRef::Large(large) => large.score(member),
+        }
+    }
+
+    /// Returns the number of members before a place, whether or not there is a member at that
+    /// place.
+    #[must_use]
+    pub fn rank(self, place: Scored<'_>) -> usize {
+        match self.0 {
+            EncodingRef::Small(small) => small
+                .iter()
+                .take_while(|&element| order(element, place).is_lt())
+                .count(),
+            EncodingRef::Large(large) => large.tree().rank(place),
+        }
+    }
+
+    /// Returns the number of members before the first one for which `before` is false. If `before`
+    /// is true again for a later member, the result is any such boundary in a large set, and the
+    /// first one in a small set.
+    #[must_use]
+    pub fn partition_point(self, before: impl Fn(Scored<'_>) -> bool) -> usize {
+        match self.0 {
+            EncodingRef::Small(small) => {
+                small.iter().take_while(|&element| before(element)).count()
+            }
+            EncodingRef::Large(large) => large.tree().partition_point(before),
+        }
+    }
+
+    /// Returns all members in order.
+    pub fn iter(self) -> Walk<'a> {
+        self.walk(0..self.len(), false)
+    }
+
+    /// Returns the members with these ranks in order, or in reverse order if `reverse`.
+    ///
+    /// # Panics
+    /// If a rank does not exist.
+    #[must_use]
+    pub fn walk(self, ranks: Range<usize>, reverse: bool) -> Walk<'a> {
+        Walk(match self.0 {
+            EncodingRef::Large(large) => Steps::Large(large.walk(ranks.start, ranks.end, reverse)),
+            EncodingRef::Small(small) => {
+                let len = ranks.len();
+                let mut iter = small.iter();
+                iter.by_ref().take(ranks.start).for_each(drop);
+                if reverse {
+                    Steps::Backward(iter.take(len).collect())
+                } else {
+                    Steps::Forward(iter.take(len))
+                }
+            }
+        })
+    }
+
+    /// Visits about `count` members from a cursor on, and returns the next cursor, or 0 at the end.
+    /// Every member that exists throughout a scan is visited; a small set is visited all at once.
+    pub fn scan(self, cursor: u64, count: usize, visit: impl FnMut(Scored<'a>)) -> u64 {
+        match self.0 {
+            EncodingRef::Small(small) => {
+                small.iter().for_each(visit);
+                0
+            }
+            EncodingRef::Large(large) => large.scan(cursor, count, visit),
+        }
+    }
+}
+
+impl Elements for SortedSetRef<'_> {
+    #[inline]
+    fn len(&self) -> usize {
+        match &self.0 {
+            EncodingRef::Small(small) => small.len(),
+            EncodingRef::Large(large) => large.len(),
+        }
+    }
+
+    fn encoding(&self) -> &'static str {
+        match &self.0 {
+            EncodingRef::Small(_) => "listpack",
+            EncodingRef::Large(_) => "skiplist",
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        match &self.0 {
+            EncodingRef::Small(small) => small.0.len(),
+            EncodingRef::Large(large) => large.heap_bytes(),
+        }
+    }
+
+    fn representation(&self) -> u8 {
+        match &self.0 {
+            EncodingRef::Small(_) => REPRESENTATION_SMALL,
+            EncodingRef::Large(_) => REPRESENTATION_LARGE,
+        }
+    }
+
+    fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
+        let start = from.min(self.len());
+        let end = start.saturating_add(count).min(self.len());
+        for (member, score) in self.walk(start..end, false) {
+            visit(member);
+            visit(&score.to_le_bytes());
+        }
+    }
+}
+
+impl PartialEq for SortedSetRef<'_> {
+    fn eq(&self, other: &Self) -> bool {
+        let bits = |(member, score): Scored<'_>| (member.to_vec(), score.to_bits());
+        self.representation() == other.representation()
+            && self.len() == other.len()
+            && self.iter().map(bits).eq(other.iter().map(bits))
+    }
+}
+
+impl Eq for SortedSetRef<'_> {}
+
+impl fmt::Debug for SortedSetRef<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let shown = |(member, score): Scored<'_>| (member.escape_ascii().to_string(), score);
+        write!(f, "{} ", self.encoding())?;
+        f.debug_map().entries(self.iter().map(shown)).finish()
+    }
+}
+
+/// Iterator over members with consecutive ranks.
+pub struct Walk<'a>(Steps<'a>);
+
+enum Steps<'a> {
+    Forward(std::iter::Take<small::SmallIter<'a>>),
+    /// Members in ascending order, which are taken from the end.
+    Backward(Vec<Scored<'a>>),
+    Large(tree::TreeWalk<'a>),
+}
+
+impl<'a> Iterator for Walk<'a> {
+    type Item = Scored<'a>;
+
+    fn next(&mut self) -> Option<Scored<'a>> {
+        match &mut self.0 {
+            Steps::Forward(steps) => steps.next(),
+            Steps::Backward(steps) => steps.pop(),
+            Steps::Large(steps) => steps.next(),
+        }
+    }
+}
