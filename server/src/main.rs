@@ -1,5 +1,7 @@
 //! The `bailiwick` binary.
 
+mod allocator;
+
 use std::io::{self, Write as _};
 use std::process::ExitCode;
 
@@ -11,7 +13,7 @@ use bailiwick::{demo, logging, run};
 /// Small allocations and releases make up much of a write. The system's allocator is slower at them
 /// and packs them less tightly.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// Exit code for a configuration that is refused.
 const EXIT_CONFIGURATION: u8 = 2;
