@@ -42,13 +42,18 @@ impl Admin {
     /// # Errors
     /// If the connection fails or the server answers with an error.
     pub(crate) fn ask(&mut self, words: &[&str]) -> Result<String> {
-        let mut request = format!("*{}\r\n", words.len());
-        for word in words {
-            request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
-        }
-        self.stream.get_mut().write_all(request.as_bytes())?;
+        self.stream.get_mut().write_all(encode(words).as_bytes())?;
         self.answer(MAX_DEPTH)
             .with_context(|| format!("the answer to {}", words.join(" ")))
+    }
+
+    /// Sends requests together and drops their answers.
+    ///
+    /// # Errors
+    /// As `ask`.
+    pub(crate) fn ask_all(&mut self, requests: &[Vec<String>]) -> Result<()> {
+        let bytes: String = requests.iter().map(|words| encode(words)).collect();
+        self.send_all(&bytes, requests.len())
     }
 
     /// Sends inline requests together and drops their answers.
@@ -57,10 +62,7 @@ impl Admin {
     /// As `ask`.
     pub(crate) fn pipeline(&mut self, lines: &[String]) -> Result<()> {
         let requests: String = lines.iter().flat_map(|line| [line, "\r\n"]).collect();
-        self.stream.get_mut().write_all(requests.as_bytes())?;
-        lines
-            .iter()
-            .try_for_each(|_| self.answer(MAX_DEPTH).map(drop))
+        self.send_all(&requests, lines.len())
     }
 
     /// A field of a section of INFO, if the server shows it.
@@ -70,6 +72,11 @@ impl Admin {
     pub(crate) fn info(&mut self, section: &str, field: &str) -> Result<Option<String>> {
         let text = self.ask(&["INFO", section])?;
         Ok(info_field(&text, field).map(str::to_owned))
+    }
+
+    fn send_all(&mut self, requests: &str, count: usize) -> Result<()> {
+        self.stream.get_mut().write_all(requests.as_bytes())?;
+        (0..count).try_for_each(|_| self.answer(MAX_DEPTH).map(drop))
     }
 
     fn answer(&mut self, depth: u32) -> Result<String> {
@@ -105,6 +112,15 @@ impl Admin {
         bytes.truncate(length);
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
+}
+
+/// A request in RESP.
+pub(crate) fn encode(words: &[impl AsRef<str>]) -> String {
+    let mut request = format!("*{}\r\n", words.len());
+    for word in words.iter().map(AsRef::as_ref) {
+        request.push_str(&format!("${}\r\n{word}\r\n", word.len()));
+    }
+    request
 }
 
 /// The value of a field in lines of `name:value`.

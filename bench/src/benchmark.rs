@@ -1,9 +1,9 @@
-//! `benchmark`: every test that redis-benchmark has, run by redis-benchmark itself on both servers.
+//! `benchmark`: every test that redis-benchmark has, run by redis-benchmark itself on all servers.
 //!
-//! Each round starts both servers afresh and runs the tests in redis-benchmark's own order, each on
-//! one server and then on the other. What is compared is the processor time of the server per
-//! request; throughput is what redis-benchmark prints. LRANGE's list is filled before, because the
-//! program would otherwise fill it within the test.
+//! Each round starts the servers afresh and runs the tests in redis-benchmark's own order, each on
+//! one server after the other. What is compared is the processor time of the server per request;
+//! throughput is what redis-benchmark prints. LRANGE's list is filled before, because the program
+//! would otherwise fill it within the test.
 //!
 //! How it fails: redis-benchmark is missing or reports an error, or a server ends.
 
@@ -14,13 +14,19 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
 use crate::admin::Admin;
-use crate::report::{self, Machine, Table, figure, times};
-use crate::servers::{Binaries, Class, Kind, Server};
-use crate::stats::median;
+use crate::findings::Findings;
+use crate::lineup::{Lineup, Programs};
+use crate::report::{Machine, Table, figure};
+use crate::rounds::{Contender, ROUNDS, Runs, Versions};
+use crate::servers::{Class, Server};
+use crate::summary::{self, Line};
 
-/// Processor time over Redis's, at the pipeline that counts.
-const GOAL: f64 = 1.0;
+/// Processor time over that of each peer, at the pipeline that counts.
+const GOAL: f64 = 0.7;
 const GOAL_PIPELINE: u64 = 16;
+
+/// The length of the values that redis-benchmark writes.
+const VALUE_BYTES: usize = 3;
 
 /// The list of which ranges are read.
 const LIST: &str = "mylist";
@@ -70,7 +76,7 @@ enum Test {
 #[derive(Debug, clap::Args)]
 pub(crate) struct BenchmarkArgs {
     #[command(flatten)]
-    binaries: Binaries,
+    programs: Programs,
     /// The redis-benchmark program
     #[arg(long, value_name = "PATH", default_value = "redis-benchmark")]
     benchmark: PathBuf,
@@ -90,8 +96,11 @@ pub(crate) struct BenchmarkArgs {
     #[arg(long, value_delimiter = ',')]
     tests: Vec<String>,
     /// Rounds
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = ROUNDS)]
     rounds: usize,
+    /// Also print the throughput of each server
+    #[arg(long)]
+    details: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -100,74 +109,69 @@ pub(crate) struct BenchmarkArgs {
 #[derive(Debug, Serialize)]
 struct Report {
     machine: Machine,
-    redis_version: String,
-    bailiwick_version: String,
+    versions: Versions,
     clients: usize,
     pipeline: u64,
     keyspace: Option<u64>,
-    cpu_ratio_goal: f64,
-    met: bool,
     rows: Vec<Row>,
 }
 
-/// One test; medians over rounds.
+/// One test.
 #[derive(Debug, Serialize)]
 struct Row {
     test: &'static str,
     #[serde(skip)]
     kind: Test,
-    redis: Run,
-    bailiwick: Run,
-    /// Bailiwick over Redis, the median over pairs of runs.
-    throughput_ratio: f64,
-    cpu_ratio: f64,
-    redis_runs: Vec<Run>,
-    bailiwick_runs: Vec<Run>,
+    runs: Runs<Run>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize)]
 struct Run {
     operations_per_s: f64,
     cpu_ns_per_operation: f64,
 }
 
-/// Measures, prints and writes the comparison.
+/// Measures the comparison.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn run(args: &BenchmarkArgs) -> Result<()> {
+pub(crate) fn measure(args: &BenchmarkArgs) -> Result<Findings> {
     ensure!(args.rounds > 0, "at least one round is needed");
     let mut rows = rows(&args.tests)?;
-    let (mut redis_version, mut bailiwick_version) = (String::new(), String::new());
+    let mut versions = Versions::new();
     for round in 1..=args.rounds {
-        let redis = Server::start(&args.binaries, Kind::Redis, Class::Never)?;
-        let bailiwick = Server::start(&args.binaries, Kind::Bailiwick, Class::Never)?;
-        redis_version = redis.version()?;
-        bailiwick_version = bailiwick.version()?;
+        let mut lineup = Lineup::start(&args.programs, Contender::Redis, Class::Never, None)?;
+        versions = lineup.versions()?;
+        lineup.add_floor(VALUE_BYTES)?;
         for row in &mut rows {
-            let of_redis = measure(args, &redis, row).map_err(|error| redis.explain(error))?;
-            let ours = measure(args, &bailiwick, row).map_err(|error| bailiwick.explain(error))?;
-            row.redis_runs.push(of_redis);
-            row.bailiwick_runs.push(ours);
-            eprintln!(
-                "{round}/{} {}: {:.0} ns, Redis {:.0} ns",
-                args.rounds, row.test, ours.cpu_ns_per_operation, of_redis.cpu_ns_per_operation
-            );
+            // All other replies have a few bytes, as those of the floor do.
+            let has_floor = !matches!(row.kind, Test::Range(_));
+            for (who, server) in lineup.in_turn(round, has_floor) {
+                let run = measure_run(args, server, row).map_err(|error| server.explain(error))?;
+                let (name, cpu_ns) = (who.name(), run.cpu_ns_per_operation);
+                eprintln!(
+                    "{round}/{} {} {name}: {cpu_ns:.0} ns",
+                    args.rounds, row.test
+                );
+                row.runs.add(*who, run);
+            }
         }
     }
-    rows.iter_mut().for_each(Row::summarise);
+    let lines: Vec<Line> = rows.iter().map(|row| row.line(args.pipeline)).collect();
+    let mut text = summary::render(&["test"], &lines);
+    if args.details {
+        text = format!("{text}\n{}", details(&rows).render());
+    }
     let report = Report {
         machine: Machine::this(),
-        redis_version,
-        bailiwick_version,
+        versions,
         clients: args.clients,
         pipeline: args.pipeline,
         keyspace: args.keyspace,
-        cpu_ratio_goal: GOAL,
-        met: rows.iter().all(|row| row.cpu_ratio <= GOAL),
         rows,
     };
-    report::publish(&table(&report), &report, args.json.as_deref())
+    let goals = lines.iter().flat_map(Line::goals).collect();
+    Findings::new(text, goals, &report, args.json.as_deref())
 }
 
 fn rows(wanted: &[String]) -> Result<Vec<Row>> {
@@ -182,17 +186,12 @@ fn rows(wanted: &[String]) -> Result<Vec<Row>> {
     let rows = chosen.map(|&(test, kind)| Row {
         test,
         kind,
-        redis: Run::default(),
-        bailiwick: Run::default(),
-        throughput_ratio: f64::NAN,
-        cpu_ratio: f64::NAN,
-        redis_runs: Vec::new(),
-        bailiwick_runs: Vec::new(),
+        runs: Runs::new(),
     });
     Ok(rows.collect())
 }
 
-fn measure(args: &BenchmarkArgs, server: &Server, row: &Row) -> Result<Run> {
+fn measure_run(args: &BenchmarkArgs, server: &Server, row: &Row) -> Result<Run> {
     let requests = match row.kind {
         Test::Range(_) => args.requests / 10,
         _ => args.requests,
@@ -217,11 +216,11 @@ fn measure(args: &BenchmarkArgs, server: &Server, row: &Row) -> Result<Run> {
         Test::Other(words) => command.args(words),
     };
     let clock = server.clock()?;
-    let before = clock.read()?;
+    let before = clock.read_settled()?;
     let output = command
         .output()
         .with_context(|| format!("cannot run {}", args.benchmark.display()))?;
-    let cpu = clock.read()?.saturating_sub(before);
+    let cpu = clock.read_settled()?.saturating_sub(before);
     let text = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() || text.to_lowercase().contains("error") {
         let errors = String::from_utf8_lossy(&output.stderr);
@@ -254,50 +253,30 @@ fn fill_list(server: &Server) -> Result<()> {
 }
 
 impl Row {
-    fn summarise(&mut self) {
-        self.redis = Run::median(&self.redis_runs);
-        self.bailiwick = Run::median(&self.bailiwick_runs);
-        let ratios = |field: fn(&Run) -> f64| {
-            let pairs = self.bailiwick_runs.iter().zip(&self.redis_runs);
-            median(pairs.map(|(ours, redis)| field(ours) / field(redis)))
-        };
-        self.throughput_ratio = ratios(|run| run.operations_per_s);
-        self.cpu_ratio = ratios(|run| run.cpu_ns_per_operation);
-    }
-}
-
-impl Run {
-    fn median(runs: &[Self]) -> Self {
-        Self {
-            operations_per_s: median(runs.iter().map(|run| run.operations_per_s)),
-            cpu_ns_per_operation: median(runs.iter().map(|run| run.cpu_ns_per_operation)),
+    fn line(&self, pipeline: u64) -> Line {
+        Line {
+            names: vec![self.test.to_owned()],
+            title: format!("redis-benchmark {}", self.test),
+            cpu_ns: self.runs.by(|run| run.cpu_ns_per_operation),
+            at_most: (pipeline == GOAL_PIPELINE).then_some(GOAL),
         }
     }
 }
 
-fn table(report: &Report) -> Table {
-    let head = [
-        "test",
-        "redis kop/s",
-        "bailiwick kop/s",
-        "ratio",
-        "redis ns/op",
-        "bailiwick ns/op",
-        "cpu ratio",
-    ];
+/// Throughput of each server.
+fn details(rows: &[Row]) -> Table {
+    let mut all: Vec<Contender> = rows.iter().flat_map(|row| row.runs.contenders()).collect();
+    all.sort();
+    all.dedup();
+    let mut head = vec!["kop/s"];
+    head.extend(all.iter().map(|who| who.name()));
     let mut table = Table::new(1, &head);
-    for row in &report.rows {
-        table.row(vec![
-            row.test.to_owned(),
-            figure(row.redis.operations_per_s / 1e3, 1),
-            figure(row.bailiwick.operations_per_s / 1e3, 1),
-            times(row.throughput_ratio),
-            figure(row.redis.cpu_ns_per_operation, 0),
-            figure(row.bailiwick.cpu_ns_per_operation, 0),
-            times(row.cpu_ratio),
-        ]);
+    for row in rows {
+        let rates = row.runs.by(|run| run.operations_per_s / 1e3);
+        let mut cells = vec![row.test.to_owned()];
+        cells.extend(all.iter().map(|who| figure(rates.median(*who), 1)));
+        table.row(cells);
     }
-    table.goal(report.met, [(6, format!("<={}", times(GOAL)))]);
     table
 }
 

@@ -8,26 +8,18 @@
 //! How it fails: an error reply, a save that the server reports as failed, or a server that ends.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
-use crate::admin::Admin;
-use crate::load::{Generator, LoadOutcome, LoadSpec};
+use crate::load::{Generator, LoadSpec};
 use crate::report::{self, Machine, Table, figure, times};
-use crate::requests::{KeyOrder, Mix};
+use crate::requests::Mix;
+use crate::saves::{Window, maximum_per_s};
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
-use crate::stats::{median, quantile_us, ratio};
-
-const FILL_PIPELINE: u64 = 64;
-
-/// How often the server is asked whether it still saves.
-const SAVE_POLL: Duration = Duration::from_millis(10);
+use crate::stats::{median, ratio};
 
 /// The arguments of `checkpoint`.
 #[derive(Debug, clap::Args)]
@@ -85,18 +77,6 @@ struct Pair {
     with: Window,
 }
 
-/// What the clients saw in one window.
-#[derive(Debug, Serialize)]
-struct Window {
-    seconds: f64,
-    operations: u64,
-    saves: u32,
-    p50_us: f64,
-    p99_us: f64,
-    p999_us: f64,
-    max_us: f64,
-}
-
 #[derive(Debug, Serialize)]
 struct Ratio {
     p50: f64,
@@ -117,15 +97,11 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<()> {
 }
 
 fn measure(args: &CheckpointArgs, server: &Server) -> Result<Report> {
-    let mut fill = spec(args, server, None);
-    fill.pipeline = FILL_PIPELINE;
-    fill.shape.mix = Mix::Set;
-    fill.shape.order = KeyOrder::Sequential;
-    Generator::connect(fill)?.run(&Stop::Requests(args.keys))?;
+    spec(args, server, None).fill()?;
     let window = Duration::try_from_secs_f64(args.seconds)?;
     let maximum_per_s = match args.rate {
         Some(_) => None,
-        None => Some(maximum_per_s(args, server, window)?),
+        None => Some(maximum_per_s(spec(args, server, None), window)?),
     };
     let half = maximum_per_s.map(|maximum| maximum / 2.0);
     let rate = args.rate.or(half).context("a rate is given or measured")?;
@@ -134,7 +110,7 @@ fn measure(args: &CheckpointArgs, server: &Server) -> Result<Report> {
     let mut runs = Vec::new();
     for run in 1..=args.runs {
         let without = Window::of(&generator.run(&Stop::After(window))?, 0);
-        let with = window_with_saves(&mut generator, server, window)?;
+        let with = Window::with_saves(&mut generator, server, window)?;
         eprintln!(
             "run {run}/{}: p99 {:.0} us without, {:.0} us with {} saves in {:.1} s",
             args.runs, without.p99_us, with.p99_us, with.saves, with.seconds
@@ -143,7 +119,7 @@ fn measure(args: &CheckpointArgs, server: &Server) -> Result<Report> {
     }
     Ok(Report {
         machine: Machine::this(),
-        server: server.kind(),
+        server: args.server,
         keys: args.keys,
         value_bytes: args.value_bytes,
         clients: args.clients,
@@ -152,80 +128,6 @@ fn measure(args: &CheckpointArgs, server: &Server) -> Result<Report> {
         ratio: Ratio::of(&runs),
         runs,
     })
-}
-
-/// The greatest throughput in a closed loop, after a warm-up of the same length.
-fn maximum_per_s(args: &CheckpointArgs, server: &Server, window: Duration) -> Result<f64> {
-    let mut generator = Generator::connect(spec(args, server, None))?;
-    generator.run(&Stop::After(window / 2))?;
-    let maximum = generator.run(&Stop::After(window))?.operations_per_s();
-    eprintln!("maximum: {maximum:.0}/s");
-    Ok(maximum)
-}
-
-fn window_with_saves(
-    generator: &mut Generator,
-    server: &Server,
-    window: Duration,
-) -> Result<Window> {
-    let over = Arc::new(AtomicBool::new(false));
-    let abandoned = Arc::new(AtomicBool::new(false));
-    let mut admin = Admin::connect(server.address())?;
-    let saver = thread::spawn({
-        let (over, abandoned) = (Arc::clone(&over), Arc::clone(&abandoned));
-        move || {
-            let saves = save_for(&mut admin, window, &abandoned);
-            over.store(true, Ordering::Relaxed);
-            saves
-        }
-    });
-    let outcome = generator.run(&Stop::When(over));
-    abandoned.store(true, Ordering::Relaxed);
-    let saves = saver.join().expect("the saving thread returns its errors");
-    // If both failed, the load tells more: the saves then failed for want of a server.
-    Ok(Window::of(&outcome?, saves?))
-}
-
-/// Saves again and again for at least that long; how many saves that were.
-fn save_for(admin: &mut Admin, window: Duration, abandoned: &AtomicBool) -> Result<u32> {
-    let start = Instant::now();
-    let mut saves = 0;
-    while start.elapsed() < window {
-        admin.ask(&["BGSAVE"])?;
-        while is_saving(admin)? {
-            if abandoned.load(Ordering::Relaxed) {
-                return Ok(saves);
-            }
-            thread::sleep(SAVE_POLL);
-        }
-        let status = admin.info("persistence", "rdb_last_bgsave_status")?;
-        ensure!(
-            status.as_deref().is_none_or(|status| status == "ok"),
-            "a save failed"
-        );
-        saves += 1;
-    }
-    Ok(saves)
-}
-
-fn is_saving(admin: &mut Admin) -> Result<bool> {
-    let field = "rdb_bgsave_in_progress";
-    let value = admin.info("persistence", field)?;
-    Ok(value.with_context(|| format!("INFO persistence shows no {field}"))? == "1")
-}
-
-impl Window {
-    fn of(outcome: &LoadOutcome, saves: u32) -> Self {
-        Self {
-            seconds: outcome.elapsed.as_secs_f64(),
-            operations: outcome.operations,
-            saves,
-            p50_us: quantile_us(&outcome.latency, 0.5),
-            p99_us: quantile_us(&outcome.latency, 0.99),
-            p999_us: quantile_us(&outcome.latency, 0.999),
-            max_us: quantile_us(&outcome.latency, 1.0),
-        }
-    }
 }
 
 impl Ratio {

@@ -1,10 +1,12 @@
-//! `compare`: bailiwick beside another server, same clients, same data, same durability.
+//! `compare`: bailiwick beside its peers and the floor, same clients, same data, same durability.
 //!
-//! Runs alternate between the two servers, each after a short warm-up, so that a slow phase of
-//! the machine meets both. What is compared is the median of the ratios of neighbouring runs.
+//! The servers make each test in turn, each after a short warm-up, so that a slow phase of the
+//! machine meets them all. What is compared is the median of the ratios within rounds.
 //!
 //! How it fails: an error reply, a GET that misses, or a server that ends stops the comparison;
 //! a comparison with failed requests in it would compare nothing.
+
+mod workloads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,124 +15,26 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use serde::Serialize;
 
-use crate::lists::ListRequest;
+use self::workloads::Test;
+use crate::findings::Findings;
+use crate::lineup::{Lineup, Programs};
 use crate::load::LoadSpec;
-use crate::report::{self, Machine, Table, figure, times};
+use crate::report::{Machine, Table, figure, times};
 use crate::requests::Mix;
+use crate::rounds::{Contender, ROUNDS, Runs, Versions};
 use crate::schedule::Stop;
-use crate::servers::{Binaries, Class, Kind, Server};
+use crate::servers::{Class, Server};
 use crate::stats::Figures;
+use crate::summary::{self, Line};
 use crate::timed::figures;
 use crate::tls::Tls;
-
-/// Adds a job to a queue, and takes the oldest one off and finishes it.
-const JOB: &str = "\
-local options = cmsgpack.unpack(cmsgpack.pack({ KEYS[1], 'add', 5, { attempts = 3, delay = 0 } }))
-local call = redis.call
-local id = call('INCR', 'job:id')
-call('HMSET', 'job:' .. id, 'name', options[2], 'data', ARGV[1], 'opts', cjson.encode(options[4]))
-call('ZADD', 'job:marker', 0, '0')
-call('LPUSH', 'job:wait', id)
-if call('HEXISTS', 'job:meta', 'paused') == 1 then return id end
-local taken = call('RPOPLPUSH', 'job:wait', 'job:active')
-call('HINCRBY', 'job:' .. taken, 'atm', 1)
-local job = call('HGETALL', 'job:' .. taken)
-call('LREM', 'job:active', -1, taken)
-call('ZADD', 'job:completed', id, taken)
-for _, old in ipairs(call('ZRANGEBYSCORE', 'job:completed', '-inf', id - 100)) do
-  call('DEL', 'job:' .. old)
-  call('ZREM', 'job:completed', old)
-end
-return job";
-
-/// What a test does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-enum Test {
-    /// Reads of keys that exist; measured in class `never` only, as no read waits for a disk.
-    Get,
-    /// Overwrites of keys that exist.
-    Set,
-    /// EVAL of a script that overwrites a key, as `set` does.
-    Eval,
-    /// EVAL of a script that does to hashes, lists and sorted sets what a queue of jobs does.
-    Job,
-    /// Pushes at the left end of a list.
-    Lpush,
-    /// Pushes at the right end of a list.
-    Rpush,
-    /// Pops off the left end of a long list.
-    Lpop,
-    /// Pops off the right end of a long list.
-    Rpop,
-    /// Reads of the first 100 elements of a list.
-    #[value(name = "lrange_100")]
-    #[serde(rename = "lrange_100")]
-    Lrange100,
-    /// Reads of the first 300 elements.
-    #[value(name = "lrange_300")]
-    #[serde(rename = "lrange_300")]
-    Lrange300,
-    /// Reads of the first 500 elements.
-    #[value(name = "lrange_500")]
-    #[serde(rename = "lrange_500")]
-    Lrange500,
-    /// Reads of the first 600 elements.
-    #[value(name = "lrange_600")]
-    #[serde(rename = "lrange_600")]
-    Lrange600,
-}
-
-impl Test {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Set => "set",
-            Self::Eval => "eval",
-            Self::Job => "job",
-            Self::Lpush => "lpush",
-            Self::Rpush => "rpush",
-            Self::Lpop => "lpop",
-            Self::Rpop => "rpop",
-            Self::Lrange100 => "lrange_100",
-            Self::Lrange300 => "lrange_300",
-            Self::Lrange500 => "lrange_500",
-            Self::Lrange600 => "lrange_600",
-        }
-    }
-
-    fn writes(self) -> bool {
-        match self.mix() {
-            Mix::Get => false,
-            Mix::Set | Mix::Mixed | Mix::Eval(_) => true,
-            Mix::List(request) => !matches!(request, ListRequest::Range(_)),
-        }
-    }
-
-    fn mix(self) -> Mix {
-        match self {
-            Self::Get => Mix::Get,
-            Self::Set => Mix::Set,
-            Self::Eval => Mix::Eval("return redis.call('set', KEYS[1], ARGV[1])"),
-            Self::Job => Mix::Eval(JOB),
-            Self::Lpush => Mix::List(ListRequest::Push("LPUSH")),
-            Self::Rpush => Mix::List(ListRequest::Push("RPUSH")),
-            Self::Lpop => Mix::List(ListRequest::Pop("LPOP")),
-            Self::Rpop => Mix::List(ListRequest::Pop("RPOP")),
-            Self::Lrange100 => Mix::List(ListRequest::Range(100)),
-            Self::Lrange300 => Mix::List(ListRequest::Range(300)),
-            Self::Lrange500 => Mix::List(ListRequest::Range(500)),
-            Self::Lrange600 => Mix::List(ListRequest::Range(600)),
-        }
-    }
-}
 
 /// The arguments of `compare redis`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct CompareArgs {
     #[command(flatten)]
-    binaries: Binaries,
-    /// Use TLS, with the same certificate and cipher suite on both servers
+    programs: Programs,
+    /// Use TLS, with the same certificate and cipher suite on all servers
     #[arg(long)]
     tls: bool,
     /// Connections
@@ -161,8 +65,11 @@ pub(crate) struct CompareArgs {
     #[arg(long, default_value_t = 0.3)]
     warm_up: f64,
     /// Measured runs of each server in each test
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, visible_alias = "rounds", default_value_t = ROUNDS)]
     runs: usize,
+    /// Also print throughput and latency of each server
+    #[arg(long)]
+    details: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -172,8 +79,7 @@ pub(crate) struct CompareArgs {
 #[derive(Debug, Serialize)]
 struct Comparison {
     machine: Machine,
-    redis_version: String,
-    bailiwick_version: String,
+    versions: Versions,
     tls_cipher_suite: Option<String>,
     clients: usize,
     value_bytes: usize,
@@ -187,25 +93,19 @@ struct Row {
     test: Test,
     class: Class,
     pipeline: u64,
-    redis: Figures,
-    bailiwick: Figures,
-    /// Bailiwick over Redis, the median over pairs of runs.
-    ratio: Figures,
-    redis_runs: Vec<Figures>,
-    bailiwick_runs: Vec<Figures>,
+    runs: Runs<Figures>,
 }
 
-/// Measures, prints and writes the comparison.
+/// Measures the comparison; `peer` says what the program of `--redis` is.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn run(args: &CompareArgs, peer: &str) -> Result<()> {
+pub(crate) fn measure(args: &CompareArgs, peer: Contender) -> Result<Findings> {
     ensure!(args.runs > 0, "at least one run is needed");
     let tls = args.tls.then(Tls::generate).transpose()?.map(Arc::new);
     let mut comparison = Comparison {
         machine: Machine::this(),
-        redis_version: String::new(),
-        bailiwick_version: String::new(),
+        versions: Versions::new(),
         tls_cipher_suite: tls.as_deref().map(Tls::cipher_suite),
         clients: args.clients,
         value_bytes: args.value_bytes,
@@ -213,16 +113,19 @@ pub(crate) fn run(args: &CompareArgs, peer: &str) -> Result<()> {
         rows: Vec::new(),
     };
     for (class, tests) in plan(&args.classes, &args.tests) {
-        measure_class(args, class, &tests, tls.as_ref(), &mut comparison)?;
+        measure_class(args, peer, class, &tests, tls.as_ref(), &mut comparison)?;
+    }
+    let rows = &comparison.rows;
+    let lines: Vec<Line> = rows.iter().map(|row| row.line(args.tls)).collect();
+    let mut text = summary::render(&["test", "class", "pipe"], &lines);
+    if args.details {
+        text = format!("{text}\n{}", details(rows).render());
     }
     if let Some(suite) = &comparison.tls_cipher_suite {
-        println!("Both servers over TLS, with {suite}\n");
+        text = format!("All servers over TLS, with {suite}\n\n{text}");
     }
-    report::publish(
-        &table(&comparison.rows, peer),
-        &comparison,
-        args.json.as_deref(),
-    )
+    let goals = lines.iter().flat_map(Line::goals).collect();
+    Findings::new(text, goals, &comparison, args.json.as_deref())
 }
 
 /// Which tests run in which class.
@@ -241,11 +144,10 @@ fn plan(classes: &[Class], tests: &[Test]) -> Vec<(Class, Vec<Test>)> {
         .collect()
 }
 
-/// Measures the rows of one class. Each round of runs has servers of its own, because how a
-/// process happens to lie in memory moves its processor time by several per cent for as long as
-/// it lives, and no number of runs against the same process would average that out.
+/// Measures the rows of one class.
 fn measure_class(
     args: &CompareArgs,
+    peer: Contender,
     class: Class,
     tests: &[Test],
     tls: Option<&Arc<Tls>>,
@@ -258,73 +160,64 @@ fn measure_class(
     let mut rows: Vec<Row> = rows
         .map(|(test, pipeline)| Row::new(test, class, pipeline))
         .collect();
+    // The floor neither syncs nor encrypts.
+    let has_floor = |test: Test| test.suits_floor() && class != Class::Always && tls.is_none();
     for round in 1..=args.runs {
-        let redis = Server::start_with(&args.binaries, Kind::Redis, class, tls)?;
-        let bailiwick = Server::start_with(&args.binaries, Kind::Bailiwick, class, tls)?;
-        comparison.redis_version = redis.version()?;
-        comparison.bailiwick_version = bailiwick.version()?;
-        for server in [&redis, &bailiwick] {
+        let mut lineup = Lineup::start(&args.programs, peer, class, tls)?;
+        comparison.versions = lineup.versions()?;
+        if tests.iter().copied().any(has_floor) {
+            lineup.add_floor(args.value_bytes)?;
+        }
+        for (_, server) in lineup.in_turn(round, false) {
             let filled = spec(args, server, 1, Mix::Set, 1).fill();
             filled.map_err(|error| server.explain(error))?;
         }
         for row in &mut rows {
-            for server in [&redis, &bailiwick] {
+            for (who, server) in lineup.in_turn(round, has_floor(row.test)) {
                 let figures = measure_run(args, server, row.test, row.pipeline, round as u64)
                     .map_err(|error| server.explain(error))?;
-                row.add(server.kind(), figures);
+                eprintln!(
+                    "{round}/{} {} {}: {:.0}/s, {:.0} ns per operation",
+                    args.runs,
+                    row.names().join(" "),
+                    who.name(),
+                    figures.operations_per_s,
+                    figures.server_cpu_ns_per_operation,
+                );
+                row.runs.add(*who, figures);
             }
-            row.show_progress(round, args.runs);
         }
     }
-    rows.iter_mut().for_each(Row::summarise);
     comparison.rows.append(&mut rows);
     Ok(())
 }
 
 impl Row {
     fn new(test: Test, class: Class, pipeline: u64) -> Self {
-        let none = Figures::median(&[]);
-        let (redis_runs, bailiwick_runs) = (Vec::new(), Vec::new());
-        let (redis, bailiwick, ratio) = (none, none, none);
         Self {
             test,
             class,
             pipeline,
-            redis,
-            bailiwick,
-            ratio,
-            redis_runs,
-            bailiwick_runs,
+            runs: Runs::new(),
         }
     }
 
-    fn add(&mut self, kind: Kind, figures: Figures) {
-        match kind {
-            Kind::Redis => self.redis_runs.push(figures),
-            Kind::Bailiwick => self.bailiwick_runs.push(figures),
-        }
+    fn names(&self) -> Vec<String> {
+        let names = [
+            self.test.name(),
+            self.class.name(),
+            &self.pipeline.to_string(),
+        ];
+        names.map(str::to_owned).to_vec()
     }
 
-    fn summarise(&mut self) {
-        self.redis = Figures::median(&self.redis_runs);
-        self.bailiwick = Figures::median(&self.bailiwick_runs);
-        self.ratio = Figures::median_ratio(&self.bailiwick_runs, &self.redis_runs);
-    }
-
-    fn show_progress(&self, round: usize, rounds: usize) {
-        for (server, runs) in [
-            ("redis", &self.redis_runs),
-            ("bailiwick", &self.bailiwick_runs),
-        ] {
-            let Some(last) = runs.last() else { continue };
-            eprintln!(
-                "{round}/{rounds} {} {} pipeline {} {server}: {:.0}/s, {:.0} ns per operation",
-                self.test.name(),
-                self.class.name(),
-                self.pipeline,
-                last.operations_per_s,
-                last.server_cpu_ns_per_operation,
-            );
+    fn line(&self, is_tls: bool) -> Line {
+        let has_goal = self.class == Class::Never && !is_tls;
+        Line {
+            names: self.names(),
+            title: format!("{}, pipeline {}", self.test.name(), self.pipeline),
+            cpu_ns: self.runs.by(|run| run.server_cpu_ns_per_operation),
+            at_most: self.test.goal(self.pipeline).filter(|_| has_goal),
         }
     }
 }
@@ -346,9 +239,9 @@ fn measure_run(
         None => Stop::After(Duration::try_from_secs_f64(args.seconds)?),
     };
     let clock = server.clock()?;
-    let cpu_before = clock.read()?;
+    let cpu_before = clock.read_settled()?;
     let outcome = generator.run(&stop)?;
-    let cpu = clock.read()?.saturating_sub(cpu_before);
+    let cpu = clock.read_settled()?.saturating_sub(cpu_before);
     figures(&outcome, cpu)
 }
 
@@ -358,7 +251,8 @@ fn spec(args: &CompareArgs, server: &Server, pipeline: u64, mix: Mix, seed: u64)
     LoadSpec { pipeline, ..spec }.seeded(seed)
 }
 
-fn table(rows: &[Row], peer: &str) -> Table {
+/// Throughput and latency of each server, and ours over each peer's.
+fn details(rows: &[Row]) -> Table {
     let head = [
         "test",
         "class",
@@ -373,18 +267,10 @@ fn table(rows: &[Row], peer: &str) -> Table {
     ];
     let mut table = Table::new(4, &head);
     for row in rows {
-        let names = |server: &str| {
-            [
-                row.test.name(),
-                row.class.name(),
-                &row.pipeline.to_string(),
-                server,
-            ]
-            .map(str::to_owned)
-            .to_vec()
-        };
-        for (server, figures) in [(peer, row.redis), ("bailiwick", row.bailiwick)] {
-            let mut cells = names(server);
+        let names = |server: String| [row.names(), vec![server]].concat();
+        for who in row.runs.contenders() {
+            let figures = Figures::median(row.runs.of(who));
+            let mut cells = names(who.name().to_owned());
             cells.extend([
                 figure(figures.operations_per_s / 1e3, 1),
                 figure(figures.p50_us, 0),
@@ -395,19 +281,21 @@ fn table(rows: &[Row], peer: &str) -> Table {
             ]);
             table.row(cells);
         }
-        let mut cells = names("ratio");
-        let ratio = row.ratio;
-        cells.extend(
-            [
-                ratio.operations_per_s,
-                ratio.p50_us,
-                ratio.p99_us,
-                ratio.p999_us,
-            ]
-            .map(times),
-        );
-        cells.extend([times(ratio.server_cpu_ns_per_operation), "-".to_owned()]);
-        table.row(cells);
+        for peer in row.runs.peers() {
+            let mut cells = names(format!("ours/{}", peer.name()));
+            let ratio = Figures::median_ratio(row.runs.of(Contender::Bailiwick), row.runs.of(peer));
+            cells.extend(
+                [
+                    ratio.operations_per_s,
+                    ratio.p50_us,
+                    ratio.p99_us,
+                    ratio.p999_us,
+                ]
+                .map(times),
+            );
+            cells.extend([times(ratio.server_cpu_ns_per_operation), "-".to_owned()]);
+            table.row(cells);
+        }
     }
     table
 }
@@ -415,6 +303,14 @@ fn table(rows: &[Row], peer: &str) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn goals_are_for_class_never_without_tls() {
+        let goal = |class, is_tls| Row::new(Test::Set, class, 16).line(is_tls).at_most;
+        assert_eq!(goal(Class::Never, false), Some(0.45));
+        assert_eq!(goal(Class::Never, true), None);
+        assert_eq!(goal(Class::Always, false), None);
+    }
 
     #[test]
     fn reads_are_measured_once_and_writes_in_each_class_asked_for() {

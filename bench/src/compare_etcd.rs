@@ -3,7 +3,7 @@
 //! Rounds alternate between the systems, and in each round only one of them runs, from an empty
 //! directory on the same disk, so that neither pays for the other's heartbeats. All clients talk
 //! to the leader, which is the shortest way in both. What is compared is the median of the ratios
-//! of neighbouring rounds; the processor time is that of all three processes, while that of the
+//! within rounds; the processor time is that of all three processes, while that of the
 //! load generator is shown but not counted.
 //!
 //! How it fails: a refusal, a read that finds nothing, a leader that changes under way, or a
@@ -16,19 +16,23 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
+use crate::cpu::SETTLE;
 use crate::etcd::{EtcdLoad, EtcdProgram, Members};
+use crate::findings::Findings;
+use crate::goal::{self, Goal};
 use crate::load::{Generator, LoadOutcome, LoadSpec};
 use crate::node_program::NodeProgram;
-use crate::report::{self, Machine, Table, figure, times, verdict};
+use crate::report::{Machine, Table, figure, times};
 use crate::requests::{KeyOrder, Mix, Shape};
+use crate::rounds::{Contender, ROUNDS, Runs, Versions, in_turn};
 use crate::schedule::Stop;
 use crate::stats::Figures;
 use crate::timed::figures;
 
-/// The goals: bailiwick over etcd.
-const SET_THROUGHPUT_GOAL: f64 = 10.0;
-const GET_THROUGHPUT_GOAL: f64 = 15.0;
-const CPU_GOAL: f64 = 0.1;
+/// The goals for SET, bailiwick over etcd: processor time under load, and p50 of a lone client.
+const CPU_GOAL: f64 = 0.08;
+const CPU_GOAL_CLIENTS: [usize; 2] = [50, 500];
+const LONE_P50_GOAL: f64 = 0.3;
 
 const FILL_CLIENTS: usize = 100;
 
@@ -66,7 +70,7 @@ pub(crate) struct CompareEtcdArgs {
     #[command(flatten)]
     etcd: EtcdProgram,
     /// Numbers of clients, each with one request in flight
-    #[arg(long, value_delimiter = ',', default_value = "50,500")]
+    #[arg(long, value_delimiter = ',', default_value = "1,50,500")]
     clients: Vec<usize>,
     /// Connections that the clients of etcd share; bailiwick's have one each
     #[arg(long, default_value_t = 1)]
@@ -81,13 +85,13 @@ pub(crate) struct CompareEtcdArgs {
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
     /// Length of each run in seconds
-    #[arg(long, default_value_t = 5.0)]
+    #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// Length of the warm-up before each run in seconds
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 0.5)]
     warm_up: f64,
     /// Rounds, in each of which either system is started afresh
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = ROUNDS)]
     rounds: usize,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
@@ -98,8 +102,7 @@ pub(crate) struct CompareEtcdArgs {
 #[derive(Debug, Serialize)]
 struct Comparison {
     machine: Machine,
-    etcd_version: String,
-    bailiwick_version: String,
+    versions: Versions,
     etcd_connections: usize,
     value_bytes: usize,
     keys: u64,
@@ -111,41 +114,33 @@ struct Comparison {
 struct Row {
     test: Test,
     clients: usize,
-    etcd: Figures,
-    bailiwick: Figures,
-    /// Bailiwick over etcd, the median over rounds.
-    ratio: Figures,
-    throughput_goal: f64,
-    cpu_goal: f64,
-    met: bool,
-    etcd_runs: Vec<Figures>,
-    bailiwick_runs: Vec<Figures>,
+    runs: Runs<Figures>,
 }
 
-/// Measures, prints and writes the comparison.
+/// Measures the comparison.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn run(args: &CompareEtcdArgs) -> Result<()> {
+pub(crate) fn measure(args: &CompareEtcdArgs) -> Result<Findings> {
     ensure!(args.rounds > 0, "at least one round is needed");
     let mut comparison = Comparison {
         machine: Machine::this(),
-        etcd_version: String::new(),
-        bailiwick_version: String::new(),
+        versions: Versions::new(),
         etcd_connections: args.etcd_connections,
         value_bytes: args.value_bytes,
         keys: args.keys,
         rows: rows(args),
     };
     for round in 1..=args.rounds {
-        for start in [System::etcd, System::bailiwick] {
+        for start in in_turn([System::etcd, System::bailiwick], round) {
             let system = start(args)?;
             let outcome = measure_round(args, &system, round, &mut comparison);
             outcome.map_err(|error| system.explain(error))?;
         }
     }
-    comparison.rows.iter_mut().for_each(Row::summarise);
-    report::publish(&table(&comparison.rows), &comparison, args.json.as_deref())
+    let goals = comparison.rows.iter().filter_map(Row::goal).collect();
+    let text = table(&comparison.rows).render();
+    Findings::new(text, goals, &comparison, args.json.as_deref())
 }
 
 fn rows(args: &CompareEtcdArgs) -> Vec<Row> {
@@ -162,10 +157,8 @@ fn measure_round(
     round: usize,
     comparison: &mut Comparison,
 ) -> Result<()> {
-    match system {
-        System::Etcd(members) => members.version().clone_into(&mut comparison.etcd_version),
-        System::Bailiwick { cluster, .. } => comparison.bailiwick_version = cluster.version()?,
-    }
+    let who = system.contender();
+    comparison.versions.insert(who, system.version()?);
     let fill = shape(args, Mix::Set, KeyOrder::Sequential, 1);
     system
         .connect(args, FILL_CLIENTS, fill)?
@@ -177,14 +170,11 @@ fn measure_round(
             args.rounds,
             row.test.name(),
             row.clients,
-            system.name(),
+            who.name(),
             figures.operations_per_s,
             figures.server_cpu_ns_per_operation / 1e3,
         );
-        match system {
-            System::Etcd(_) => row.etcd_runs.push(figures),
-            System::Bailiwick { .. } => row.bailiwick_runs.push(figures),
-        }
+        row.runs.add(who, figures);
     }
     Ok(())
 }
@@ -234,10 +224,17 @@ impl System {
         Ok(Self::Bailiwick { cluster, leader })
     }
 
-    fn name(&self) -> &'static str {
+    fn contender(&self) -> Contender {
         match self {
-            Self::Etcd(_) => "etcd",
-            Self::Bailiwick { .. } => "bailiwick",
+            Self::Etcd(_) => Contender::Etcd,
+            Self::Bailiwick { .. } => Contender::Bailiwick,
+        }
+    }
+
+    fn version(&self) -> Result<String> {
+        match self {
+            Self::Etcd(members) => Ok(members.version().to_owned()),
+            Self::Bailiwick { cluster, .. } => cluster.version(),
         }
     }
 
@@ -262,6 +259,7 @@ impl System {
     }
 
     fn cpu(&self) -> Result<Duration> {
+        std::thread::sleep(SETTLE);
         match self {
             Self::Etcd(members) => members.cpu(),
             Self::Bailiwick { cluster, .. } => cluster.cpu(),
@@ -309,31 +307,40 @@ impl Load {
 
 impl Row {
     fn new(test: Test, clients: usize) -> Self {
-        let none = Figures::median(&[]);
-        let throughput_goal = match test {
-            Test::Set => SET_THROUGHPUT_GOAL,
-            Test::Get => GET_THROUGHPUT_GOAL,
-        };
         Self {
             test,
             clients,
-            etcd: none,
-            bailiwick: none,
-            ratio: none,
-            throughput_goal,
-            cpu_goal: CPU_GOAL,
-            met: false,
-            etcd_runs: Vec::new(),
-            bailiwick_runs: Vec::new(),
+            runs: Runs::new(),
         }
     }
 
-    fn summarise(&mut self) {
-        self.etcd = Figures::median(&self.etcd_runs);
-        self.bailiwick = Figures::median(&self.bailiwick_runs);
-        self.ratio = Figures::median_ratio(&self.bailiwick_runs, &self.etcd_runs);
-        self.met = self.ratio.operations_per_s >= self.throughput_goal
-            && self.ratio.server_cpu_ns_per_operation <= self.cpu_goal;
+    /// Bailiwick over etcd, the median over rounds.
+    fn ratio(&self) -> Figures {
+        Figures::median_ratio(
+            self.runs.of(Contender::Bailiwick),
+            self.runs.of(Contender::Etcd),
+        )
+    }
+
+    /// The figure that has a goal: its name, its ratio and the limit.
+    fn judged(&self) -> Option<(&'static str, f64, f64)> {
+        let ratio = self.ratio();
+        match (self.test, self.clients) {
+            (Test::Set, 1) => Some(("p50", ratio.p50_us, LONE_P50_GOAL)),
+            (Test::Set, clients) if CPU_GOAL_CLIENTS.contains(&clients) => {
+                Some(("cpu", ratio.server_cpu_ns_per_operation, CPU_GOAL))
+            }
+            _ => None,
+        }
+    }
+
+    fn goal(&self) -> Option<Goal> {
+        let (name, ratio, at_most) = self.judged()?;
+        let what = format!(
+            "set on three nodes, clients {}: {name} over etcd",
+            self.clients
+        );
+        Some(Goal::new(what, ratio, at_most))
     }
 
     fn names(&self, what: &str) -> Vec<String> {
@@ -355,10 +362,11 @@ fn table(rows: &[Row]) -> Table {
         "cpu us/op",
         "load us/op",
     ];
-    let mut table = Table::new(3, &head);
+    let mut table = Table::new(3, &[&head[..], &goal::HEAD].concat());
     for row in rows {
-        for (system, figures) in [("etcd", row.etcd), ("bailiwick", row.bailiwick)] {
-            let mut cells = row.names(system);
+        for who in row.runs.contenders() {
+            let figures = Figures::median(row.runs.of(who));
+            let mut cells = row.names(who.name());
             cells.extend([
                 figure(figures.operations_per_s / 1e3, 1),
                 figure(figures.p50_us, 0),
@@ -366,21 +374,18 @@ fn table(rows: &[Row]) -> Table {
                 figure(figures.server_cpu_ns_per_operation / 1e3, 1),
                 figure(figures.generator_cpu_ns_per_operation / 1e3, 1),
             ]);
+            cells.extend(goal::cells(&[]));
             table.row(cells);
         }
-        let (ratio, none) = (row.ratio, String::new);
+        let ratio = row.ratio();
         let mut cells = row.names("ratio");
         cells.extend([ratio.operations_per_s, ratio.p50_us, ratio.p99_us].map(times));
-        cells.extend([times(ratio.server_cpu_ns_per_operation), none()]);
-        table.row(cells);
-        let mut cells = row.names(verdict(row.met));
-        cells.extend([
-            format!(">={}", times(row.throughput_goal)),
-            none(),
-            none(),
-            format!("<={}", times(row.cpu_goal)),
-            none(),
-        ]);
+        cells.extend([times(ratio.server_cpu_ns_per_operation), String::new()]);
+        let [mut limit, verdict] = goal::cells(row.goal().as_slice());
+        if let Some((name, ..)) = row.judged() {
+            limit = format!("{name} {limit}");
+        }
+        cells.extend([limit, verdict]);
         table.row(cells);
     }
     table
@@ -390,45 +395,32 @@ fn table(rows: &[Row]) -> Table {
 mod tests {
     use super::*;
 
-    fn figures(operations_per_s: f64, cpu_ns: f64) -> Figures {
-        Figures {
-            operations_per_s,
-            server_cpu_ns_per_operation: cpu_ns,
+    fn row(test: Test, clients: usize, p50_us: f64, cpu_ns: f64) -> Row {
+        let figures = |p50_us, server_cpu_ns_per_operation| Figures {
+            p50_us,
+            server_cpu_ns_per_operation,
             ..Figures::median(&[])
-        }
-    }
-
-    fn row(test: Test, ours: Figures) -> Row {
-        let mut row = Row::new(test, 50);
-        row.etcd_runs.push(figures(1_000.0, 100_000.0));
-        row.bailiwick_runs.push(ours);
-        row.summarise();
+        };
+        let mut row = Row::new(test, clients);
+        row.runs.add(Contender::Etcd, figures(1000.0, 1000.0));
+        row.runs.add(Contender::Bailiwick, figures(p50_us, cpu_ns));
         row
     }
 
     #[test]
-    fn a_goal_is_met_by_throughput_and_processor_time_together() {
-        assert!(row(Test::Set, figures(10_000.0, 10_000.0)).met);
-        assert!(!row(Test::Set, figures(9_999.0, 10_000.0)).met);
-        assert!(!row(Test::Set, figures(10_000.0, 10_001.0)).met);
-        assert!(!row(Test::Get, figures(14_999.0, 1_000.0)).met);
-        assert!(!row(Test::Get, figures(f64::NAN, 1_000.0)).met);
+    fn a_lone_writer_is_judged_by_latency_and_many_by_processor_time() {
+        let met = |row: Row| row.goal().map(|goal| goal.met);
+        assert_eq!(met(row(Test::Set, 1, 300.0, 999.0)), Some(true));
+        assert_eq!(met(row(Test::Set, 1, 301.0, 1.0)), Some(false));
+        assert_eq!(met(row(Test::Set, 50, 999.0, 80.0)), Some(true));
+        assert_eq!(met(row(Test::Set, 500, 1.0, 81.0)), Some(false));
+        assert_eq!(met(row(Test::Get, 50, 1.0, 1.0)), None);
     }
 
     #[test]
     fn the_table_says_whether_a_goal_is_met() {
-        let rows = [
-            row(Test::Set, figures(20_000.0, 5_000.0)),
-            row(Test::Get, figures(10.0, 5_000.0)),
-        ];
-        let text = table(&rows).render();
-        assert!(
-            text.contains("goal: met") && text.contains("goal: missed"),
-            "{text}"
-        );
-        assert!(
-            text.contains(">=15.00x") && text.contains("<=0.10x"),
-            "{text}"
-        );
+        let text = table(&[row(Test::Set, 50, 1.0, 81.0)]).render();
+        assert!(text.contains("0.081x"), "{text}");
+        assert!(text.ends_with("cpu <=0.080x  missed\n"), "{text}");
     }
 }

@@ -8,6 +8,10 @@
 use std::io;
 use std::time::Duration;
 
+/// Pause before a reading. The clock of another process is exact only while its threads sleep;
+/// otherwise it lags by up to a tick of the scheduler.
+pub(crate) const SETTLE: Duration = Duration::from_micros(500);
+
 /// The processor clock of another process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ProcessClock(libc::clockid_t);
@@ -28,6 +32,15 @@ impl ProcessClock {
     /// The clock of this process.
     pub(crate) fn own() -> Self {
         Self(libc::CLOCK_PROCESS_CPUTIME_ID)
+    }
+
+    /// Processor time of a process that has just got its last request, once it sleeps.
+    ///
+    /// # Errors
+    /// If the process has ended.
+    pub(crate) fn read_settled(&self) -> io::Result<Duration> {
+        std::thread::sleep(SETTLE);
+        self.read()
     }
 
     /// Processor time used since the process began.

@@ -197,7 +197,7 @@ fn measure(args: &DeletesArgs, server: &Server) -> Result<Vec<(String, Waits)>> 
 fn note(server: &Server, name: String, runs: &[Waits], events: &mut Vec<(String, Waits)>) {
     let waits = Waits::of(runs);
     let (least, most) = (waits.others_least_ms, waits.others_most_ms);
-    let kind = server.kind().name();
+    let kind = server.name();
     eprintln!("{kind}: {name}: others waited at most {least:.2} to {most:.2} ms");
     events.push((name, waits));
 }

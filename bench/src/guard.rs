@@ -28,10 +28,6 @@ use crate::requests::Mix;
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
 
-/// Pause after a slice. The clock of another process is exact only while its threads sleep;
-/// otherwise it lags by up to a tick of the scheduler.
-const SETTLE: Duration = Duration::from_micros(500);
-
 /// The arguments of `guard`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct GuardArgs {
@@ -249,8 +245,7 @@ impl<'a> Meter<'a> {
         let outcome = self.generator.run(&Stop::After(length));
         let outcome = outcome.map_err(|error| self.server.explain(error))?;
         ensure!(outcome.misses == 0, "reads of loaded keys found nothing");
-        std::thread::sleep(SETTLE);
-        let earlier = std::mem::replace(&mut self.counted, self.clock.read()?);
+        let earlier = std::mem::replace(&mut self.counted, self.clock.read_settled()?);
         Ok(Slice {
             cpu_ns: self.counted.saturating_sub(earlier).as_nanos() as f64,
             operations: outcome.operations as f64,

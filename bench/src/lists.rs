@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, encode};
 
 const KEY: &str = "mylist";
 
@@ -71,14 +71,6 @@ impl ListRequest {
         }
         Ok(())
     }
-}
-
-fn encode(words: &[&str]) -> String {
-    let words = words
-        .iter()
-        .map(|word| format!("${}\r\n{word}\r\n", word.len()));
-    let words: Vec<_> = words.collect();
-    format!("*{}\r\n{}", words.len(), words.concat())
 }
 
 #[cfg(test)]

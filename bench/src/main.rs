@@ -1,8 +1,8 @@
 //! bailiwick-bench: load, and comparisons with other systems.
 //!
 //! The entry point only parses the command line; each command has a module of its own. All
-//! commands but `load` start the servers they measure, on free local ports with temporary data
-//! directories, and leave nothing behind.
+//! commands but `load` and `floor` start the servers they measure, on free local ports with
+//! temporary data directories, and leave nothing behind.
 
 #![cfg_attr(
     test,
@@ -19,6 +19,7 @@ mod catchup;
 mod checkpoint;
 mod cluster;
 mod compare;
+mod compare_checkpoint;
 mod compare_etcd;
 mod cpu;
 mod deletes;
@@ -26,9 +27,14 @@ mod directory;
 mod etcd;
 mod failover;
 mod field_expiry;
+mod figures;
+mod findings;
+mod floor;
+mod goal;
 mod grow;
 mod guard;
 mod interrupt;
+mod lineup;
 mod link_encryption;
 mod lists;
 mod load;
@@ -47,18 +53,25 @@ mod replies;
 mod report;
 mod requests;
 mod ring;
+mod rounds;
 mod sampling;
+mod saves;
 mod schedule;
 mod servers;
 mod single;
 mod stats;
+mod summary;
 mod timed;
 mod tls;
 mod writer;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
+use crate::findings::Findings;
+use crate::rounds::Contender;
 
 /// Measures bailiwick, beside other systems where that says more.
 #[derive(Debug, Parser)]
@@ -76,6 +89,8 @@ enum Command {
     /// Resident bytes per key beside another server
     #[command(subcommand)]
     Memory(Memory),
+    /// All comparisons that have a goal, as Markdown
+    Figures(figures::FiguresArgs),
     /// Whether GET and SET take more processor time in one build than in another
     Guard(guard::GuardArgs),
     /// SET on three nodes with and without encryption between them
@@ -113,6 +128,8 @@ enum Command {
     Directory(directory::DirectoryArgs),
     /// Load on a server that is already running
     Load(single::SingleArgs),
+    /// A bare epoll server with constant replies: the least that a request can cost
+    Floor(floor::FloorArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -126,6 +143,8 @@ enum Compare {
     Benchmark(benchmark::BenchmarkArgs),
     /// etcd: three durable nodes of either on this machine
     Etcd(compare_etcd::CompareEtcdArgs),
+    /// redis-server, by latency while one BGSAVE follows the other
+    Checkpoint(compare_checkpoint::CompareCheckpointArgs),
 }
 
 #[derive(Debug, Subcommand)]
@@ -149,12 +168,9 @@ fn main() -> ExitCode {
 fn run(command: &Command) -> anyhow::Result<()> {
     interrupt::install()?;
     match command {
-        Command::Compare(Compare::Redis(args)) => compare::run(args, "redis"),
-        Command::Compare(Compare::Valkey(args)) => compare::run(args, "valkey"),
-        Command::Compare(Compare::Benchmark(args)) => benchmark::run(args),
-        Command::Compare(Compare::Etcd(args)) => compare_etcd::run(args),
-        Command::Memory(Memory::Redis(args)) => memory::run(args),
-        Command::Memory(Memory::Types(args)) => memory_types::run(args),
+        Command::Compare(command) => command.measure()?.publish(),
+        Command::Memory(command) => command.measure()?.publish(),
+        Command::Figures(args) => figures::run(args, measure),
         Command::Guard(args) => guard::run(args),
         Command::LinkEncryption(args) => link_encryption::run(args),
         Command::Checkpoint(args) => checkpoint::run(args),
@@ -173,5 +189,36 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Ring(args) => ring::run(args),
         Command::Directory(args) => directory::run(args),
         Command::Load(args) => single::run(args),
+        Command::Floor(args) => floor::run(args),
+    }
+}
+
+/// Runs the command line of a comparison without printing its outcome.
+fn measure(words: &[OsString]) -> anyhow::Result<Findings> {
+    match Cli::try_parse_from(words)?.command {
+        Command::Compare(command) => command.measure(),
+        Command::Memory(command) => command.measure(),
+        _ => anyhow::bail!("{words:?} is no comparison"),
+    }
+}
+
+impl Compare {
+    fn measure(&self) -> anyhow::Result<Findings> {
+        match self {
+            Self::Redis(args) => compare::measure(args, Contender::Redis),
+            Self::Valkey(args) => compare::measure(args, Contender::Valkey),
+            Self::Benchmark(args) => benchmark::measure(args),
+            Self::Etcd(args) => compare_etcd::measure(args),
+            Self::Checkpoint(args) => compare_checkpoint::measure(args),
+        }
+    }
+}
+
+impl Memory {
+    fn measure(&self) -> anyhow::Result<Findings> {
+        match self {
+            Self::Redis(args) => memory::measure(args),
+            Self::Types(args) => memory_types::measure(args),
+        }
     }
 }

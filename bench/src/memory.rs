@@ -14,13 +14,19 @@ use anyhow::{Context, Result, ensure};
 use serde::Serialize;
 
 use crate::admin::Admin;
+use crate::findings::Findings;
+use crate::goal::{self, Goal};
 use crate::interrupt;
 use crate::load::{Generator, LoadSpec};
-use crate::report::{self, Machine, Table, figure, times};
+use crate::report::{Machine, Table, figure, times};
 use crate::requests::{KeyOrder, Mix, Shape};
+use crate::rounds::{Contender, Runs, in_turn};
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
-use crate::stats::ratio;
+
+/// Bytes per key over Redis's, at the length of values that counts.
+const GOAL: f64 = 0.6;
+const GOAL_VALUE_BYTES: usize = 8;
 
 /// A server may use this much per key besides key and value before a size is wrongly let in.
 const OVERHEAD_BYTES: u64 = 160;
@@ -50,6 +56,12 @@ pub(crate) struct MemoryArgs {
     /// Requests in flight per connection
     #[arg(long, default_value_t = 64)]
     pipeline: u64,
+    /// Rounds, in each of which either server is filled afresh
+    #[arg(long, default_value_t = 1)]
+    rounds: usize,
+    /// Measure only the rows that have a goal
+    #[arg(long)]
+    goals_only: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -68,10 +80,7 @@ struct Memory {
 struct Row {
     keys: u64,
     value_bytes: usize,
-    redis: Footprint,
-    bailiwick: Footprint,
-    /// Bytes per key, bailiwick over Redis.
-    ratio: f64,
+    runs: Runs<Footprint>,
 }
 
 /// The resident set of one server before and after it was filled.
@@ -83,11 +92,12 @@ struct Footprint {
     load_s: f64,
 }
 
-/// Measures, prints and writes the footprints.
+/// Measures the footprints.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
+pub(crate) fn measure(args: &MemoryArgs) -> Result<Findings> {
+    ensure!(args.rounds > 0, "at least one round is needed");
     let mut memory = Memory {
         machine: Machine::this(),
         key_bytes: args.key_bytes,
@@ -95,32 +105,49 @@ pub(crate) fn run(args: &MemoryArgs) -> Result<()> {
     };
     for &keys in &args.keys {
         for &value_bytes in &args.values {
+            if args.goals_only && value_bytes != GOAL_VALUE_BYTES {
+                continue;
+            }
             if let Some(obstacle) = obstacle(args, keys, value_bytes)? {
                 eprintln!("skipped: {keys} keys of {value_bytes} bytes: {obstacle}");
                 continue;
             }
-            let redis = measure(args, Kind::Redis, keys, value_bytes)?;
-            let bailiwick = measure(args, Kind::Bailiwick, keys, value_bytes)?;
-            let ratio = ratio(bailiwick.bytes_per_key, redis.bytes_per_key);
-            memory.rows.push(Row {
-                keys,
-                value_bytes,
-                redis,
-                bailiwick,
-                ratio,
-            });
+            memory.rows.push(measure_row(args, keys, value_bytes)?);
         }
     }
-    report::publish(
-        &table(args.key_bytes, &memory.rows),
-        &memory,
-        args.json.as_deref(),
-    )
+    let goals = memory.rows.iter().filter_map(Row::goal).collect();
+    let text = table(args.key_bytes, &memory.rows).render();
+    Findings::new(text, goals, &memory, args.json.as_deref())
 }
 
-fn measure(args: &MemoryArgs, kind: Kind, keys: u64, value_bytes: usize) -> Result<Footprint> {
-    let server = Server::start(&args.binaries, kind, Class::Never)?;
-    measure_server(args, &server, keys, value_bytes).map_err(|error| server.explain(error))
+impl Row {
+    fn bytes_per_key(&self) -> Runs<f64> {
+        self.runs.by(|run| run.bytes_per_key)
+    }
+
+    fn goal(&self) -> Option<Goal> {
+        let (keys, value_bytes) = (self.keys, self.value_bytes);
+        let what = format!("{keys} keys with values of {value_bytes} bytes: memory over redis");
+        let ratio = self.bytes_per_key().ours_over(Contender::Redis);
+        (value_bytes == GOAL_VALUE_BYTES).then(|| Goal::new(what, ratio, GOAL))
+    }
+}
+
+fn measure_row(args: &MemoryArgs, keys: u64, value_bytes: usize) -> Result<Row> {
+    let mut runs = Runs::new();
+    for kind in (1..=args.rounds).flat_map(|round| in_turn(Kind::BOTH, round)) {
+        let server = Server::start(&args.binaries, kind, Class::Never)?;
+        let footprint = measure_server(args, &server, keys, value_bytes);
+        runs.add(
+            kind.into(),
+            footprint.map_err(|error| server.explain(error))?,
+        );
+    }
+    Ok(Row {
+        keys,
+        value_bytes,
+        runs,
+    })
 }
 
 fn measure_server(
@@ -153,7 +180,7 @@ fn measure_server(
     ensure!(
         held == keys,
         "{} holds {held} keys instead of {keys}",
-        server.kind().name()
+        server.name()
     );
     let full_bytes = settled_resident_bytes(server.pid())?;
     let footprint = Footprint {
@@ -164,7 +191,7 @@ fn measure_server(
     };
     eprintln!(
         "{} with {keys} keys of {value_bytes} bytes: {:.1} bytes per key, loaded in {:.1} s",
-        server.kind().name(),
+        server.name(),
         footprint.bytes_per_key,
         footprint.load_s,
     );
@@ -221,7 +248,8 @@ fn shortage(what: &str, needed: u64, available: u64) -> String {
     )
 }
 
-fn kib_field(text: &str, field: &str) -> Option<u64> {
+/// A field of a file in `/proc` that counts in kB, in bytes.
+pub(crate) fn kib_field(text: &str, field: &str) -> Option<u64> {
     text.lines()
         .filter_map(|line| line.split_once(':'))
         .find(|(name, _)| *name == field)
@@ -250,16 +278,19 @@ fn table(key_bytes: usize, rows: &[Row]) -> Table {
         "bailiwick B/key",
         "ratio",
     ];
-    let mut table = Table::new(0, &head);
+    let mut table = Table::new(0, &[&head[..], &goal::HEAD].concat());
     for row in rows {
-        table.row(vec![
+        let bytes = row.bytes_per_key();
+        let mut cells = vec![
             row.keys.to_string(),
             row.value_bytes.to_string(),
             (key_bytes + row.value_bytes).to_string(),
-            figure(row.redis.bytes_per_key, 1),
-            figure(row.bailiwick.bytes_per_key, 1),
-            times(row.ratio),
-        ]);
+            figure(bytes.median(Contender::Redis), 1),
+            figure(bytes.median(Contender::Bailiwick), 1),
+            times(bytes.ours_over(Contender::Redis)),
+        ];
+        cells.extend(goal::cells(row.goal().as_slice()));
+        table.row(cells);
     }
     table
 }

@@ -8,18 +8,23 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use crate::admin::Admin;
+use crate::findings::Findings;
+use crate::goal::{self, Goal};
 use crate::interrupt;
 use crate::memory::settled_resident_bytes;
-use crate::report::{self, Machine, Table, figure, times};
+use crate::report::{Machine, Table, figure, times};
+use crate::rounds::{Contender, Runs, in_turn};
 use crate::servers::{Binaries, Class, Kind, Server};
-use crate::stats::ratio;
 
-/// The highest ratio that is wanted.
-const GOAL: f64 = 1.1;
+/// The highest ratio that is wanted for small values of these types.
+const GOAL: f64 = 0.85;
+const GOAL_TYPES: [&str; 2] = ["hash", "sorted set"];
+/// A value is small up to the length to which Redis keeps both types in a listpack.
+const SMALL_LENGTH: u64 = 128;
 /// Elements that one request adds at most.
 const AT_ONCE: u64 = 500;
 /// Elements of small values that are filled in one transaction.
@@ -43,6 +48,12 @@ pub(crate) struct MemoryTypesArgs {
     /// Elements of all values together
     #[arg(long, default_value_t = 2_000_000)]
     elements: u64,
+    /// Rounds, in each of which either server is filled afresh
+    #[arg(long, default_value_t = 1)]
+    rounds: usize,
+    /// Measure only the rows that have a goal
+    #[arg(long)]
+    goals_only: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -53,8 +64,6 @@ pub(crate) struct MemoryTypesArgs {
 struct Report {
     machine: Machine,
     rows: Vec<Row>,
-    ratio_goal: f64,
-    met: bool,
 }
 
 /// One type and size on both servers.
@@ -63,64 +72,90 @@ struct Row {
     kind: &'static str,
     length: u64,
     values: u64,
-    redis_bytes_per_element: f64,
-    bailiwick_bytes_per_element: f64,
-    /// Bailiwick over Redis.
-    ratio: f64,
+    bytes_per_element: Runs<f64>,
 }
 
-/// Measures, prints and writes what values take.
+/// Measures what values take.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn run(args: &MemoryTypesArgs) -> Result<()> {
+pub(crate) fn measure(args: &MemoryTypesArgs) -> Result<Findings> {
+    ensure!(args.rounds > 0, "at least one round is needed");
+    ensure!(
+        !args.lengths.contains(&0),
+        "a value has at least one element"
+    );
     let mut rows = Vec::new();
     for (kind, command) in TYPES {
         for &length in &args.lengths {
-            let values = (args.elements / length).max(1);
-            let filled = |server| measure(args, server, command, (values, length));
-            let (redis, bailiwick) = (filled(Kind::Redis)?, filled(Kind::Bailiwick)?);
-            let ratio = ratio(bailiwick, redis);
-            eprintln!("{kind} of {length}: {bailiwick:.1} bytes an element, Redis {redis:.1}");
-            rows.push(Row {
-                kind,
-                length,
-                values,
-                redis_bytes_per_element: redis,
-                bailiwick_bytes_per_element: bailiwick,
-                ratio,
-            });
+            let mut row = Row::new(kind, length, args.elements);
+            if args.goals_only && row.goal().is_none() {
+                continue;
+            }
+            for server in (1..=args.rounds).flat_map(|round| in_turn(Kind::BOTH, round)) {
+                let bytes = measure_server(args, server, command, (row.values, length))?;
+                eprintln!(
+                    "{kind} of {length} in {}: {bytes:.1} bytes an element",
+                    server.name()
+                );
+                row.bytes_per_element.add(server.into(), bytes);
+            }
+            rows.push(row);
         }
     }
-    let report = Report {
-        machine: Machine::this(),
-        met: rows.iter().all(|row| row.ratio <= GOAL),
-        ratio_goal: GOAL,
-        rows,
-    };
-    report::publish(&table(&report), &report, args.json.as_deref())
+    let goals = rows.iter().filter_map(Row::goal).collect();
+    let machine = Machine::this();
+    let report = Report { machine, rows };
+    Findings::new(
+        table(&report).render(),
+        goals,
+        &report,
+        args.json.as_deref(),
+    )
+}
+
+impl Row {
+    fn new(kind: &'static str, length: u64, elements: u64) -> Self {
+        Self {
+            kind,
+            length,
+            values: (elements / length).max(1),
+            bytes_per_element: Runs::new(),
+        }
+    }
+
+    fn goal(&self) -> Option<Goal> {
+        let what = format!("{} of {}: memory over redis", self.kind, self.length);
+        let ratio = self.bytes_per_element.ours_over(Contender::Redis);
+        let has_goal = GOAL_TYPES.contains(&self.kind) && self.length <= SMALL_LENGTH;
+        has_goal.then(|| Goal::new(what, ratio, GOAL))
+    }
 }
 
 /// Bytes of an element.
-fn measure(
+fn measure_server(
     args: &MemoryTypesArgs,
     kind: Kind,
     command: &str,
     (values, length): (u64, u64),
 ) -> Result<f64> {
     let server = Server::start(&args.binaries, kind, Class::Never)?;
-    let together = TOGETHER / length;
+    let together = (TOGETHER / length).max(1);
     let grown = || -> Result<u64> {
         let empty = settled_resident_bytes(server.pid())?;
         let mut admin = Admin::connect(server.address())?;
-        for value in 0..values {
-            // Each write alone has a place in the log, which has an index in memory for a while.
-            if together > 1 && value % together == 0 {
-                admin.ask(&["MULTI"])?;
-            }
-            fill(&mut admin, command, value, length)?;
-            if together > 1 && (value % together == together - 1 || value == values - 1) {
-                admin.ask(&["EXEC"])?;
+        for first in (0..values).step_by(together as usize) {
+            interrupt::check()?;
+            let batch = first..values.min(first + together);
+            let mut requests = batch.flat_map(|value| requests(command, value, length));
+            if together > 1 {
+                // Each write alone has a place in the log, whose index is in memory for a while.
+                let [multi, exec] = ["MULTI", "EXEC"].map(|word| [vec![word.to_owned()]]);
+                let transaction: Vec<_> = multi.into_iter().chain(requests).chain(exec).collect();
+                admin.ask_all(&transaction)?;
+            } else {
+                // One at a time, or the buffers of the connection would count as the value's.
+                requests.try_for_each(|request| admin.ask_all(&[request]))?;
             }
         }
         Ok(settled_resident_bytes(server.pid())?.saturating_sub(empty))
@@ -129,10 +164,10 @@ fn measure(
     Ok(grown as f64 / (values * length) as f64)
 }
 
-fn fill(admin: &mut Admin, command: &str, value: u64, length: u64) -> Result<()> {
-    interrupt::check()?;
+/// The requests that make one value.
+fn requests(command: &str, value: u64, length: u64) -> impl Iterator<Item = Vec<String>> {
     let key = format!("key:{value:012}");
-    for from in (0..length).step_by(AT_ONCE as usize) {
+    (0..length).step_by(AT_ONCE as usize).map(move |from| {
         let mut words = vec![command.to_owned(), key.clone()];
         for number in from..length.min(from + AT_ONCE) {
             let element = format!("{:04}element{number:05}", value % 10_000);
@@ -142,10 +177,8 @@ fn fill(admin: &mut Admin, command: &str, value: u64, length: u64) -> Result<()>
                 _ => words.push(element),
             }
         }
-        let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        admin.ask(&words)?;
-    }
-    Ok(())
+        words
+    })
 }
 
 fn table(report: &Report) -> Table {
@@ -157,22 +190,20 @@ fn table(report: &Report) -> Table {
         "bailiwick B",
         "ratio",
     ];
-    let mut table = Table::new(1, &head);
+    let mut table = Table::new(1, &[&head[..], &goal::HEAD].concat());
     for row in &report.rows {
-        table.row(vec![
+        let bytes = &row.bytes_per_element;
+        let mut cells = vec![
             row.kind.to_owned(),
             row.length.to_string(),
             row.values.to_string(),
-            figure(row.redis_bytes_per_element, 1),
-            figure(row.bailiwick_bytes_per_element, 1),
-            times(row.ratio),
-        ]);
+            figure(bytes.median(Contender::Redis), 1),
+            figure(bytes.median(Contender::Bailiwick), 1),
+            times(bytes.ours_over(Contender::Redis)),
+        ];
+        cells.extend(goal::cells(row.goal().as_slice()));
+        table.row(cells);
     }
-    let last = head.len() - 1;
-    table.goal(
-        report.met,
-        [(last, format!("<={}", times(report.ratio_goal)))],
-    );
     table
 }
 
@@ -181,17 +212,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_goal_is_in_the_last_row() {
-        let report = Report {
-            machine: Machine::this(),
-            rows: Vec::new(),
-            ratio_goal: GOAL,
-            met: false,
-        };
-        let text = table(&report).render();
-        assert!(
-            text.contains("goal: missed") && text.contains("<=1.10x"),
-            "{text}"
+    fn only_small_hashes_and_sorted_sets_have_a_goal() {
+        let has_goal = |kind, length| Row::new(kind, length, 1000).goal().is_some();
+        assert_eq!(
+            TYPES.map(|(kind, _)| has_goal(kind, 10)),
+            [true, false, false, true]
         );
+        assert!(!has_goal("hash", 100_000));
     }
 }

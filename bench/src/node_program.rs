@@ -73,7 +73,13 @@ impl NodeProgram {
         temp_dir_in(&parent)
     }
 
-    fn path(&self) -> PathBuf {
+    /// The arguments that were asked for.
+    pub(crate) fn arguments(&self) -> &[String] {
+        &self.bailiwick_arg
+    }
+
+    /// Where the program is.
+    pub(crate) fn path(&self) -> PathBuf {
         let beside = || {
             let path = std::env::current_exe().ok()?.with_file_name("bailiwick");
             path.is_file().then_some(path)

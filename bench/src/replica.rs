@@ -121,7 +121,7 @@ fn measure(args: &ReplicaArgs, master: &Server, replica: &Server) -> Result<Swit
     new.ask(&["REPLICAOF", "NO", "ONE"])?;
     new.ask(&["SET", "switched", "yes"])?;
     seen.pause_ms = stopped.elapsed().as_secs_f64() * 1000.0;
-    seen.master = master.kind().name();
+    seen.master = master.name();
     new.ask(&["DEL", "switched"])?;
     let digest = ["DEBUG", "DIGEST"];
     ensure!(

@@ -79,10 +79,11 @@ pub(crate) fn figure(value: f64, decimals: usize) -> String {
     }
 }
 
-/// A ratio, marked as such.
+/// A ratio, marked as such; a small one has a third decimal, to keep two digits.
 pub(crate) fn times(value: f64) -> String {
     if value.is_finite() {
-        format!("{value:.2}x")
+        let decimals = if value < 0.1 { 3 } else { 2 };
+        format!("{value:.decimals$}x")
     } else {
         "-".to_owned()
     }
@@ -122,9 +123,16 @@ impl Machine {
 /// If the file cannot be written.
 pub(crate) fn publish(table: &Table, data: &impl Serialize, file: Option<&Path>) -> Result<()> {
     print!("{}", table.render());
-    let json = serde_json::to_string_pretty(data)?;
+    write_json(&serde_json::to_string_pretty(data)?, file)
+}
+
+/// Writes JSON to a file or, without one, after what was printed.
+///
+/// # Errors
+/// If the file cannot be written.
+pub(crate) fn write_json(json: &str, file: Option<&Path>) -> Result<()> {
     match file {
-        Some(path) => std::fs::write(path, json + "\n")
+        Some(path) => std::fs::write(path, format!("{json}\n"))
             .with_context(|| format!("cannot write {}", path.display())),
         None => {
             println!("\n{json}");
@@ -153,6 +161,7 @@ mod tests {
         assert_eq!(figure(1.26, 1), "1.3");
         assert_eq!(figure(f64::NAN, 1), "-");
         assert_eq!(times(0.5), "0.50x");
+        assert_eq!(times(0.0812), "0.081x");
         assert_eq!(times(f64::INFINITY), "-");
     }
 }

@@ -14,7 +14,7 @@ const KEY_PREFIX: &[u8] = b"key:";
 
 /// Longest key and value the generator writes.
 const MAX_KEY_BYTES: usize = 1024;
-const MAX_VALUE_BYTES: usize = 64 * 1024 * 1024;
+pub(crate) const MAX_VALUE_BYTES: usize = 64 * 1024 * 1024;
 
 /// Start positions of values in the pool of letters.
 const POOL_POSITIONS: usize = 64 * 1024;
@@ -31,6 +31,9 @@ pub(crate) enum Mix {
     /// Runs of this script, each with one key and one value.
     #[value(skip)]
     Eval(&'static str),
+    /// Runs of this script, each with one key and no value.
+    #[value(skip)]
+    EvalRead(&'static str),
     /// Requests on one list.
     #[value(skip)]
     List(ListRequest),
@@ -187,7 +190,7 @@ impl Content {
     /// Whether the next request writes.
     pub(crate) fn pick_write(&mut self) -> bool {
         match self.shape.mix {
-            Mix::Get | Mix::List(_) => false,
+            Mix::Get | Mix::EvalRead(_) | Mix::List(_) => false,
             Mix::Set | Mix::Eval(_) => true,
             Mix::Mixed => self.random.next() >> 63 == 1,
         }
@@ -209,7 +212,7 @@ impl Content {
 #[derive(Debug)]
 pub(crate) struct RequestWriter {
     content: Content,
-    get_head: Vec<u8>,
+    read_head: Vec<u8>,
     write_head: Vec<u8>,
     write_middle: Vec<u8>,
     /// The request on a list, if there are no others, and its beginning.
@@ -226,16 +229,21 @@ impl RequestWriter {
             Mix::List(request) => Some((request, request.head(shape.value_bytes))),
             _ => None,
         };
+        let eval = |words: u8, script: &str| {
+            let len = script.len();
+            format!("*{words}\r\n$4\r\nEVAL\r\n${len}\r\n{script}\r\n$1\r\n1\r\n")
+        };
+        let read = match shape.mix {
+            Mix::EvalRead(script) => eval(4, script),
+            _ => "*2\r\n$3\r\nGET\r\n".to_owned(),
+        };
         let write = match shape.mix {
-            Mix::Eval(script) => {
-                let len = script.len();
-                format!("*5\r\n$4\r\nEVAL\r\n${len}\r\n{script}\r\n$1\r\n1\r\n")
-            }
+            Mix::Eval(script) => eval(5, script),
             _ => "*3\r\n$3\r\nSET\r\n".to_owned(),
         };
         Ok(Self {
             content,
-            get_head: format!("*2\r\n$3\r\nGET\r\n${key_bytes}\r\n").into_bytes(),
+            read_head: format!("{read}${key_bytes}\r\n").into_bytes(),
             write_head: format!("{write}${key_bytes}\r\n").into_bytes(),
             write_middle: format!("\r\n${}\r\n", shape.value_bytes).into_bytes(),
             list,
@@ -259,7 +267,7 @@ impl RequestWriter {
             out.extend_from_slice(&self.write_middle);
             self.content.write_value(out);
         } else {
-            out.extend_from_slice(&self.get_head);
+            out.extend_from_slice(&self.read_head);
             self.content.write_key(key, out);
         }
         out.extend_from_slice(b"\r\n");

@@ -19,10 +19,12 @@ use tempfile::TempDir;
 
 use crate::admin::Admin;
 use crate::cpu::ProcessClock;
+use crate::floor;
 use crate::interrupt;
 use crate::load::{Generator, LoadSpec};
 use crate::node_program::{NodeProgram, temp_dir_in};
 use crate::process::{PortTaken, Process};
+use crate::rounds::Contender;
 use crate::tls::Tls;
 
 /// A server that has not answered PING by then will not.
@@ -44,10 +46,18 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    pub(crate) const BOTH: [Self; 2] = [Self::Redis, Self::Bailiwick];
+
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Redis => "redis",
-            Self::Bailiwick => "bailiwick",
+        Contender::from(self).name()
+    }
+}
+
+impl From<Kind> for Contender {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Redis => Self::Redis,
+            Kind::Bailiwick => Self::Bailiwick,
         }
     }
 }
@@ -103,6 +113,14 @@ impl Binaries {
         }
     }
 
+    /// The same with another program in the place of redis-server.
+    pub(crate) fn with_peer(&self, path: &Path) -> Self {
+        Self {
+            redis: path.to_owned(),
+            ..self.clone()
+        }
+    }
+
     /// The directory in which the servers of a class keep their data.
     pub(crate) fn parent_dir(&self, class: Class) -> PathBuf {
         match class {
@@ -153,7 +171,7 @@ impl Binaries {
 
 /// A running server.
 pub(crate) struct Server {
-    kind: Kind,
+    name: &'static str,
     process: Process,
     address: SocketAddr,
     /// A second port, for load with TLS.
@@ -181,17 +199,26 @@ impl Server {
         class: Class,
         tls: Option<&Arc<Tls>>,
     ) -> Result<Self> {
-        let mut attempt = 1;
-        loop {
-            match Self::try_start(binaries, kind, class, tls) {
-                Err(error) if attempt < START_ATTEMPTS && error.is::<PortTaken>() => attempt += 1,
-                outcome => return outcome,
-            }
-        }
+        let command = |port, data: &Path| Ok(binaries.command(kind, class, port, data));
+        Self::launch(kind.name(), &binaries.parent_dir(class), tls, command)
     }
 
-    pub(crate) fn kind(&self) -> Kind {
-        self.kind
+    /// Starts the floor, which answers a GET with so many bytes.
+    ///
+    /// # Errors
+    /// As `start`.
+    pub(crate) fn start_floor(value_bytes: usize) -> Result<Self> {
+        let command = |port, _: &Path| floor::command(port, value_bytes);
+        Self::launch(
+            Contender::Floor.name(),
+            &std::env::temp_dir(),
+            None,
+            command,
+        )
+    }
+
+    pub(crate) fn name(&self) -> &'static str {
+        self.name
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
@@ -242,24 +269,40 @@ impl Server {
         self.process.explain(error)
     }
 
-    fn try_start(
-        binaries: &Binaries,
-        kind: Kind,
-        class: Class,
+    /// `command` is given the port and the data directory.
+    fn launch(
+        name: &'static str,
+        parent_dir: &Path,
         tls: Option<&Arc<Tls>>,
+        command: impl Fn(u16, &Path) -> Result<Command>,
     ) -> Result<Self> {
-        let dir = temp_dir_in(&binaries.parent_dir(class))?;
+        let mut attempt = 1;
+        loop {
+            match Self::try_launch(name, parent_dir, tls, &command) {
+                Err(error) if attempt < START_ATTEMPTS && error.is::<PortTaken>() => attempt += 1,
+                outcome => return outcome,
+            }
+        }
+    }
+
+    fn try_launch(
+        name: &'static str,
+        parent_dir: &Path,
+        tls: Option<&Arc<Tls>>,
+        command: impl Fn(u16, &Path) -> Result<Command>,
+    ) -> Result<Self> {
+        let dir = temp_dir_in(parent_dir)?;
         let data = dir.path().join("data");
         std::fs::create_dir(&data)?;
         let free = free_addresses(2)?;
         let (address, tls_address) = (free[0], free[1]);
-        let mut command = binaries.command(kind, class, address.port(), &data);
+        let mut command = command(address.port(), &data)?;
         if let Some(tls) = tls {
             tls.configure(&mut command, tls_address.port());
         }
-        let process = Process::spawn(kind.name(), command, &dir.path().join(OUTPUT_FILE))?;
+        let process = Process::spawn(name, command, &dir.path().join(OUTPUT_FILE))?;
         let mut server = Self {
-            kind,
+            name,
             process,
             address,
             tls: tls.map(|tls| (tls_address, tls.clone())),
@@ -275,13 +318,14 @@ impl Server {
             interrupt::check()?;
             self.process.check_alive()?;
             let answer = Admin::connect(self.address).and_then(|mut admin| admin.ask(&["PING"]));
-            if answer.is_ok_and(|answer| answer == "PONG") {
+            // The floor says OK to everything but GET.
+            if answer.is_ok_and(|answer| answer == "PONG" || answer == "OK") {
                 return Ok(());
             }
             ensure!(
                 start.elapsed() < READY_TIMEOUT,
                 "{} did not answer PING within {} s; it wrote:\n{}",
-                self.kind.name(),
+                self.name(),
                 READY_TIMEOUT.as_secs(),
                 self.process.output_tail()
             );

@@ -1,0 +1,92 @@
+//! The table of a comparison with several servers: one line a test, one figure a server.
+//!
+//! It has columns only for those who ran. Pure.
+
+use std::collections::BTreeSet;
+
+use crate::goal::{self, Goal};
+use crate::report::{Table, figure, times};
+use crate::rounds::{Contender, Runs};
+
+/// One test, by its processor time.
+pub(crate) struct Line {
+    /// The cells that name the test.
+    pub(crate) names: Vec<String>,
+    /// The same in words, for where its goals stand alone.
+    pub(crate) title: String,
+    pub(crate) cpu_ns: Runs<f64>,
+    /// The highest ratio that is wanted beside each peer.
+    pub(crate) at_most: Option<f64>,
+}
+
+impl Line {
+    pub(crate) fn goals(&self) -> Vec<Goal> {
+        let goal = |peer: Contender| {
+            let what = format!("{}: processor time over {}", self.title, peer.name());
+            Some(Goal::new(what, self.cpu_ns.ours_over(peer), self.at_most?))
+        };
+        self.cpu_ns.peers().filter_map(goal).collect()
+    }
+
+    /// The floor over the peer that is hardest to beat: no server on epoll reaches a lower goal.
+    fn floor_over_peer(&self) -> f64 {
+        let over = |peer| self.cpu_ns.ratio(Contender::Floor, peer);
+        self.cpu_ns.peers().map(over).fold(f64::NAN, f64::max)
+    }
+}
+
+/// The lines as a table under a caption; `names` is the head of their first cells.
+pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
+    let ran = lines.iter().flat_map(|line| line.cpu_ns.contenders());
+    let mut others: BTreeSet<Contender> = ran.collect();
+    others.remove(&Contender::Bailiwick);
+    let has_floor = others.contains(&Contender::Floor);
+    let over: Vec<String> = others
+        .iter()
+        .map(|who| format!("/{}", who.name()))
+        .collect();
+    let mut head = names.to_vec();
+    head.extend(others.iter().map(|who| who.name()));
+    head.push("ours");
+    head.extend(over.iter().map(String::as_str));
+    head.extend(has_floor.then_some("floor/peer"));
+    head.extend(goal::HEAD);
+    let mut table = Table::new(names.len(), &head);
+    for line in lines {
+        let mut cells = line.names.clone();
+        let all = others.iter().chain([&Contender::Bailiwick]);
+        cells.extend(all.map(|who| figure(line.cpu_ns.median(*who), 0)));
+        cells.extend(others.iter().map(|who| times(line.cpu_ns.ours_over(*who))));
+        cells.extend(has_floor.then(|| times(line.floor_over_peer())));
+        cells.extend(goal::cells(&line.goals()));
+        table.row(cells);
+    }
+    let caption = "Processor time in ns per operation, and ours over that of the others";
+    format!("{caption}\n{}", table.render())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faster_peer_decides_the_goal_and_what_the_floor_allows() {
+        let mut cpu_ns = Runs::new();
+        cpu_ns.add(Contender::Redis, 200.0);
+        cpu_ns.add(Contender::Valkey, 100.0);
+        cpu_ns.add(Contender::Floor, 40.0);
+        cpu_ns.add(Contender::Bailiwick, 80.0);
+        let line = Line {
+            names: vec!["get".to_owned()],
+            title: "get".to_owned(),
+            cpu_ns,
+            at_most: Some(0.45),
+        };
+        let text = render(&["test"], &[line]);
+        let cells: Vec<_> = text.lines().last().unwrap().split_whitespace().collect();
+        assert_eq!(
+            cells.join(" "),
+            "get 200 100 40 80 0.40x 0.80x 2.00x 0.40x <=0.45x missed"
+        );
+    }
+}
