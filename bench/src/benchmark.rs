@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::Serialize;
 
 use crate::admin::Admin;
+use crate::cpu::Ticks;
 use crate::findings::Findings;
 use crate::lineup::{Lineup, Programs};
 use crate::report::{Machine, Table, figure};
@@ -129,6 +130,7 @@ struct Row {
 struct Run {
     operations_per_s: f64,
     cpu_ns_per_operation: f64,
+    kernel_share: f64,
 }
 
 /// Measures the comparison.
@@ -217,6 +219,7 @@ fn measure_run(args: &BenchmarkArgs, server: &Server, row: &Row) -> Result<Run> 
     };
     let clock = server.clock()?;
     let before = clock.read_settled()?;
+    let ticks = Ticks::of(&[clock])?;
     let output = command
         .output()
         .with_context(|| format!("cannot run {}", args.benchmark.display()))?;
@@ -230,6 +233,7 @@ fn measure_run(args: &BenchmarkArgs, server: &Server, row: &Row) -> Result<Run> 
         operations_per_s: throughput(&text)
             .with_context(|| format!("redis-benchmark printed no figure: {text}"))?,
         cpu_ns_per_operation: cpu.as_nanos() as f64 / requests as f64,
+        kernel_share: Ticks::of(&[clock])?.kernel_share_since(&ticks),
     })
 }
 
@@ -258,6 +262,7 @@ impl Row {
             names: vec![self.test.to_owned()],
             title: format!("redis-benchmark {}", self.test),
             cpu_ns: self.runs.by(|run| run.cpu_ns_per_operation),
+            kernel_share: self.runs.by(|run| run.kernel_share),
             at_most: (pipeline == GOAL_PIPELINE).then_some(GOAL),
         }
     }

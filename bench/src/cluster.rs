@@ -263,13 +263,13 @@ impl Cluster {
         }
     }
 
-    /// Processor time of all nodes that are up, together.
+    /// The clocks of all nodes that are up.
     ///
     /// # Errors
     /// If one has ended.
-    pub(crate) fn cpu(&self) -> Result<Duration> {
-        let clocks = self.nodes.iter().filter_map(|node| node.process.as_ref());
-        clocks.map(|process| Ok(process.clock()?.read()?)).sum()
+    pub(crate) fn clocks(&self) -> Result<Vec<ProcessClock>> {
+        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.map(Process::clock).collect()
     }
 
     /// The clock of one node's process.

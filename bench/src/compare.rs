@@ -1,7 +1,7 @@
 //! `compare`: bailiwick beside its peers and the floor, same clients, same data, same durability.
 //!
-//! The servers make each test in turn, each after a short warm-up, so that a slow phase of the
-//! machine meets them all. What is compared is the median of the ratios within rounds.
+//! After a short warm-up, the servers get the load of a test in turns, a slice each, so that a slow
+//! phase of the machine meets them all. What is compared is the median of the ratios within rounds.
 //!
 //! How it fails: an error reply, a GET that misses, or a server that ends stops the comparison;
 //! a comparison with failed requests in it would compare nothing.
@@ -19,6 +19,7 @@ use self::workloads::Test;
 use crate::findings::Findings;
 use crate::lineup::{Lineup, Programs};
 use crate::load::LoadSpec;
+use crate::meter::Meter;
 use crate::report::{Machine, Table, figure, times};
 use crate::requests::Mix;
 use crate::rounds::{Contender, ROUNDS, Runs, Versions};
@@ -28,6 +29,9 @@ use crate::stats::Figures;
 use crate::summary::{self, Line};
 use crate::timed::figures;
 use crate::tls::Tls;
+
+/// Length of a slice. The speed of a shared machine changes within a second.
+const SLICE: Duration = Duration::from_millis(50);
 
 /// The arguments of `compare redis`.
 #[derive(Debug, clap::Args)]
@@ -173,9 +177,9 @@ fn measure_class(
             filled.map_err(|error| server.explain(error))?;
         }
         for row in &mut rows {
-            for (who, server) in lineup.in_turn(round, has_floor(row.test)) {
-                let figures = measure_run(args, server, row.test, row.pipeline, round as u64)
-                    .map_err(|error| server.explain(error))?;
+            let servers = lineup.in_turn(round, has_floor(row.test));
+            let runs = measure_runs(args, &servers, row, round as u64)?;
+            for ((who, _), figures) in servers.into_iter().zip(runs) {
                 eprintln!(
                     "{round}/{} {} {}: {:.0}/s, {:.0} ns per operation",
                     args.runs,
@@ -217,32 +221,52 @@ impl Row {
             names: self.names(),
             title: format!("{}, pipeline {}", self.test.name(), self.pipeline),
             cpu_ns: self.runs.by(|run| run.server_cpu_ns_per_operation),
+            kernel_share: self.runs.by(|run| run.server_kernel_share),
             at_most: self.test.goal(self.pipeline).filter(|_| has_goal),
         }
     }
 }
 
-fn measure_run(
+/// Makes one run of each server, in slices that take turns.
+fn measure_runs(
     args: &CompareArgs,
-    server: &Server,
-    test: Test,
-    pipeline: u64,
+    servers: &[&(Contender, Server)],
+    row: &Row,
     seed: u64,
-) -> Result<Figures> {
-    if let Mix::List(request) = test.mix() {
-        request.prepare(server.address(), args.value_bytes)?;
+) -> Result<Vec<Figures>> {
+    let (mix, warm_up) = (row.test.mix(), Duration::try_from_secs_f64(args.warm_up)?);
+    let mut meters = Vec::new();
+    for (_, server) in servers {
+        if let Mix::List(request) = mix {
+            request.prepare(server.address(), args.value_bytes)?;
+        }
+        let spec = spec(args, server, row.pipeline, mix, seed);
+        meters.push(Meter::connect(server, spec, warm_up)?);
     }
-    let mut generator = server.connect(spec(args, server, pipeline, test.mix(), seed))?;
-    generator.run(&Stop::After(Duration::try_from_secs_f64(args.warm_up)?))?;
-    let stop = match args.requests_per_run {
-        Some(requests) => Stop::Requests(requests),
-        None => Stop::After(Duration::try_from_secs_f64(args.seconds)?),
+    let (slices, stop) = match args.requests_per_run {
+        Some(requests) => (1, Stop::Requests(requests)),
+        None => {
+            let length = Duration::try_from_secs_f64(args.seconds)?;
+            let slices = length.div_duration_f64(SLICE).ceil().max(1.0) as u32;
+            (slices, Stop::After(length / slices))
+        }
     };
-    let clock = server.clock()?;
-    let cpu_before = clock.read_settled()?;
-    let outcome = generator.run(&stop)?;
-    let cpu = clock.read_settled()?.saturating_sub(cpu_before);
-    figures(&outcome, cpu)
+    let first = meters.iter_mut().map(|meter| meter.slice(&stop));
+    let mut totals = first.collect::<Result<Vec<_>>>()?;
+    for _ in 1..slices {
+        for (meter, (outcome, cpu)) in meters.iter_mut().zip(&mut totals) {
+            let (slice, slice_cpu) = meter.slice(&stop)?;
+            outcome.add(&slice)?;
+            *cpu += slice_cpu;
+        }
+    }
+    let runs = meters.iter().zip(&totals).map(|(meter, (outcome, cpu))| {
+        Ok(Figures {
+            server_kernel_share: meter.kernel_share()?,
+            ..figures(outcome, *cpu)?
+        })
+    });
+    runs.collect()
 }
 
 fn spec(args: &CompareArgs, server: &Server, pipeline: u64, mix: Mix, seed: u64) -> LoadSpec {

@@ -16,7 +16,7 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use crate::cluster::Cluster;
-use crate::cpu::SETTLE;
+use crate::cpu::{ProcessClock, SETTLE, Ticks};
 use crate::etcd::{EtcdLoad, EtcdProgram, Members};
 use crate::findings::Findings;
 use crate::goal::{self, Goal};
@@ -189,11 +189,20 @@ fn measure_run(
     let shape = shape(args, test.mix(), KeyOrder::Random, seed);
     let mut load = system.connect(args, clients, shape)?;
     load.run(&Stop::After(Duration::try_from_secs_f64(args.warm_up)?))?;
-    let cpu_before = system.cpu()?;
+    let clocks = system.clocks()?;
+    let (cpu_before, ticks) = (settled_sum(&clocks)?, Ticks::of(&clocks)?);
     let outcome = load.run(&Stop::After(Duration::try_from_secs_f64(args.seconds)?))?;
-    let cpu = system.cpu()?.saturating_sub(cpu_before);
+    let cpu = settled_sum(&clocks)?.saturating_sub(cpu_before);
     system.check_leader()?;
-    figures(&outcome, cpu)
+    Ok(Figures {
+        server_kernel_share: Ticks::of(&clocks)?.kernel_share_since(&ticks),
+        ..figures(&outcome, cpu)?
+    })
+}
+
+fn settled_sum(clocks: &[ProcessClock]) -> Result<Duration> {
+    std::thread::sleep(SETTLE);
+    clocks.iter().map(|clock| Ok(clock.read()?)).sum()
 }
 
 fn shape(args: &CompareEtcdArgs, mix: Mix, order: KeyOrder, seed: u64) -> Shape {
@@ -258,11 +267,10 @@ impl System {
         }
     }
 
-    fn cpu(&self) -> Result<Duration> {
-        std::thread::sleep(SETTLE);
+    fn clocks(&self) -> Result<Vec<ProcessClock>> {
         match self {
-            Self::Etcd(members) => members.cpu(),
-            Self::Bailiwick { cluster, .. } => cluster.cpu(),
+            Self::Etcd(members) => members.clocks(),
+            Self::Bailiwick { cluster, .. } => cluster.clocks(),
         }
     }
 
@@ -360,6 +368,7 @@ fn table(rows: &[Row]) -> Table {
         "p50 us",
         "p99 us",
         "cpu us/op",
+        "in kernel",
         "load us/op",
     ];
     let mut table = Table::new(3, &[&head[..], &goal::HEAD].concat());
@@ -372,6 +381,10 @@ fn table(rows: &[Row]) -> Table {
                 figure(figures.p50_us, 0),
                 figure(figures.p99_us, 0),
                 figure(figures.server_cpu_ns_per_operation / 1e3, 1),
+                figure(
+                    figures.server_cpu_ns_per_operation * figures.server_kernel_share / 1e3,
+                    1,
+                ),
                 figure(figures.generator_cpu_ns_per_operation / 1e3, 1),
             ]);
             cells.extend(goal::cells(&[]));
@@ -380,7 +393,13 @@ fn table(rows: &[Row]) -> Table {
         let ratio = row.ratio();
         let mut cells = row.names("ratio");
         cells.extend([ratio.operations_per_s, ratio.p50_us, ratio.p99_us].map(times));
-        cells.extend([times(ratio.server_cpu_ns_per_operation), String::new()]);
+        let cpu = ratio.server_cpu_ns_per_operation;
+        let ours = Figures::median(row.runs.of(Contender::Bailiwick));
+        cells.extend([
+            times(cpu),
+            times(cpu * ours.server_kernel_share),
+            String::new(),
+        ]);
         let [mut limit, verdict] = goal::cells(row.goal().as_slice());
         if let Some((name, ..)) = row.judged() {
             limit = format!("{name} {limit}");

@@ -20,8 +20,8 @@ use serde::Serialize;
 
 use self::rows::{GuardRow, Slice, Turn};
 use crate::affinity;
-use crate::cpu::ProcessClock;
-use crate::load::{Generator, LoadSpec};
+use crate::load::LoadSpec;
+use crate::meter::Meter;
 use crate::node_program::NodeProgram;
 use crate::report::{self, Machine};
 use crate::requests::Mix;
@@ -185,15 +185,21 @@ fn take_turns(
     row: &GuardRow,
     is_swapped: bool,
 ) -> Result<Vec<Turn>> {
-    let connect = |server| Meter::connect(server, args.spec(server, row.mix, row.pipeline));
-    let (mut first, mut second) = (connect(&servers[0])?, connect(&servers[1])?);
     let length = Duration::from_millis(args.slice_ms);
+    let spec = |server| args.spec(server, row.mix, row.pipeline);
+    let connect = |server| Meter::connect(server, spec(server), length);
+    let (mut first, mut second) = (connect(&servers[0])?, connect(&servers[1])?);
+    let slice = |meter: &mut Meter<'_>| -> Result<Slice> {
+        let (outcome, cpu) = meter.slice(&Stop::After(length))?;
+        Ok(Slice {
+            cpu_ns: cpu.as_nanos() as f64,
+            operations: outcome.operations as f64,
+        })
+    };
     let mut turn = || -> Result<Turn> {
-        let [before, after] = swap_if(is_swapped, [first.slice(length)?, second.slice(length)?]);
+        let [before, after] = swap_if(is_swapped, [slice(&mut first)?, slice(&mut second)?]);
         Ok(Turn { before, after })
     };
-    // The first turn pays for connections and buffers.
-    turn()?;
     (0..args.slices).map(|_| turn()).collect()
 }
 
@@ -218,37 +224,5 @@ impl GuardArgs {
         let size = (self.keys, self.value_bytes);
         let spec = LoadSpec::at_random(server.address(), self.clients, mix, size);
         LoadSpec { pipeline, ..spec }
-    }
-}
-
-/// The connections to a server, and its clock.
-struct Meter<'a> {
-    server: &'a Server,
-    generator: Generator,
-    clock: ProcessClock,
-    /// The clock after the last slice. What the server does between slices counts for the next.
-    counted: Duration,
-}
-
-impl<'a> Meter<'a> {
-    fn connect(server: &'a Server, spec: LoadSpec) -> Result<Self> {
-        let clock = server.clock()?;
-        Ok(Self {
-            server,
-            generator: Generator::connect(spec)?,
-            clock,
-            counted: clock.read()?,
-        })
-    }
-
-    fn slice(&mut self, length: Duration) -> Result<Slice> {
-        let outcome = self.generator.run(&Stop::After(length));
-        let outcome = outcome.map_err(|error| self.server.explain(error))?;
-        ensure!(outcome.misses == 0, "reads of loaded keys found nothing");
-        let earlier = std::mem::replace(&mut self.counted, self.clock.read_settled()?);
-        Ok(Slice {
-            cpu_ns: self.counted.saturating_sub(earlier).as_nanos() as f64,
-            operations: outcome.operations as f64,
-        })
     }
 }

@@ -115,6 +115,18 @@ pub(crate) struct LoadOutcome {
 }
 
 impl LoadOutcome {
+    /// Adds the outcome of a further run.
+    ///
+    /// # Errors
+    /// If its latencies have another range.
+    pub(crate) fn add(&mut self, other: &Self) -> Result<()> {
+        self.operations += other.operations;
+        self.misses += other.misses;
+        self.elapsed += other.elapsed;
+        self.generator_cpu += other.generator_cpu;
+        Ok(self.latency.add(&other.latency)?)
+    }
+
     pub(crate) fn operations_per_s(&self) -> f64 {
         self.operations as f64 / self.elapsed.as_secs_f64()
     }

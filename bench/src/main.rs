@@ -40,6 +40,7 @@ mod lists;
 mod load;
 mod memory;
 mod memory_types;
+mod meter;
 mod migration;
 mod moving;
 mod node_program;

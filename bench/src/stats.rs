@@ -17,6 +17,8 @@ pub(crate) struct Figures {
     pub(crate) p999_us: f64,
     /// Processor time of the server, user and system, all threads.
     pub(crate) server_cpu_ns_per_operation: f64,
+    /// The share of that which is spent in the kernel, where it is measured.
+    pub(crate) server_kernel_share: f64,
     /// Processor time of the load generator, to see that it was not the limit.
     pub(crate) generator_cpu_ns_per_operation: f64,
 }
@@ -43,6 +45,7 @@ impl Figures {
             p99_us: figure(|run| run.p99_us),
             p999_us: figure(|run| run.p999_us),
             server_cpu_ns_per_operation: figure(|run| run.server_cpu_ns_per_operation),
+            server_kernel_share: figure(|run| run.server_kernel_share),
             generator_cpu_ns_per_operation: figure(|run| run.generator_cpu_ns_per_operation),
         }
     }

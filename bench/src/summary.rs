@@ -15,6 +15,8 @@ pub(crate) struct Line {
     /// The same in words, for where its goals stand alone.
     pub(crate) title: String,
     pub(crate) cpu_ns: Runs<f64>,
+    /// The share of it that is spent in the kernel.
+    pub(crate) kernel_share: Runs<f64>,
     /// The highest ratio that is wanted beside each peer.
     pub(crate) at_most: Option<f64>,
 }
@@ -33,6 +35,12 @@ impl Line {
         let over = |peer| self.cpu_ns.ratio(Contender::Floor, peer);
         self.cpu_ns.peers().map(over).fold(f64::NAN, f64::max)
     }
+
+    /// Our time in the kernel over all time of that peer: the ratio if our own code took none.
+    fn kernel_over_peer(&self) -> f64 {
+        let ratios = self.cpu_ns.peers().map(|peer| self.cpu_ns.ours_over(peer));
+        ratios.fold(f64::NAN, f64::max) * self.kernel_share.median(Contender::Bailiwick)
+    }
 }
 
 /// The lines as a table under a caption; `names` is the head of their first cells.
@@ -50,6 +58,7 @@ pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
     head.push("ours");
     head.extend(over.iter().map(String::as_str));
     head.extend(has_floor.then_some("floor/peer"));
+    head.push("kernel/peer");
     head.extend(goal::HEAD);
     let mut table = Table::new(names.len(), &head);
     for line in lines {
@@ -58,6 +67,7 @@ pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
         cells.extend(all.map(|who| figure(line.cpu_ns.median(*who), 0)));
         cells.extend(others.iter().map(|who| times(line.cpu_ns.ours_over(*who))));
         cells.extend(has_floor.then(|| times(line.floor_over_peer())));
+        cells.push(times(line.kernel_over_peer()));
         cells.extend(goal::cells(&line.goals()));
         table.row(cells);
     }
@@ -76,17 +86,20 @@ mod tests {
         cpu_ns.add(Contender::Valkey, 100.0);
         cpu_ns.add(Contender::Floor, 40.0);
         cpu_ns.add(Contender::Bailiwick, 80.0);
+        let mut kernel_share = Runs::new();
+        kernel_share.add(Contender::Bailiwick, 0.75);
         let line = Line {
             names: vec!["get".to_owned()],
             title: "get".to_owned(),
             cpu_ns,
+            kernel_share,
             at_most: Some(0.45),
         };
         let text = render(&["test"], &[line]);
         let cells: Vec<_> = text.lines().last().unwrap().split_whitespace().collect();
         assert_eq!(
             cells.join(" "),
-            "get 200 100 40 80 0.40x 0.80x 2.00x 0.40x <=0.45x missed"
+            "get 200 100 40 80 0.40x 0.80x 2.00x 0.40x 0.60x <=0.45x missed"
         );
     }
 }

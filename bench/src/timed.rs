@@ -74,6 +74,7 @@ pub(crate) fn figures(outcome: &LoadOutcome, cpu: Duration) -> Result<Figures> {
         p99_us: quantile_us(&outcome.latency, 0.99),
         p999_us: quantile_us(&outcome.latency, 0.999),
         server_cpu_ns_per_operation: per_operation(cpu),
+        server_kernel_share: f64::NAN,
         generator_cpu_ns_per_operation: per_operation(outcome.generator_cpu),
     })
 }

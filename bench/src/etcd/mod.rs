@@ -23,6 +23,7 @@ use tempfile::TempDir;
 
 use self::channel::Channel;
 pub(crate) use self::load::EtcdLoad;
+use crate::cpu::ProcessClock;
 use crate::interrupt;
 use crate::process::{PortTaken, Process};
 
@@ -73,16 +74,12 @@ impl Members {
         &self.version
     }
 
-    /// Processor time of all members together.
+    /// The clocks of all members.
     ///
     /// # Errors
     /// If one has ended.
-    pub(crate) fn cpu(&self) -> Result<Duration> {
-        let clocks = self.members.iter().map(|member| {
-            let clock = member.process.clock()?;
-            Ok(clock.read()?)
-        });
-        clocks.sum()
+    pub(crate) fn clocks(&self) -> Result<Vec<ProcessClock>> {
+        self.members.iter().map(|it| it.process.clock()).collect()
     }
 
     /// An error if the leader is another than at the start: then the load no longer goes to it.
