@@ -10,6 +10,8 @@
 
 use std::ops::Range;
 
+use bytes::Bytes;
+
 use crate::{ConfigurationId, GroupId, LogIndex};
 
 /// A group of one node.
@@ -25,7 +27,7 @@ pub struct LocalReplica {
     persisted: LogIndex,
     handed: LogIndex,
     proposed: LogIndex,
-    pending: Vec<Vec<u8>>,
+    pending: Vec<Bytes>,
 }
 
 /// Log writes that must be done now, in this order.
@@ -34,7 +36,7 @@ pub struct LocalReady<'a> {
     /// The index of the first of `entries`; the others follow without gaps.
     pub first: LogIndex,
     /// The entries to append; empty if there is nothing to write.
-    pub entries: &'a [Vec<u8>],
+    pub entries: &'a [Bytes],
 }
 
 impl LocalReady<'_> {
@@ -81,7 +83,7 @@ impl LocalReplica {
     /// Adds an entry to the log and returns its index. The index is provisional until the entry is
     /// persisted: if its write is refused, a later entry gets the index.
     pub fn propose(&mut self, entry: Vec<u8>) -> LogIndex {
-        self.pending.push(entry);
+        self.pending.push(entry.into());
         self.proposed = self.proposed.next();
         self.check_invariants();
         self.proposed

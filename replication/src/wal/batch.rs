@@ -5,6 +5,7 @@
 //! them in the order in which they were put. The caller decides what goes into a record, and writes
 //! it. Nothing here fails: limits are asserted before.
 
+use bytes::Bytes;
 use raft_engine::{Command, LogBatch};
 
 use super::group_log::FLOOR_KEY;
@@ -28,25 +29,24 @@ impl Scratch {
 
     /// Puts entries from index `first` on, with the sync mark in the first of them. Their payloads
     /// are within [`MAX_APPEND_BYTES`](crate::MAX_APPEND_BYTES).
-    pub(super) fn put_entries<E: AsRef<[u8]>>(
+    pub(super) fn put_entries(
         &mut self,
         region: u64,
         mark: DurableExtent,
         first: LogIndex,
-        entries: &[E],
+        entries: &[Bytes],
     ) {
         let Scratch { batch, records } = self;
-        if records.len() < entries.len() {
-            records.resize_with(entries.len(), Record::default);
-        }
         let mut mark = Some(mark);
-        for (at, entry) in entries.iter().enumerate() {
-            let index = LogIndex(first.0 + at as u64);
-            records[at].set(index, mark.take(), entry.as_ref());
-        }
+        records.extend((first.0..).zip(entries).map(|(index, entry)| Record {
+            index: LogIndex(index),
+            mark: mark.take(),
+            payload: entry.clone(),
+        }));
         batch
-            .add_entries::<Extension>(region, &records[..entries.len()])
+            .add_entries::<Extension>(region, records)
             .expect("an append within its bound fits into a batch");
+        records.clear();
     }
 
     /// Puts the sync mark of a record without entries: before anything else, since the scan looks
@@ -74,11 +74,6 @@ impl Scratch {
     /// Notes that the entries up to this one are gone, even if the engine has them again.
     pub(super) fn put_floor(&mut self, region: u64, floor: LogIndex) {
         self.put_value(region, FLOOR_KEY, &floor.0.to_le_bytes());
-    }
-
-    /// Frees unusually large buffers.
-    pub(super) fn shrink(&mut self) {
-        self.records.iter_mut().for_each(Record::shrink);
     }
 
     fn put(&mut self, region: u64, key: Vec<u8>, value: Vec<u8>) {

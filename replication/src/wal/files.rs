@@ -11,7 +11,7 @@
 //!   [`Wal`](super::Wal) checks the state before it acknowledges anything.
 //! - A write without room leaves the file as it was: the engine goes back and truncates.
 //!
-//! It also makes syncs of small appends cheaper: see `ZERO_AHEAD_BYTES`.
+//! It also makes small appends and their syncs cheaper: see `ZERO_AHEAD_BYTES`.
 //!
 //! One panic of the engine remains: a failed sync of the directory when a new file is started. It
 //! ends the process, which the failed state requires of the node anyway. A missing descriptor for
@@ -38,12 +38,15 @@ use crate::sys;
 
 /// Size of unsynced data from which on it is synced in the background.
 const SYNC_AHEAD_BYTES: u64 = 512 << 10;
-/// While syncs are frequent, this many bytes behind the last record are written with zeros in
-/// advance. A sync of bytes that overwrite others need not wait for the file system's own journal,
-/// as it must when reserved space is written for the first time; that wait was measured as nearly
-/// half of the sync's time.
+/// Small records are written over zeros, which are written in aligned pieces of this size.
+///
+/// While syncs are frequent, that spares them the wait for the file system's own journal, which
+/// reserved space needs when it is first written: nearly half of a sync's time. While they are rare,
+/// the page cache gets one large page for a piece, instead of several small ones for each record:
+/// nearly half of the system's work for the log.
 const ZERO_AHEAD_BYTES: u64 = 256 << 10;
-/// Above this size, zeros in advance save less than it costs to write everything twice.
+/// Syncs up to this size count as frequent, and from [`SYNC_AHEAD_BYTES`] on as rare. In between,
+/// zeros save less than it costs to write everything to the disk twice.
 const SMALL_SYNC_BYTES: u64 = 16 << 10;
 static ZEROS: [u8; ZERO_AHEAD_BYTES as usize] = [0; ZERO_AHEAD_BYTES as usize];
 
@@ -120,12 +123,12 @@ pub(crate) struct LogFile {
     name: Option<FileName>,
     written: AtomicU64,
     durable: AtomicU64,
-    /// Offset up to which everything from `written` on has been written with zeros.
+    /// End of the zeros that were last written in advance.
     zeroed: AtomicU64,
     /// End of the space that the engine has reserved.
     reserved: AtomicU64,
-    /// Whether the last sync had little to write.
-    small_syncs: AtomicBool,
+    /// Whether zeros in advance pay, by the size of the last sync.
+    wants_zeros: AtomicBool,
     /// Held during a sync. The kernel reports a lost write once, so of two syncs at the same time
     /// one could succeed before the other has recorded the failure.
     syncing: Mutex<()>,
@@ -146,7 +149,7 @@ impl LogFile {
             durable: AtomicU64::new(len),
             zeroed: AtomicU64::new(0),
             reserved: AtomicU64::new(len),
-            small_syncs: AtomicBool::new(false),
+            wants_zeros: AtomicBool::new(false),
             syncing: Mutex::new(()),
             cuts: AtomicU64::new(0),
             health: health.clone(),
@@ -184,11 +187,23 @@ impl LogFile {
         match self.try_sync() {
             Ok(()) if cuts == self.cuts.load(Ordering::Acquire) => {
                 let before = self.durable.fetch_max(written, Ordering::AcqRel);
-                let small = written.saturating_sub(before) <= SMALL_SYNC_BYTES;
-                self.small_syncs.store(small, Ordering::Relaxed);
+                let bytes = written.saturating_sub(before);
+                let pays = bytes <= SMALL_SYNC_BYTES || bytes >= SYNC_AHEAD_BYTES;
+                self.wants_zeros.store(pays, Ordering::Relaxed);
             }
             Ok(()) => {}
             Err(error) => self.fail("sync", &error),
+        }
+    }
+
+    /// Syncs, and frees the cached pages that were durable before. They are rarely read, and the
+    /// system would otherwise keep finding and clearing new pages for a log that grows fast.
+    fn sync_and_uncache(&self) {
+        let durable = self.durable();
+        self.sync_data();
+        if durable > 0 {
+            // A failure only costs that saving.
+            let _ = sys::forget_cached(&self.file, Some(durable));
         }
     }
 
@@ -240,18 +255,27 @@ impl LogFile {
         Ok(())
     }
 
-    /// Writes zeros behind a record that ends at `end`, within the reserved space, if that makes
-    /// the next syncs cheaper. Only the engine's writer calls it, one record at a time. A failure
-    /// only costs that saving.
-    fn zero_ahead(&self, end: u64) {
-        if end <= self.zeroed.load(Ordering::Relaxed) || !self.small_syncs.load(Ordering::Relaxed) {
+    /// Writes zeros up to the end of the piece in which a record of `len` bytes at `offset` will
+    /// end, within the reserved space, if that pays. Only the engine's writer calls it, one record
+    /// at a time. A failure only costs that saving.
+    fn zero_ahead(&self, offset: u64, len: u64) {
+        let (end, zeroed) = (offset + len, self.zeroed.load(Ordering::Relaxed));
+        let is_small = len <= ZERO_AHEAD_BYTES / 2;
+        if end <= zeroed || !is_small || !self.wants_zeros.load(Ordering::Relaxed) {
             return;
         }
-        let room = self.reserved.load(Ordering::Relaxed).saturating_sub(end);
-        let zeros = &ZEROS[..room.min(ZERO_AHEAD_BYTES) as usize];
-        if self.file.write_all_at(zeros, end).is_ok() {
-            let zeroed = end + zeros.len() as u64;
-            self.zeroed.store(zeroed, Ordering::Relaxed);
+        let piece_end = end.next_multiple_of(ZERO_AHEAD_BYTES);
+        let from = (piece_end - ZERO_AHEAD_BYTES)
+            .max(zeroed)
+            .max(self.written());
+        let to = piece_end.min(self.reserved.load(Ordering::Relaxed));
+        if from < to
+            && self
+                .file
+                .write_all_at(&ZEROS[..(to - from) as usize], from)
+                .is_ok()
+        {
+            self.zeroed.store(to, Ordering::Relaxed);
         }
     }
 
@@ -305,6 +329,7 @@ impl Write for Cursor {
             self.file.sync_data();
             self.file.health.check()?;
         }
+        self.file.zero_ahead(self.offset, buf.len() as u64);
         let len = self.file.try_write(buf, self.offset).inspect_err(|error| {
             if !sys::is_full(error) && error.kind() != io::ErrorKind::Interrupted {
                 self.file.fail("write", error);
@@ -312,9 +337,6 @@ impl Write for Cursor {
         })?;
         self.offset += len as u64;
         self.file.written.fetch_max(self.offset, Ordering::AcqRel);
-        if len == buf.len() {
-            self.file.zero_ahead(self.offset);
-        }
         Ok(len)
     }
 
@@ -358,7 +380,7 @@ pub(crate) fn start_syncer() -> io::Result<SyncSender<Arc<LogFile>>> {
     let (sender, files) = mpsc::sync_channel::<Arc<LogFile>>(0);
     thread::Builder::new()
         .name("log-sync".to_owned())
-        .spawn(move || files.iter().for_each(|file| file.sync_data()))?;
+        .spawn(move || files.iter().for_each(|file| file.sync_and_uncache()))?;
     Ok(sender)
 }
 

@@ -120,12 +120,12 @@ impl Wal {
         }
         let records = self.fetch(region, from.0, to.next().0, Some(max_bytes))?;
         let last = from.0 + records.len().max(1) as u64 - 1;
-        let indexes = records.iter().map(|record| record.index().0);
+        let indexes = records.iter().map(|record| record.index.0);
         if last > to.0 || !indexes.eq(from.0..=last) {
             let reason = format!("entries {from} to {to} of group {group} have other indexes");
             return Err(self.damage(&reason));
         }
-        let payloads = records.into_iter().map(|record| record.into_payload());
+        let payloads = records.into_iter().map(|record| record.payload);
         Ok(payloads.collect())
     }
 

@@ -39,6 +39,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raft_engine::{Config, Engine, ReadableSize, RecoveryMode};
 
@@ -162,12 +163,12 @@ impl Wal {
     ///
     /// `Full` leaves the log as it was. Asserts that `first` leaves no gap and is not compacted,
     /// and that the entries are within [`MAX_APPEND_BYTES`].
-    pub fn append<E: AsRef<[u8]>>(
+    pub fn append(
         &self,
         group: GroupId,
         configuration: ConfigurationId,
         first: LogIndex,
-        entries: &[E],
+        entries: &[Bytes],
         sync: bool,
     ) -> Result<(), WalError> {
         let region = region_id(group, configuration);
@@ -259,8 +260,8 @@ impl Wal {
         let records = self.fetch(region, from.0, end, Some(max_bytes))?;
         let mut next = from;
         for record in &records {
-            f(record.index(), record.payload())?;
-            next = record.index().next();
+            f(record.index, &record.payload)?;
+            next = record.index.next();
         }
         Ok(next)
     }
@@ -342,8 +343,8 @@ impl Wal {
     }
 
     /// Checks whether entries may be appended now. Asserts that they fit into one record.
-    fn admit<E: AsRef<[u8]>>(&self, group: GroupId, entries: &[E]) -> Result<(), WalError> {
-        let bytes: usize = entries.iter().map(|entry| entry.as_ref().len()).sum();
+    fn admit(&self, group: GroupId, entries: &[Bytes]) -> Result<(), WalError> {
+        let bytes: usize = entries.iter().map(Bytes::len).sum();
         assert!(
             bytes <= MAX_APPEND_BYTES,
             "an append of {bytes} bytes to group {group}"
@@ -419,8 +420,7 @@ impl Wal {
         self.pool.lock().pop().unwrap_or_else(Scratch::new)
     }
 
-    fn put_back(&self, mut scratch: Scratch) {
-        scratch.shrink();
+    fn put_back(&self, scratch: Scratch) {
         let mut pool = self.pool.lock();
         if pool.len() < MAX_POOL {
             pool.push(scratch);

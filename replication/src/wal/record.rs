@@ -28,8 +28,6 @@ use crate::LogIndex;
 const HEAD_BYTES: usize = 9;
 /// Set if a sync mark follows the flags.
 const FLAG_MARK: u8 = 1;
-/// Larger buffers are freed after use, so that one large append does not stay in memory.
-const KEPT_BYTES: usize = 1 << 20;
 
 /// The durable part of one file of the log when a record was formed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -76,57 +74,30 @@ impl DurableExtent {
 /// One entry as the engine sees it: a protobuf message that is only bytes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Record {
-    bytes: Vec<u8>,
+    pub(crate) index: LogIndex,
+    pub(crate) mark: Option<DurableExtent>,
+    /// The bytes that were appended.
+    pub(crate) payload: Bytes,
 }
 
 impl Record {
-    /// Fills this record, reusing its memory.
-    pub(crate) fn set(&mut self, index: LogIndex, mark: Option<DurableExtent>, payload: &[u8]) {
-        self.bytes.clear();
-        self.bytes
-            .reserve(HEAD_BYTES + DurableExtent::BYTES + payload.len());
-        self.bytes.extend_from_slice(&index.0.to_le_bytes());
-        self.bytes.push(if mark.is_some() { FLAG_MARK } else { 0 });
-        if let Some(mark) = mark {
-            self.bytes.extend_from_slice(&mark.encode());
-        }
-        self.bytes.extend_from_slice(payload);
+    /// Reads a record, if the bytes can be an entry at all.
+    fn decode(bytes: &[u8]) -> Option<Record> {
+        let (index, rest) = bytes.split_first_chunk()?;
+        let (mark, payload) = match rest.split_first()? {
+            (0, rest) => (None, rest),
+            (&FLAG_MARK, rest) => (
+                Some(DurableExtent::decode(rest)?),
+                &rest[DurableExtent::BYTES..],
+            ),
+            _ => return None,
+        };
+        Some(Record {
+            index: LogIndex(u64::from_le_bytes(*index)),
+            mark,
+            payload: Bytes::copy_from_slice(payload),
+        })
     }
-
-    /// Frees an unusually large buffer.
-    pub(crate) fn shrink(&mut self) {
-        if self.bytes.capacity() > KEPT_BYTES {
-            self.bytes = Vec::new();
-        }
-    }
-
-    /// The entry's index; 0 if the record is empty, which no stored entry is.
-    pub(crate) fn index(&self) -> LogIndex {
-        let head = self.bytes.get(..8).and_then(|head| head.try_into().ok());
-        LogIndex(head.map_or(0, u64::from_le_bytes))
-    }
-
-    /// The bytes that were appended.
-    pub(crate) fn payload(&self) -> &[u8] {
-        &self.bytes[payload_start(&self.bytes).unwrap_or(self.bytes.len())..]
-    }
-
-    /// The bytes that were appended, without a copy.
-    pub(crate) fn into_payload(self) -> Bytes {
-        let start = payload_start(&self.bytes).unwrap_or(self.bytes.len());
-        Bytes::from(self.bytes).slice(start..)
-    }
-}
-
-/// Offset of the payload, if the bytes can be an entry at all.
-fn payload_start(bytes: &[u8]) -> Option<usize> {
-    let flags = *bytes.get(HEAD_BYTES - 1)?;
-    let start = match flags {
-        0 => HEAD_BYTES,
-        FLAG_MARK => HEAD_BYTES + DurableExtent::BYTES,
-        _ => return None,
-    };
-    (bytes.len() >= start).then_some(start)
 }
 
 /// Tells the engine how to find an entry's index.
@@ -136,13 +107,13 @@ impl raft_engine::MessageExt for Extension {
     type Entry = Record;
 
     fn index(entry: &Record) -> u64 {
-        entry.index().0
+        entry.index.0
     }
 }
 
 impl Clear for Record {
     fn clear(&mut self) {
-        self.bytes.clear();
+        *self = Record::default();
     }
 }
 
@@ -156,37 +127,42 @@ impl Message for Record {
     }
 
     fn merge_from(&mut self, input: &mut CodedInputStream<'_>) -> ProtobufResult<()> {
+        let mut bytes = Vec::new();
         while !input.eof()? {
-            self.bytes.push(input.read_raw_byte()?);
+            bytes.push(input.read_raw_byte()?);
         }
+        *self = Record::parse_from_bytes(&bytes)?;
         Ok(())
     }
 
     fn write_to_with_cached_sizes(&self, output: &mut CodedOutputStream<'_>) -> ProtobufResult<()> {
-        output.write_raw_bytes(&self.bytes)
+        let mut bytes = Vec::new();
+        self.write_to_vec(&mut bytes)?;
+        output.write_raw_bytes(&bytes)
     }
 
     fn write_to_vec(&self, out: &mut Vec<u8>) -> ProtobufResult<()> {
-        out.extend_from_slice(&self.bytes);
+        out.extend_from_slice(&self.index.0.to_le_bytes());
+        out.push(if self.mark.is_some() { FLAG_MARK } else { 0 });
+        if let Some(mark) = self.mark {
+            out.extend_from_slice(&mark.encode());
+        }
+        out.extend_from_slice(&self.payload);
         Ok(())
     }
 
     fn parse_from_bytes(bytes: &[u8]) -> ProtobufResult<Self> {
-        if payload_start(bytes).is_none() {
-            let reason = std::io::Error::other("not an entry of this log");
-            return Err(ProtobufError::IoError(reason));
-        }
-        Ok(Record {
-            bytes: bytes.to_vec(),
-        })
+        let reason = || std::io::Error::other("not an entry of this log");
+        Record::decode(bytes).ok_or_else(|| ProtobufError::IoError(reason()))
     }
 
     fn compute_size(&self) -> u32 {
-        self.bytes.len() as u32
+        let mark_bytes = self.mark.map_or(0, |_| DurableExtent::BYTES);
+        (HEAD_BYTES + mark_bytes + self.payload.len()) as u32
     }
 
     fn get_cached_size(&self) -> u32 {
-        self.bytes.len() as u32
+        self.compute_size()
     }
 
     fn get_unknown_fields(&self) -> &UnknownFields {
@@ -207,8 +183,8 @@ impl Message for Record {
     }
 
     fn default_instance() -> &'static Record {
-        static EMPTY: Record = Record { bytes: Vec::new() };
-        &EMPTY
+        static EMPTY: OnceLock<Record> = OnceLock::new();
+        EMPTY.get_or_init(Record::default)
     }
 }
 
@@ -225,15 +201,12 @@ mod tests {
             mark in proptest::option::of((any::<u64>(), any::<u32>(), any::<u64>())),
         ) {
             let mark = mark.map(|(tag, seq, durable)| DurableExtent { tag, seq, durable });
-            let mut record = Record::default();
-            record.set(LogIndex(index), mark, &payload);
+            let record = Record { index: LogIndex(index), mark, payload: payload.into() };
             let mut encoded = Vec::new();
             record.write_to_vec(&mut encoded).unwrap();
             prop_assert_eq!(DurableExtent::of_entries(&encoded), mark);
-            let read = Record::parse_from_bytes(&encoded).unwrap();
-            prop_assert_eq!(read.index(), LogIndex(index));
-            prop_assert_eq!(read.payload(), &payload[..]);
-            prop_assert_eq!(read.into_payload(), payload);
+            prop_assert_eq!(record.compute_size() as usize, encoded.len());
+            prop_assert_eq!(Record::parse_from_bytes(&encoded).unwrap(), record);
         }
 
         #[test]
@@ -241,7 +214,7 @@ mod tests {
             bytes in proptest::collection::vec(any::<u8>(), 0..64),
         ) {
             if let Ok(record) = Record::parse_from_bytes(&bytes) {
-                prop_assert!(record.payload().len() < bytes.len());
+                prop_assert!(record.payload.len() < bytes.len());
             }
         }
     }

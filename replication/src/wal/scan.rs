@@ -143,7 +143,7 @@ pub(crate) fn recover(dir: &Path, tag: u64) -> Result<Recovery, Error> {
 fn forget_cache(path: &Path) -> Result<(), Error> {
     let file = File::open(path).map_err(Error::io("cannot open", path))?;
     file.sync_data().map_err(Error::io("cannot sync", path))?;
-    sys::forget_cached(&file).map_err(Error::io("cannot reread", path))
+    sys::forget_cached(&file, None).map_err(Error::io("cannot reread", path))
 }
 
 /// Finds the first damage in `dir` without changing anything, to name the place after a read of the

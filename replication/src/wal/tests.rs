@@ -32,7 +32,17 @@ fn open(path: &Path) -> Wal {
 }
 
 fn append(wal: &Wal, index: u64, entry: &[u8], sync: bool) -> Result<(), WalError> {
-    wal.append(GROUP, CONFIGURATION, LogIndex(index), &[entry], sync)
+    wal.append(
+        GROUP,
+        CONFIGURATION,
+        LogIndex(index),
+        &entries([entry]),
+        sync,
+    )
+}
+
+fn entries<E: AsRef<[u8]>, const N: usize>(entries: [E; N]) -> [Bytes; N] {
+    entries.map(|entry| Bytes::copy_from_slice(entry.as_ref()))
 }
 
 fn put_record(wal: &Wal, group: GroupId, record: &[u8], sync: bool) {
@@ -109,15 +119,14 @@ fn entries_are_there_after_a_restart() {
         let wal = open(temp.path());
         assert_eq!(wal.last_index(GROUP, CONFIGURATION), None);
         append(&wal, 1, b"one", true).unwrap();
-        let both: [&[u8]; 2] = [b"two", b""];
+        let both = entries(["two", ""]);
         wal.append(GROUP, CONFIGURATION, LogIndex(2), &both, false)
             .unwrap();
-        wal.append(other, CONFIGURATION, LogIndex(5), &[b"five"], false)
+        wal.append(other, CONFIGURATION, LogIndex(5), &entries(["five"]), false)
             .unwrap();
         put_record(&wal, GROUP, b"promise", false);
         wal.sync().unwrap();
-        let empty: [&[u8]; 0] = [];
-        wal.append(other, CONFIGURATION, LogIndex(6), &empty, true)
+        wal.append(other, CONFIGURATION, LogIndex(6), &[], true)
             .unwrap();
     }
     let (wal, recovery) = try_open(temp.path()).unwrap();
@@ -194,6 +203,31 @@ fn a_node_killed_between_syncs_finds_all_it_had_written_and_nothing_torn() {
         );
     }
     assert!(log_files(temp.path(), "raftlog").len() > 1);
+}
+
+#[test]
+fn zeros_in_advance_overwrite_no_record_of_any_size_however_often_it_is_synced() {
+    let temp = tempfile::tempdir().unwrap();
+    let options = WalOptions {
+        file_bytes: 5 << 20,
+        purge_bytes: 64 << 20,
+        ..options()
+    };
+    let open = || Wal::open(&DataDir::open(temp.path()).unwrap(), options.clone()).unwrap();
+    let (mut random, mut written) = (fastrand::Rng::with_seed(1), BTreeMap::new());
+    for syncs_in_256 in [0, 255, 20] {
+        let (wal, recovery) = open();
+        assert_eq!(recovery.cut, []);
+        for _ in 0..150 {
+            let most = [100, 100, 20_000, 300_000][random.usize(..4)];
+            let entry = vec![random.u8(1..); random.usize(..most)];
+            let index = written.len() as u64 + 1;
+            append(&wal, index, &entry, random.u8(..) < syncs_in_256).unwrap();
+            written.insert(index, entry);
+        }
+        assert!(read_all(&wal, GROUP, 1 << 20) == written);
+    }
+    assert!(read_all(&open().0, GROUP, 1 << 20) == written);
 }
 
 #[test]
@@ -413,7 +447,7 @@ fn compaction_removes_files_and_survives_a_restart() {
     let temp = tempfile::tempdir().unwrap();
     let small = GroupId(9);
     let wal = open(temp.path());
-    wal.append(small, CONFIGURATION, LogIndex(1), &[b"kept"], false)
+    wal.append(small, CONFIGURATION, LogIndex(1), &entries(["kept"]), false)
         .unwrap();
     put_record(&wal, small, b"kept too", false);
     for index in 1..=40 {
@@ -448,8 +482,14 @@ fn damage_the_rewritten_records(path: &Path) {
     for index in 42..=50 {
         append(&wal, index, &[index as u8; 20_000], false).unwrap();
     }
-    wal.append(GroupId(10), CONFIGURATION, LogIndex(1), &[b"late"], true)
-        .unwrap();
+    wal.append(
+        GroupId(10),
+        CONFIGURATION,
+        LogIndex(1),
+        &entries(["late"]),
+        true,
+    )
+    .unwrap();
     for index in 51..=99 {
         append(&wal, index, &[index as u8; 20_000], false).unwrap();
     }
@@ -498,7 +538,7 @@ fn groups_append_from_many_threads() {
                         GroupId(group),
                         CONFIGURATION,
                         LogIndex(index),
-                        &[text],
+                        &entries([text]),
                         index % 5 == 0,
                     )
                     .unwrap();

@@ -138,9 +138,8 @@ fn a_log_that_ran_without_consensus_is_taken_over() {
     let temp = tempfile::tempdir().unwrap();
     let wal = open(temp.path());
     let alone = ConfigurationId(0);
-    let entries = [b"a", b"b", b"c"];
-    wal.append(GROUP, alone, LogIndex(1), &entries, true)
-        .unwrap();
+    let first = super::entries(["a", "b", "c"]);
+    wal.append(GROUP, alone, LogIndex(1), &first, true).unwrap();
     wal.compact(GROUP, alone, LogIndex(1)).unwrap();
     wal.write_log(GROUP, &write(None, 4, &["d"], "first"), true)
         .unwrap();

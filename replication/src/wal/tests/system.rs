@@ -8,8 +8,14 @@ const OTHER: GroupId = GroupId(8);
 /// Appends enough entries to another group to begin several files; returns the last index.
 fn append_to_other(wal: &Wal, from: u64) -> u64 {
     for index in from..from + 20 {
-        wal.append(OTHER, CONFIGURATION, LogIndex(index), &[[7; 20_000]], false)
-            .unwrap();
+        wal.append(
+            OTHER,
+            CONFIGURATION,
+            LogIndex(index),
+            &entries([[7; 20_000]]),
+            false,
+        )
+        .unwrap();
     }
     from + 19
 }
