@@ -4,12 +4,17 @@ use super::Replica;
 use super::engine::Engine;
 use super::message::Status;
 use super::meta::{Configuration, Member};
-use crate::{LogIndex, NodeId};
+use crate::{ConfigurationId, LogIndex, NodeId};
 
 impl Replica {
     /// The configuration.
     pub fn configuration(&self) -> Configuration {
         self.log.lock().meta.configuration.clone()
+    }
+
+    /// The number of the configuration.
+    pub fn configuration_id(&self) -> ConfigurationId {
+        self.log.lock().meta.configuration.id
     }
 
     /// This node's identity as a member.

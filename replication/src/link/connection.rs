@@ -10,19 +10,18 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
-use std::task::{Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
 use super::codec::{self, CodecError, Decoder, Item};
 use super::demand::Need;
 use super::peer::PeerLink;
-use super::queue::Outbox;
 use super::secure::Stream;
+use super::sender::Sender;
 use super::session::{Signal, Slot};
 use super::status::{Cause, Ended};
 use super::tls;
@@ -45,15 +44,16 @@ pub(super) struct Connection {
 impl Connection {
     /// Runs until the connection ends, and reports the end.
     pub(super) async fn run(self, stream: Stream) {
-        let mut traffic = ConnectionIo::new(&self);
         let ended = match stream {
-            Stream::Plain(mut stream) => {
-                let (reader, writer) = stream.split();
-                traffic.run(reader, writer).await
+            Stream::Plain(stream) => {
+                let (reader, writer) = stream.into_split();
+                let sender = Sender::new(self.slot, writer);
+                ConnectionIo::new(&self, sender).run(reader).await
             }
             Stream::Encrypted(stream) => {
                 let (reader, writer) = tokio::io::split(*stream);
-                traffic.run(reader, writer).await
+                let sender = Sender::new(self.slot, writer);
+                ConnectionIo::new(&self, sender).run(reader).await
             }
         };
         if let Some(ended) = ended {
@@ -67,7 +67,7 @@ impl Connection {
 struct ConnectionIo<'a> {
     connection: &'a Connection,
     decoder: Decoder,
-    outbox: Outbox,
+    sender: Arc<Mutex<Sender>>,
     frames: Vec<Frame>,
     /// The newest probe whose answer is still to be written. Older ones need none.
     pong: Option<u64>,
@@ -77,7 +77,10 @@ struct ConnectionIo<'a> {
 }
 
 impl<'a> ConnectionIo<'a> {
-    fn new(connection: &'a Connection) -> ConnectionIo<'a> {
+    fn new(connection: &'a Connection, sender: Sender) -> ConnectionIo<'a> {
+        let sender = Arc::new(Mutex::new(sender));
+        let shared = &connection.signal.sender;
+        shared.get_or_init(|| Arc::downgrade(&sender));
         let now = Instant::now();
         let mut watch = Watch::new(now, &connection.limits);
         if !connection.peer.demand.lock().is_meshed {
@@ -86,7 +89,7 @@ impl<'a> ConnectionIo<'a> {
         ConnectionIo {
             connection,
             decoder: Decoder::new(connection.limits.max_message_bytes),
-            outbox: Outbox::new(connection.slot),
+            sender,
             frames: Vec::new(),
             pong: None,
             ticks: watch.ticks(),
@@ -96,19 +99,14 @@ impl<'a> ConnectionIo<'a> {
     }
 
     /// `None` if the connection was dropped from its session.
-    async fn run(
-        &mut self,
-        mut reader: impl AsyncRead + Unpin,
-        mut writer: impl AsyncWrite + Unpin,
-    ) -> Option<Ended> {
-        let mut is_flushed = true;
+    async fn run(&mut self, mut reader: impl AsyncRead + Unpin) -> Option<Ended> {
         let signal = &self.connection.signal;
         loop {
             if signal.is_killed() {
                 return None;
             }
             self.hand_over();
-            self.refill();
+            let may_write = self.refill();
             let may_read = self.frames.is_empty();
             tokio::select! {
                 () = signal.nudge.notified() => {}
@@ -118,12 +116,9 @@ impl<'a> ConnectionIo<'a> {
                         return Some(ended);
                     }
                 }
-                written = write(&mut writer, self.outbox.pending(), &mut is_flushed),
-                    if !(self.outbox.pending().is_empty() && is_flushed) =>
-                {
-                    match written {
-                        Ok(bytes) => self.outbox.advance(bytes),
-                        Err(error) => return Some(Ended::new(Cause::Closed, error)),
+                written = poll_fn(|cx| self.sender.lock().poll_write(cx)), if may_write => {
+                    if let Err(error) = written {
+                        return Some(Ended::new(Cause::Closed, error));
                     }
                 }
                 read = reader.read_buf(self.decoder.buffer()), if may_read => {
@@ -151,14 +146,14 @@ impl<'a> ConnectionIo<'a> {
         }
     }
 
-    fn refill(&mut self) {
-        if let Some(number) = self.pong.take_if(|_| self.outbox.pending().is_empty()) {
-            codec::encode_pong(self.outbox.control(), number);
+    /// Returns whether there is something to write.
+    fn refill(&mut self) -> bool {
+        let mut sender = self.sender.lock();
+        if let Some(number) = self.pong.take_if(|_| sender.outbox.pending().is_empty()) {
+            codec::encode_pong(sender.outbox.control(), number);
         }
-        if self.connection.signal.is_up() {
-            let sent = self.outbox.refill(&self.connection.peer.queue);
-            self.connection.peer.count_sent(sent);
-        }
+        sender.refill(&self.connection.peer, &self.connection.signal);
+        !sender.is_idle()
     }
 
     fn tick(&mut self, now: Instant) -> Option<Ended> {
@@ -180,7 +175,7 @@ impl<'a> ConnectionIo<'a> {
         self.set_pace(need);
         // The number is the time of sending, so the answer alone yields the round trip time.
         let number = need.stamp((now - self.start).as_micros() as u64);
-        codec::encode_ping(self.outbox.control(), number);
+        codec::encode_ping(self.sender.lock().outbox.control(), number);
     }
 
     /// What the next probe tells the peer.
@@ -281,27 +276,6 @@ impl<'a> ConnectionIo<'a> {
         }
         Ok(())
     }
-}
-
-/// Writes some of the bytes, and whatever the writer still holds of earlier ones. May be cancelled.
-async fn write(
-    writer: &mut (impl AsyncWrite + Unpin),
-    bytes: &[u8],
-    is_flushed: &mut bool,
-) -> io::Result<usize> {
-    poll_fn(|cx| {
-        let mut written = 0;
-        if !bytes.is_empty() {
-            written = ready!(Pin::new(&mut *writer).poll_write(cx, bytes))?;
-        }
-        let flushed = Pin::new(&mut *writer).poll_flush(cx)?;
-        *is_flushed = flushed.is_ready();
-        match written == 0 && flushed.is_pending() {
-            true => Poll::Pending,
-            false => Poll::Ready(Ok(written)),
-        }
-    })
-    .await
 }
 
 fn unneeded() -> Ended {

@@ -22,7 +22,7 @@ use super::queue::Pushed;
 use super::secure::Security;
 use super::session::{Signal, Slot};
 use super::status::{Cause, Ended};
-use super::types::{Frame, Hello, LinkConfig, LinkEvents, LinkLimits, Peer};
+use super::types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, Peer};
 use crate::{ConfigurationId, Level, NodeId};
 
 /// Limit on the unsent bytes that the system may hold for a connection; more would delay urgent
@@ -125,6 +125,39 @@ impl Hub {
 
     /// Sends a frame. Callable from any thread.
     pub(super) fn send(&self, to: NodeId, session: Option<u64>, frame: Frame) -> bool {
+        self.queue(to, session, frame, |peer| self.dispatch(peer))
+    }
+
+    /// Sends frames, and writes them on this thread where possible. Callable from any thread.
+    pub(super) fn send_directly(&self, frames: impl IntoIterator<Item = (u64, NodeId, Frame)>) {
+        let mut due = Vec::new();
+        for (session, to, frame) in frames {
+            match frame.class {
+                Class::Bulk => self.send(to, Some(session), frame),
+                _ => self.queue(to, Some(session), frame, |peer| due.push(peer)),
+            };
+        }
+        for peer in due {
+            if !peer.send_directly() {
+                self.dispatch(peer);
+            }
+        }
+    }
+
+    /// Has the links thread write the frames that wait for a peer.
+    fn dispatch(&self, peer: Arc<PeerLink>) {
+        self.due.lock().push(peer);
+        self.wake();
+    }
+
+    /// Queues a frame. Calls `on_first` unless somebody has undertaken to write the queue already.
+    fn queue(
+        &self,
+        to: NodeId,
+        session: Option<u64>,
+        frame: Frame,
+        on_first: impl FnOnce(Arc<PeerLink>),
+    ) -> bool {
         let peers = self.peers.read();
         let Some(peer) = peers.get(&to) else {
             return false;
@@ -134,8 +167,7 @@ impl Hub {
         let ended = match pushed {
             Pushed::Queued { wake } => {
                 if wake {
-                    self.due.lock().push(peer.clone());
-                    self.wake();
+                    on_first(peer.clone());
                 }
                 return true;
             }

@@ -2,8 +2,9 @@
 //!
 //! Each node has one listener, and opens one connection to each peer for its own messages; the
 //! peer's messages arrive on the connection that the peer opened. Big transfers have another
-//! connection in each direction, opened on first need. A dedicated thread does all the work on
-//! sockets; [`Links`] is a handle to it that any thread may use without ever waiting.
+//! connection in each direction, opened on first need. A dedicated thread does the work on
+//! sockets, apart from some small writes; [`Links`] is a handle to it that any thread may use
+//! without ever waiting.
 //!
 //! **Sessions.** A link is *up* while the connections in both directions stand; that time is a
 //! session. Within one, every frame sent is delivered once and in the order of its class. When
@@ -16,7 +17,8 @@
 //!
 //! **Modules.** `codec` encodes frames and `handshake` its messages, `session` decides which
 //! connections belong together, `queue` holds waiting frames, `peer` the state and events of one
-//! peer, `connection` handles traffic, `dial` and `accept` open connections, and `hub` runs the
+//! peer, `connection` and `sender` handle traffic,
+//! `dial` and `accept` open connections, and `hub` runs the
 //! thread. `policy` says how a connection is to be protected, and `secure` does it, with `tls`,
 //! `key` and `certificates`. `call` serves nodes that cannot have a link yet.
 //!
@@ -40,6 +42,7 @@ mod peer;
 mod policy;
 mod queue;
 mod secure;
+mod sender;
 mod session;
 mod status;
 #[cfg(test)]
@@ -137,6 +140,12 @@ impl Links {
     /// next.
     pub fn send_in(&self, session: u64, to: NodeId, frame: Frame) -> bool {
         self.inner.hub.send(to, Some(session), frame)
+    }
+
+    /// Like [`send_in`](Self::send_in) for each frame, but writes them on this thread where that is
+    /// possible at once. It saves a wake-up, and suits a thread that has gathered its frames.
+    pub fn send_directly(&self, frames: impl IntoIterator<Item = (u64, NodeId, Frame)>) {
+        self.inner.hub.send_directly(frames);
     }
 
     /// Replaces the list of peers. Removed peers lose their link; a changed address is used from

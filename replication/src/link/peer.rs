@@ -5,7 +5,7 @@
 //! can also close a queue, and then requests a cut.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -326,6 +326,19 @@ impl PeerLink {
         let missing = missing && state.session.is_up() && !state.bulk_dialing;
         state.bulk_dialing |= missing;
         missing
+    }
+
+    /// Writes the frames that wait for the consensus connection on this thread. False if that is
+    /// left to the links thread.
+    pub(super) fn send_directly(&self) -> bool {
+        let Some(signal) = self.state.lock().session.get(Slot::Out).cloned() else {
+            return false;
+        };
+        let Some(sender) = signal.sender.get().and_then(Weak::upgrade) else {
+            return false;
+        };
+        let sender = sender.try_lock();
+        sender.is_some_and(|mut sender| sender.send_directly(self, &signal))
     }
 
     pub(super) fn bulk_dialed(&self) {

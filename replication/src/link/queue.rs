@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 
 use super::codec::{self, HEADER_BYTES};
-use super::session::Slot;
+use super::session::{Signal, Slot};
 use super::types::{Class, Frame, LinkLimits};
 
 /// Approximate size of one write of a connection, so that urgent frames need not wait for more.
@@ -155,11 +155,18 @@ impl Outbox {
 
     /// Takes the waiting frames and encodes the next portion of them, unless there are unwritten
     /// bytes. Returns the number of frames and payload bytes completed, for each class.
-    pub(super) fn refill(&mut self, queue: &Mutex<Queue>) -> [(usize, usize); 3] {
+    pub(super) fn refill(&mut self, queue: &Mutex<Queue>, signal: &Signal) -> [(usize, usize); 3] {
         if self.written < self.out.len() || self.classes.is_empty() {
             return [(0, 0); 3];
         }
-        self.take(&mut queue.lock());
+        let mut queue = queue.lock();
+        // A connection is killed before the queue opens for the next session, whose frames it must
+        // not take. On another thread than the links thread, only the lock makes that certain.
+        if signal.is_killed() {
+            return [(0, 0); 3];
+        }
+        self.take(&mut queue);
+        drop(queue);
         for class in self.classes {
             self.encode(*class as usize);
         }
@@ -226,7 +233,7 @@ mod tests {
         assert_eq!(wakes(&mut queue), Pushed::Queued { wake: false });
         let queue = Mutex::new(queue);
         let mut outbox = Outbox::new(Slot::Out);
-        assert_eq!(outbox.refill(&queue)[0], (2, 2));
+        assert_eq!(outbox.refill(&queue, &Signal::default())[0], (2, 2));
         assert_eq!(wakes(&mut queue.lock()), Pushed::Queued { wake: true });
     }
 
@@ -236,6 +243,18 @@ mod tests {
         let mut push = |session| queue.push(frame(Class::Urgent, 1), Some(session), &limits);
         assert_eq!(push(2), Pushed::Closed);
         assert_eq!(push(3), Pushed::Queued { wake: true });
+    }
+
+    #[test]
+    fn a_killed_connection_takes_no_frame_of_the_next_session() {
+        let (queue, signal) = (Mutex::new(open()), Signal::default());
+        signal.kill();
+        let limits = LinkLimits::default();
+        queue.lock().push(frame(Class::Ordered, 1), None, &limits);
+        let mut outbox = Outbox::new(Slot::Out);
+        outbox.refill(&queue, &signal);
+        assert!(outbox.pending().is_empty());
+        assert_eq!(queue.lock().signaled(), [true, false]);
     }
 
     #[test]
@@ -258,13 +277,13 @@ mod tests {
         let queue = Mutex::new(queue);
         let mut outbox = Outbox::new(Slot::Out);
         for _ in 0..3 {
-            outbox.refill(&queue);
+            outbox.refill(&queue, &Signal::default());
             assert_eq!(queue.lock().len().0, 1);
             let bytes = outbox.pending().len();
             assert!(bytes > 0);
             outbox.advance(bytes);
         }
-        outbox.refill(&queue);
+        outbox.refill(&queue, &Signal::default());
         assert_eq!(queue.lock().len(), (0, 0));
         assert!(outbox.pending().is_empty());
     }

@@ -11,10 +11,13 @@
 //! pair instead of an endless chase.
 
 use std::cmp::Ordering;
-use std::sync::Arc;
 use std::sync::atomic::{self, AtomicBool};
+use std::sync::{Arc, OnceLock, Weak};
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
+
+use super::sender::Sender;
 
 /// A peer's place in the order of its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub(super) struct Signal {
     pub(super) nudge: Notify,
     /// The need for the link has changed.
     pub(super) review: Notify,
+    /// Weak, so that the socket is closed when the task ends.
+    pub(super) sender: OnceLock<Weak<Mutex<Sender>>>,
 }
 
 impl Signal {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use parking_lot::Condvar;
 
 mod demand;
+mod direct;
 
 use super::*;
 use crate::{ClusterId, ConfigurationId, GroupId};

@@ -7,7 +7,7 @@ use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{LogIndex, NodeId};
 use bailiwick_state_machine::state::is_of_clients;
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::member::Member;
 use super::proposal::Proposal;
@@ -58,7 +58,7 @@ impl Inbox {
         inner.proposals.append(proposals);
         let count = inner.proposals.len();
         if inner.sleeps_for.is_some_and(|enough| count >= enough) {
-            self.filled.notify_one();
+            self.wake(inner);
         }
     }
 
@@ -84,13 +84,13 @@ impl Inbox {
     pub(super) fn push(&self, event: Event) {
         let mut inner = self.inner.lock();
         inner.events.push(event);
-        self.wake(&inner);
+        self.wake(inner);
     }
 
     pub(super) fn close(&self) {
         let mut inner = self.inner.lock();
         inner.closed = true;
-        self.wake(&inner);
+        self.wake(inner);
     }
 
     /// Waits at most `timeout` for an event or for `enough` proposals, and takes everything. True
@@ -113,8 +113,11 @@ impl Inbox {
         inner.closed
     }
 
-    fn wake(&self, inner: &InboxState) {
-        if inner.sleeps_for.is_some() {
+    /// Releases the lock first: the reader may get this thread's processor at once.
+    fn wake(&self, inner: MutexGuard<'_, InboxState>) {
+        let sleeps = inner.sleeps_for.is_some();
+        drop(inner);
+        if sleeps {
             self.filled.notify_one();
         }
     }

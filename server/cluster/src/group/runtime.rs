@@ -224,19 +224,17 @@ impl Runtime {
     }
 
     fn send(&self, messages: Vec<Outgoing>) {
-        for message in messages {
-            let Some(session) = self.sessions.get(&message.to) else {
-                continue;
-            };
+        let frames = messages.into_iter().filter_map(|message| {
             let frame = Frame {
                 class: message.class,
                 group: self.id,
                 configuration: message.configuration,
                 payload: message.payload,
             };
-            // If it cannot be sent, the session has ended, which will be reported.
-            self.links.send_in(*session, message.to, frame);
-        }
+            Some((*self.sessions.get(&message.to)?, message.to, frame))
+        });
+        // If one cannot be sent, its session has ended, which will be reported.
+        self.links.send_directly(frames);
     }
 
     fn apply(&mut self) {

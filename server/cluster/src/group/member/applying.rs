@@ -50,7 +50,7 @@ impl Member {
         let authority_before = state.authority.changes();
         let (proposal_batches, answered) = (&mut self.proposal_batches, &mut self.answered);
         let origin = self.options.origin;
-        let present = self.replica.configuration().id;
+        let present = self.replica.configuration_id();
         let (mut sealed, mut proxied) = (None::<Configuration>, Vec::new());
         let mut last = None;
         for (index, entry) in (first.0..).zip(entries) {

@@ -94,7 +94,7 @@ impl Member {
     pub(super) fn say_whom_it_waits_for(&mut self, now: u64) {
         let bootstrap = &mut self.bootstrap;
         let waits = !bootstrap.founders.is_empty() && !bootstrap.is_stranger;
-        if !waits || now < bootstrap.say_at || self.replica.configuration().id.0 > 0 {
+        if !waits || now < bootstrap.say_at || self.replica.configuration_id().0 > 0 {
             return;
         }
         if bootstrap.say_at == 0 {
@@ -129,7 +129,7 @@ impl Member {
         id: ConfigurationId,
         members: Vec<MemberId>,
     ) {
-        if self.replica.configuration().id.0 > 0 {
+        if self.replica.configuration_id().0 > 0 {
             return;
         }
         let own = self.replica.member();
@@ -168,7 +168,7 @@ impl Member {
     /// Enters the first configuration if it is known from the start.
     pub(super) fn begin(&mut self) {
         let members = std::mem::take(&mut self.options.first_members);
-        let is_new = self.replica.configuration().id.0 == 0;
+        let is_new = self.replica.configuration_id().0 == 0;
         if is_new && members.contains(&self.replica.member()) {
             self.adopt_first(members);
         }
@@ -184,7 +184,7 @@ impl Member {
             heard,
             ..
         } = &self.bootstrap;
-        if self.replica.configuration().id.0 > 0 || founders.first() != Some(&own.node) {
+        if self.replica.configuration_id().0 > 0 || founders.first() != Some(&own.node) {
             return;
         }
         if !others.iter().all(|node| heard.contains_key(node)) {

@@ -87,7 +87,7 @@ impl Member {
 /// checkpoint, or a crash may have come between applying a SEAL and writing down what followed.
 pub(super) fn adopt(replica: &mut Replica, state: &State) {
     if let Some(next) = &state.configuration
-        && next.id > replica.configuration().id
+        && next.id > replica.configuration_id()
     {
         begin(replica, next, state.applied);
     }

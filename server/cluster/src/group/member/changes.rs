@@ -147,7 +147,7 @@ impl Member {
         let own = self.replica.member().node;
         let leader = self.replica.leader();
         // A node that is no longer a member does not learn who leads.
-        let has_left = self.replica.configuration().id.0 > 0 && !self.replica.is_member();
+        let has_left = self.replica.configuration_id().0 > 0 && !self.replica.is_member();
         let (is_led, is_sealing) = (self.is_led(), self.replica.is_sealing());
         let next_deadline = now + self.options.request_timeout_ns;
         let mut has_given_up = false;
@@ -387,7 +387,7 @@ impl Member {
             Change::Add(_) => self.change.as_ref().is_some_and(is_recent),
             Change::Transfer(_) => false,
         };
-        let present = self.replica.configuration().id;
+        let present = self.replica.configuration_id();
         waits && self.options.group == ROOT_GROUP && !self.shared.is_published(present)
     }
 

@@ -97,7 +97,7 @@ impl Member {
     pub(super) fn post(&self, leader: NodeId, ballot: u32) -> LeaderTerm {
         LeaderTerm {
             leader,
-            configuration: self.replica.configuration().id,
+            configuration: self.replica.configuration_id(),
             ballot,
         }
     }

@@ -46,7 +46,7 @@ impl Member {
         if self.replica.is_member() {
             return;
         }
-        let present = self.replica.configuration().id;
+        let present = self.replica.configuration_id();
         if present.0 == 0 && !self.options.founders.is_empty() {
             return;
         }
@@ -99,7 +99,7 @@ impl Member {
         if self.forwarded.is_empty() || injected_bug::is_on(InjectedBug::LoggedAfterSeal) {
             return;
         }
-        let present = self.replica.configuration().id;
+        let present = self.replica.configuration_id();
         self.forwarded.retain(|forwarded| {
             forwarded.head.origin.is_proxied() || forwarded.configuration == present
         });

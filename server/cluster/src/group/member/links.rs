@@ -32,7 +32,7 @@ impl Member {
             .bootstrap
             .needed_by(self.replica.member().node)
             .is_empty();
-        self.replica.configuration().id.0 == 0 && !is_founder && !self.has_business()
+        self.replica.configuration_id().0 == 0 && !is_founder && !self.has_business()
     }
 
     fn has_business(&self) -> bool {

@@ -229,7 +229,7 @@ impl Member {
             options,
         };
         member.begin();
-        member.election_clock.configuration = member.replica.configuration().id;
+        member.election_clock.configuration = member.replica.configuration_id();
         member
     }
 

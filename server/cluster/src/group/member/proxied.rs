@@ -75,7 +75,7 @@ impl Member {
         };
         self.proxied.expected.insert((from, sequence), origin);
         if leader == own {
-            let present = self.replica.configuration().id;
+            let present = self.replica.configuration_id();
             self.take_forwarded(own, present, proposal)?;
         } else {
             self.send(leader, Class::Ordered, &Message::Forward { proposal });

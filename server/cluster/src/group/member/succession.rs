@@ -66,7 +66,7 @@ impl Member {
     /// leader has died.
     pub(super) fn tick(&mut self, now: u64) {
         let slow_ns = self.options.resend_after_ns;
-        let (present, leader) = (self.replica.configuration().id, self.replica.leader());
+        let (present, leader) = (self.replica.configuration_id(), self.replica.leader());
         // This has not been updated since the members changed.
         let has_led = self.leading.leads();
         let clock = &mut self.election_clock;

@@ -142,7 +142,7 @@ impl Member {
     /// Reports to the others, if a report is due.
     fn report(&mut self, now: u64, clock_ms: i64) {
         let stand = ReportedState {
-            configuration: self.replica.configuration().id,
+            configuration: self.replica.configuration_id(),
             leadership: self.replica.leadership(),
             promised: self.replica.promised(),
             ahead_us: clock_ms * 1000 - (now / 1000) as i64,
