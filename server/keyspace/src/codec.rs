@@ -16,6 +16,7 @@ pub enum DecodeError {
 }
 
 /// Writes a LEB128 number.
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
@@ -33,6 +34,7 @@ pub fn put_tagged(out: &mut Vec<u8>, tag: u8, numbers: &[u64]) {
 }
 
 /// Writes bytes preceded by their length.
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_varint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -69,6 +71,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips `len` bytes and returns their range.
+    #[inline]
     pub fn range(&mut self, len: usize) -> Result<std::ops::Range<usize>, DecodeError> {
         let end = self.at.checked_add(len);
         let end = end
@@ -90,12 +93,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a byte string after its length.
+    #[inline]
     pub fn string(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.length()?;
         Ok(&self.bytes[self.range(len)?])
     }
 
     /// The next `N` bytes.
+    #[inline]
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let (bytes, _) = self.bytes[self.at..]
             .split_first_chunk::<N>()
@@ -105,12 +110,14 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a LEB128 number that is a length or count.
+    #[inline]
     pub fn length(&mut self) -> Result<usize, DecodeError> {
         let at = self.at;
         usize::try_from(self.varint()?).map_err(|_| DecodeError::Malformed(at))
     }
 
     /// A LEB128 number.
+    #[inline]
     pub fn varint(&mut self) -> Result<u64, DecodeError> {
         let start = self.at;
         let mut value = 0u64;

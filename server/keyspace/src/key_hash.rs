@@ -9,6 +9,7 @@ pub struct KeyHash(pub u64);
 impl KeyHash {
     /// Computes the hash of `key` under `seed` (XXH3, 64 bits).
     #[must_use]
+    #[inline]
     pub fn of(key: &[u8], seed: u64) -> Self {
         // The same function twice: without the code for long keys, it needs no stack frame.
         match key.len() {

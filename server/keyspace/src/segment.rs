@@ -28,6 +28,10 @@ pub const SEGMENT_MAX_ENTRIES: usize = 224;
 /// Highest mean number of entries in a bucket.
 const BUCKET_LOAD: usize = 8;
 
+/// A segment that snapshots may share. Without weak references, a writer can tell by a plain load
+/// that it is alone; the standard `Arc` needs an atomic exchange, which waits for all earlier stores.
+pub type SharedSegment = triomphe::Arc<Segment>;
+
 /// The entries whose hashes begin with one prefix of `depth` bits.
 ///
 /// Invariant: `len <= buckets.len() * BUCKET_LOAD <= SEGMENT_MAX_ENTRIES`, so some bucket has room,
@@ -73,7 +77,7 @@ impl Segment {
     /// Returns the memory used by the segment in bytes, without its entries.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        2 * size_of::<usize>() + size_of::<Self>() + size_of_val(&*self.buckets)
+        size_of::<usize>() + size_of::<Self>() + size_of_val(&*self.buckets)
     }
 
     /// Returns the entry of `key`.

@@ -26,13 +26,12 @@ mod walk;
 mod write;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 pub(super) use walk::{POSITION_END, POSITION_SHIFT};
 
 use super::entry::Entry;
 use super::key_hash::KeyHash;
-use super::segment::Segment;
+use super::segment::{Segment, SharedSegment};
 
 /// Estimated memory of the expiry index per key: two words in a B-tree that is two thirds full.
 const EXPIRY_INDEX_BYTES: usize = 24;
@@ -84,7 +83,7 @@ pub struct Table {
     seed: u64,
     depth: u8,
     directory: Vec<u32>,
-    segments: Vec<Arc<Segment>>,
+    segments: Vec<SharedSegment>,
     len: usize,
     /// Memory used by entries and segments, without directory and index.
     heap_bytes: usize,
@@ -99,7 +98,7 @@ pub struct Table {
 
 /// A snapshot of a table's segments.
 pub struct Frozen {
-    segments: Vec<Arc<Segment>>,
+    segments: Vec<SharedSegment>,
     len: usize,
     has_expiring_fields: bool,
 }
@@ -115,7 +114,7 @@ impl Table {
             depth: 0,
             directory: vec![0],
             heap_bytes: first.memory_bytes(),
-            segments: vec![Arc::new(first)],
+            segments: vec![SharedSegment::new(first)],
             len: 0,
             expiries: BTreeSet::new(),
             expiry_sum_ms: 0,
@@ -179,7 +178,7 @@ impl Table {
     }
 
     /// Returns the segment and the hash of a key.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn locate(&self, key: &[u8]) -> (&Segment, KeyHash) {
         let hash = self.hash(key);
         (&self.segments[self.segment_index(hash)], hash)
@@ -300,7 +299,7 @@ impl Table {
     #[inline]
     fn overhead_bytes(&self) -> usize {
         self.directory.capacity() * size_of::<u32>()
-            + self.segments.capacity() * size_of::<Arc<Segment>>()
+            + self.segments.capacity() * size_of::<SharedSegment>()
             + (self.expiries.len() + self.field_expiries.len()) * EXPIRY_INDEX_BYTES
     }
 
@@ -310,17 +309,18 @@ impl Table {
         self.directory[(hash.0 >> 1 >> (63 - self.depth)) as usize] as usize
     }
 
+    #[inline]
     fn segment(&self, hash: KeyHash) -> &Segment {
         &self.segments[self.segment_index(hash)]
     }
 
     /// Copies a segment before it is written if a checkpoint shares it.
-    #[inline]
-    fn unshare(segment: &mut Arc<Segment>) -> &mut Segment {
-        if Arc::strong_count(segment) > 1 {
+    #[inline(always)]
+    fn unshare(segment: &mut SharedSegment) -> &mut Segment {
+        if !segment.is_unique() {
             segment.prefetch_all();
         }
-        Arc::make_mut(segment)
+        SharedSegment::make_mut(segment)
     }
 
     fn insert_new(&mut self, hash: KeyHash, entry: Entry) {
@@ -397,7 +397,7 @@ impl Frozen {
 
     /// Returns the segments one by one and releases each afterwards, so that writers have fewer and
     /// fewer segments to copy while a checkpoint proceeds.
-    pub fn into_segments(self) -> impl Iterator<Item = Arc<Segment>> {
+    pub fn into_segments(self) -> impl Iterator<Item = SharedSegment> {
         self.segments.into_iter()
     }
 }

@@ -22,7 +22,9 @@ impl Keyspace {
         key: &[u8],
         change: impl FnOnce(&mut Table) -> R,
     ) -> R {
-        self.add_tables(slot, database);
+        if database >= self.partitions[slot].tables.len() {
+            self.add_tables(slot, database);
+        }
         if self.undo.is_some() {
             self.remember(slot, database, key);
         }

@@ -274,7 +274,7 @@ impl Keyspace {
     }
 
     /// Removes `key` if it has expired, and returns its entry for inspection.
-    #[inline]
+    #[inline(always)]
     pub fn remove_if_expired(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<Entry> {
         let table = self.table_of(database, key)?;
         // Most tables have nothing that has expired, which is cheaper to check.

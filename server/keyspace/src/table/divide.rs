@@ -1,10 +1,9 @@
 //! Splitting and merging of tables by prefix, and splitting of segments.
 
-use std::sync::Arc;
-
 use super::super::entry::Entry;
 use super::Table;
 use crate::KeyHash;
+use crate::SharedSegment;
 
 impl Table {
     /// Moves the keys that begin with `prefix` into a new table; `None` if there are none. Examines
@@ -50,7 +49,7 @@ impl Table {
         self.discarded.append(&mut other.discarded);
         for segment in other.segments {
             segment.prefetch_all();
-            for entry in Arc::unwrap_or_clone(segment).into_entries() {
+            for entry in SharedSegment::unwrap_or_clone(segment).into_entries() {
                 self.insert_new(self.hash(entry.key()), entry);
             }
         }
@@ -73,7 +72,7 @@ impl Table {
         let depth = upper.depth();
         self.heap_bytes = self.heap_bytes - before + segment.memory_bytes() + upper.memory_bytes();
         let new_index = u32::try_from(self.segments.len()).expect("2^32 segments exceed memory");
-        self.segments.push(Arc::new(upper));
+        self.segments.push(SharedSegment::new(upper));
         // The slots of the old segment are neighbours; the upper half of them is assigned to the
         // new one.
         let width = 1usize << (self.depth - depth);

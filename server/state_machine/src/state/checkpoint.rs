@@ -34,7 +34,9 @@ mod writer;
 use std::sync::Arc;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_keyspace::{CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, Segment, Thresholds};
+use bailiwick_keyspace::{
+    CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, SharedSegment, Thresholds,
+};
 use bailiwick_replication::consensus::Mark;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
@@ -208,7 +210,7 @@ impl FrozenState {
 /// A part of the content that is written in one step.
 enum Part {
     /// Keys of a database.
-    Segment(usize, Arc<Segment>),
+    Segment(usize, SharedSegment),
     /// Start of the partition that is arriving under this prefix.
     Partition(Box<[u8]>),
 }

@@ -1,9 +1,8 @@
 //! Incremental writing of a frozen state.
 
 use std::io;
-use std::sync::Arc;
 
-use bailiwick_keyspace::Segment;
+use bailiwick_keyspace::SharedSegment;
 use bailiwick_keyspace::codec::put_bytes;
 
 use super::Part;
@@ -32,7 +31,7 @@ pub struct ContentWriter {
 /// A place within a segment, whose entries keep their order as long as it is not written to.
 struct SegmentPosition {
     database: usize,
-    segment: Arc<Segment>,
+    segment: SharedSegment,
     /// Number of entries written.
     entry: usize,
     /// Number of pieces written of the next entry's value; if set, the head of its record is
