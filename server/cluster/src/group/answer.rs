@@ -34,8 +34,9 @@ pub(super) fn answer_within(
     applier: &mut Applier<'_>,
     (proposals, mut first): (&mut [Box<Proposal>], usize),
     refusals: &Refusals,
-    mut steps: Option<u64>,
+    steps: Option<u64>,
 ) -> bool {
+    let mut carried = Carried { steps, clock: None };
     // The keys of several small proposals are prefetched together.
     for proposals in proposals.chunks_mut(LOOK_AHEAD) {
         let first_keys = proposals.iter().filter_map(|proposal| {
@@ -47,13 +48,21 @@ pub(super) fn answer_within(
         applier.keyspace().prefetch(first_keys);
         for proposal in proposals {
             // The replies of its reads are in no log.
-            if !outside_log(|| answer(applier, (proposal, first), refusals, steps.as_mut())) {
+            if !outside_log(|| answer(applier, (proposal, first), refusals, &mut carried)) {
                 return false;
             }
             first = 0;
         }
     }
     true
+}
+
+/// What one proposal of an entry leaves to the next.
+struct Carried {
+    /// The remaining budget of scripts.
+    steps: Option<u64>,
+    /// The last reading of the clock: the end of one proposal is the start of the next.
+    clock: Option<Instant>,
 }
 
 /// Answers every item of a proposal that has no reply yet with an error; none of them is run.
@@ -158,9 +167,12 @@ fn answer(
     applier: &mut Applier<'_>,
     (proposal, first): (&mut Proposal, usize),
     refusals: &Refusals,
-    steps: Option<&mut u64>,
+    carried: &mut Carried,
 ) -> bool {
-    let (mut steps, mut is_complete) = (steps.filter(|_| proposal.runs_script), true);
+    let (mut steps, mut is_complete) = (
+        carried.steps.as_mut().filter(|_| proposal.runs_script),
+        true,
+    );
     applier.set_author(proposal.author);
     if proposal.runs_script {
         applier.calls().begin(proposal.reader);
@@ -170,6 +182,7 @@ fn answer(
     }
     proposal.ran_here = true;
     let (asked, mut answers) = apart(proposal);
+    answers.clock = carried.clock;
     for (at, item) in (first..).zip(&asked.items[first..]) {
         if at % LOOK_AHEAD == 1 {
             let items = asked.items[at..].iter().take(LOOK_AHEAD);
@@ -209,6 +222,7 @@ fn answer(
                 if refusals.writes.is_none() {
                     applier.expire(*limit);
                 }
+                answers.clock = None;
             }
             Item::Genesis {
                 databases,
@@ -224,6 +238,7 @@ fn answer(
         answers.end_item();
     }
     answers.stop_timing();
+    carried.clock = answers.clock;
     if proposal.runs_script {
         applier.calls().end();
         give_answers(None);
@@ -313,6 +328,8 @@ struct Answers<'a> {
     is_discarded: &'a mut bool,
     timings: &'a mut Vec<Timing>,
     running: Option<(Timing, Instant)>,
+    /// The last reading of the clock, unless something untimed has run since.
+    clock: Option<Instant>,
     /// Receives the end of each item's reply, if requested.
     ends: Option<&'a mut Vec<usize>>,
 }
@@ -334,6 +351,7 @@ fn apart(proposal: &mut Proposal) -> (ProposalRequests<'_>, Answers<'_>) {
         is_discarded: &mut proposal.is_discarded,
         timings: &mut proposal.timings,
         running: None,
+        clock: None,
         ends: proposal.wants_ends.then_some(&mut proposal.ends),
     };
     (asked, answers)
@@ -348,6 +366,7 @@ impl Answers<'_> {
         self.encoder().error(&error.to_string());
     }
 
+    #[inline(always)]
     fn run(
         &mut self,
         applier: &mut Applier<'_>,
@@ -357,7 +376,9 @@ impl Answers<'_> {
     ) {
         let start = self.out.len();
         let outcome = applier.command(&command, database, args, self.protocol, self.out);
-        self.note(command, start, outcome);
+        if outcome.is_err() {
+            self.note(command, start, outcome);
+        }
     }
 
     /// Runs a script unless it takes too long; then it is not counted either.
@@ -411,6 +432,7 @@ impl Answers<'_> {
         });
     }
 
+    #[inline]
     fn end_item(&mut self) {
         *self.answered += 1;
         if let Some(ends) = &mut self.ends {
@@ -418,6 +440,7 @@ impl Answers<'_> {
         }
     }
 
+    #[inline]
     fn start_timing(&mut self, command: CommandRef, request: Option<usize>) {
         if let Some((timing, _)) = &mut self.running
             && timing.command.id() == command.id()
@@ -432,12 +455,14 @@ impl Answers<'_> {
             nanos: 0,
             request,
         };
-        self.running = Some((timing, Instant::now()));
+        let since = self.clock.take().unwrap_or_else(Instant::now);
+        self.running = Some((timing, since));
     }
 
     fn stop_timing(&mut self) {
         if let Some((mut timing, since)) = self.running.take() {
-            timing.nanos = since.elapsed().as_nanos() as u64;
+            let now = *self.clock.insert(Instant::now());
+            timing.nanos = (now - since).as_nanos() as u64;
             self.timings.push(timing);
         }
     }

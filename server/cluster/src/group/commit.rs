@@ -20,7 +20,7 @@ use super::eviction::{Victim, make_room};
 use super::refusal::{Refusals, hindrance};
 use super::short_scripts::{ENTRY_STEPS, SuspendedEntry};
 use super::write_traces::EntryTimes;
-use super::{Group, Mailbox, Proposal, stop_process};
+use super::{Group, Proposal, stop_process};
 
 /// Proposals beyond this many bytes of requests go into the next entry.
 const ENTRY_TARGET_BYTES: usize = 64 << 20;
@@ -310,15 +310,11 @@ fn refusal(error: &WalError) -> CommandError {
 
 /// Returns answered proposals, waking each runtime thread once.
 pub(crate) fn deliver(proposals: &mut Vec<Box<Proposal>>) {
-    let mut to_wake: Vec<Arc<Mailbox>> = Vec::new();
-    for proposal in proposals.drain(..) {
-        let mailbox = proposal.mailbox.clone();
-        if mailbox.put(proposal) {
-            to_wake.push(mailbox);
+    while let Some(mailbox) = proposals.first().map(|first| first.mailbox.clone()) {
+        let is_its = |proposal: &mut Box<Proposal>| Arc::ptr_eq(&proposal.mailbox, &mailbox);
+        if mailbox.put_all(proposals.extract_if(.., is_its)) {
+            mailbox.wake();
         }
-    }
-    for mailbox in to_wake {
-        mailbox.wake();
     }
 }
 

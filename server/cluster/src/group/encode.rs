@@ -20,6 +20,7 @@ pub(super) fn encode_items(
     }
 }
 
+#[inline(always)]
 fn encode_item(
     writer: &mut ProposalWriter<'_>,
     proposal: &Proposal,

@@ -30,14 +30,21 @@ struct MailboxState {
 
 impl Mailbox {
     /// Adds an answered proposal without waking the reader; true if the reader must be woken.
+    pub fn put(&self, proposal: Box<Proposal>) -> bool {
+        self.put_all(std::iter::once(proposal))
+    }
+
+    /// Like [`Mailbox::put`], for several proposals.
     ///
     /// Every answer passes through here, so this is where it is checked that each request has its
     /// reply.
-    pub fn put(&self, proposal: Box<Proposal>) -> bool {
-        proposal.check_answered();
+    pub fn put_all(&self, proposals: impl Iterator<Item = Box<Proposal>>) -> bool {
         let mut inner = self.inner.lock();
-        inner.answered.push(proposal);
-        inner.answered.len() == 1
+        let was_empty = inner.answered.is_empty();
+        inner
+            .answered
+            .extend(proposals.inspect(|it| it.check_answered()));
+        was_empty
     }
 
     /// Wakes the reader.

@@ -168,7 +168,7 @@ impl Transaction {
 
 impl Item {
     /// Returns the database and the argument that is most likely a key, for prefetching.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn likely_key<'a>(
         &self,
         requests: &'a Requests,
@@ -182,8 +182,7 @@ impl Item {
         else {
             return None;
         };
-        // The keys of a script follow its text and their number.
-        let first = if command.runs_script() { 3 } else { 1 };
+        let first = command.likely_key_index();
         Some((*database, requests.args(*request, buffer).get(first)?))
     }
 }

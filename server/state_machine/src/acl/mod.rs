@@ -101,6 +101,7 @@ impl User {
 
     /// Returns what the user's rules deny of a request, if anything.
     #[must_use]
+    #[inline]
     pub fn denies(&self, command: CommandRef, args: Args<'_>) -> Option<Denied> {
         match self.is_free() {
             true => None,

@@ -303,6 +303,14 @@ impl Command {
         self.group == Group::Scripting
     }
 
+    /// Index of the argument that is most likely a key, for prefetching. The keys of a script follow
+    /// its text and their number.
+    #[must_use]
+    #[inline]
+    pub fn likely_key_index(&self) -> usize {
+        if self.runs_script() { 3 } else { 1 }
+    }
+
     /// Whether the command goes through the log.
     #[must_use]
     pub fn is_write(&self) -> bool {

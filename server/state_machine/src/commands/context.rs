@@ -84,6 +84,7 @@ pub struct ReadContext<'a> {
 
 impl<'a> ReadContext<'a> {
     /// Returns the entry of `key`, counted as an access, unless it is absent or has expired.
+    #[inline]
     pub fn get(&self, key: &[u8]) -> Option<&'a Entry> {
         let found = self.peek(key);
         match found {

@@ -119,7 +119,9 @@ pub(crate) use migrate::NO_MIGRATE;
 pub use node_command::NodeCommand;
 pub(crate) use not_served::not_served_of;
 pub use parse::{int32, is_option};
-pub use registry::{CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged};
+pub use registry::{
+    CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_plain,
+};
 pub use script::{
     Answers, DeniedCalls, Listening, QUICK_STEPS, Question, RunningFunction,
     STACK_BYTES as SCRIPT_STACK_BYTES, ScriptObserver, ScriptView, Scripts, dump_libraries,

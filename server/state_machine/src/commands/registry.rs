@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use bailiwick_frame::Args;
 
-use super::{Command, CommandError, Flag};
+use super::{Command, CommandError, FanOut, Flag, Handler, Timeout};
 
 /// The tables of the modules, in the order in which COMMAND lists them.
 static TABLES: &[&[Command]] = &[
@@ -129,6 +129,8 @@ struct Slot {
     folded: u64,
     /// Length of the name if `folded` identifies it among all names of that length; otherwise 0.
     exact_len: u8,
+    /// See [`lookup_plain`].
+    is_plain: bool,
     known: CommandRef,
 }
 
@@ -157,6 +159,7 @@ static INDEX: LazyLock<Index> = LazyLock::new(|| {
         index.slots[slot] = Some(Slot {
             folded,
             exact_len: if is_exact { name.len() as u8 } else { 0 },
+            is_plain: is_plain(command),
             known: index.known[index.known.len() - 1 - command.subcommands.len()],
         });
     }
@@ -183,42 +186,79 @@ pub fn by_id(id: usize) -> CommandRef {
 /// Returns the command with this name, ignoring case, if clients can use it. Does not find
 /// subcommands.
 #[must_use]
+#[inline]
 pub fn find(name: &[u8]) -> Option<CommandRef> {
     find_row(name).filter(|known| !known.has(Flag::Internal))
 }
 
+#[inline]
 fn find_row(name: &[u8]) -> Option<CommandRef> {
+    find_slot(name).map(|slot| slot.known)
+}
+
+#[inline(always)]
+fn find_slot(name: &[u8]) -> Option<&'static Slot> {
     let slots = &INDEX.slots;
     let folded = folded(name);
     let mut at = name_hash(folded, name.len()) & (slots.len() - 1);
     while let Some(slot) = &slots[at] {
         if slot.folded == folded
-            && (usize::from(slot.exact_len) == name.len()
-                || slot.known.name.as_bytes().eq_ignore_ascii_case(name))
+            && (usize::from(slot.exact_len) == name.len() || has_name(&slot.known, name))
         {
-            return Some(slot.known);
+            return Some(slot);
         }
         at = (at + 1) & (slots.len() - 1);
     }
     None
 }
 
+#[inline(never)]
+fn has_name(command: &Command, name: &[u8]) -> bool {
+    command.name.as_bytes().eq_ignore_ascii_case(name)
+}
+
+/// Like [`lookup`], but only finds *plain* commands: those that read or write the keys of one group
+/// at once, and neither wait nor run a script. `None` for all others, and in place of an error.
+#[inline(always)]
+#[must_use]
+pub fn lookup_plain(args: Args<'_>) -> Option<CommandRef> {
+    let slot = find_slot(args.get(0)?)?;
+    (slot.is_plain && fits_arity(&slot.known, args.len())).then_some(slot.known)
+}
+
+fn is_plain(command: &Command) -> bool {
+    matches!(command.handler, Handler::Read(_) | Handler::Write(_))
+        && command.subcommands.is_empty()
+        && command.timeout == Timeout::Never
+        && command.fan_out != FanOut::Flush
+        && !command.runs_script()
+        && !command.has(Flag::Internal)
+}
+
 /// Returns the command of a client's request after checking its arity.
+#[inline]
 pub fn lookup(args: Args<'_>) -> Result<CommandRef, CommandError> {
     resolve(find(args.arg(0)), args)
 }
 
 /// Like [`lookup`], for requests in a log: finds internal commands, too.
+#[inline]
 pub fn lookup_logged(args: Args<'_>) -> Result<CommandRef, CommandError> {
     resolve(find_row(args.arg(0)), args)
 }
 
+#[inline]
 fn resolve(found: Option<CommandRef>, args: Args<'_>) -> Result<CommandRef, CommandError> {
     let known = found.ok_or_else(|| unknown_command(args))?;
     if known.subcommands.is_empty() || args.len() == 1 {
         check_arity(&known, args.len())?;
         return Ok(known);
     }
+    resolve_subcommand(known, args)
+}
+
+#[inline(never)]
+fn resolve_subcommand(known: CommandRef, args: Args<'_>) -> Result<CommandRef, CommandError> {
     let name = args.arg(1);
     let mut subcommands = known.subcommands.iter();
     let at = subcommands.position(|sub| sub.name.as_bytes().eq_ignore_ascii_case(name));
@@ -233,18 +273,23 @@ fn rows() -> impl Iterator<Item = &'static Command> + Clone {
 }
 
 /// Refuses a wrong number of arguments.
+#[inline]
 pub fn check_arity(command: &Command, len: usize) -> Result<(), CommandError> {
-    let wanted = usize::from(command.arity.unsigned_abs());
-    let fits = if command.arity < 0 {
-        len >= wanted
-    } else {
-        len == wanted
-    };
-    if fits {
-        Ok(())
-    } else {
-        Err(CommandError::arity(&command.full_name()))
+    match fits_arity(command, len) {
+        true => Ok(()),
+        false => Err(wrong_arity(command)),
     }
+}
+
+#[inline]
+fn fits_arity(command: &Command, len: usize) -> bool {
+    let wanted = usize::from(command.arity.unsigned_abs());
+    len == wanted || (command.arity < 0 && len > wanted)
+}
+
+#[cold]
+fn wrong_arity(command: &Command) -> CommandError {
+    CommandError::arity(&command.full_name())
 }
 
 /// Returns the first and the last four bytes of a name as a number, ignoring case. For a name of up
@@ -269,6 +314,7 @@ fn name_hash(folded: u64, len: usize) -> usize {
     (hash >> 32) as usize
 }
 
+#[cold]
 fn unknown_command(args: Args<'_>) -> CommandError {
     let shorten = |bytes: &[u8], room: usize| {
         String::from_utf8_lossy(&bytes[..bytes.len().min(room)]).into_owned()

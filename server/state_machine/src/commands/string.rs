@@ -277,6 +277,7 @@ fn getex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 }
 
 /// Writes a string, or null for an absent key.
+#[inline]
 pub(super) fn write_string(found: Option<StringRef<'_>>, out: &mut Encoder<'_>) {
     match found {
         Some(StringRef::Bytes(bytes)) => out.bulk(bytes),

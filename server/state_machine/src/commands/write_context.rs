@@ -128,6 +128,7 @@ impl WriteContext<'_> {
     }
 
     /// Sets `key` to `value`, replacing any existing value.
+    #[inline]
     pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry) {
         self.drop_if_expired(self.database, key);
         self.note_change(self.database, key, matches!(expiry, Expiry::At(_)));

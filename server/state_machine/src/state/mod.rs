@@ -136,6 +136,13 @@ fn empty_keyspace(databases: usize, seed: u64, authority: &Authority) -> Keyspac
     keyspace
 }
 
+/// Writes an error in place of the reply that begins at `start`.
+#[cold]
+fn replace_reply(out: &mut Vec<u8>, start: usize, protocol: Protocol, error: &CommandError) {
+    out.truncate(start);
+    Encoder::new(out, protocol).error(&error.to_string());
+}
+
 impl State {
     /// Returns the state before the first entry. It has no databases until the genesis item creates
     /// them.
@@ -365,6 +372,7 @@ impl Applier<'_> {
 
     /// Runs a command and writes its reply, which may be an error. The error is also returned, for
     /// statistics. A command whose keys are not served is not run.
+    #[inline(always)]
     pub fn command(
         &mut self,
         command: &Command,
@@ -394,8 +402,7 @@ impl Applier<'_> {
             events::name(command, args, &self.counters.key_changes, first_change);
         }
         if let Err(error) = &outcome {
-            out.truncate(start);
-            Encoder::new(out, protocol).error(&error.to_string());
+            replace_reply(out, start, protocol, error);
         }
         outcome
     }
@@ -427,6 +434,7 @@ impl Applier<'_> {
     }
 
     /// Returns the level whose rules decide what runs: that of the entry, as on all replicas.
+    #[inline]
     fn rules(&self) -> Level {
         match self.logged {
             true => self.head.level,
@@ -442,6 +450,7 @@ impl Applier<'_> {
 
     /// Sets the author of the following items of this proposal, a client of its node
     /// ([`Author::number`]); 0 for none.
+    #[inline]
     pub fn set_author(&self, number: u64) {
         self.counters.key_changes.set_author_number(number);
     }
@@ -487,11 +496,13 @@ impl Applier<'_> {
     /// Whether a command of a member's client is refused for lack of memory. Below
     /// [`Level::CURRENT`] only proxied ones are.
     #[must_use]
+    #[inline]
     pub fn refuses_to_grow(&self, command: &Command) -> bool {
         self.lacks_memory_for(command) && self.rules() >= Level::CURRENT
     }
 
     /// Whether a proxied command is refused for lack of memory.
+    #[inline]
     pub(super) fn lacks_memory_for(&self, command: &Command) -> bool {
         self.refuses_growth && command.may_grow()
     }
@@ -592,6 +603,7 @@ impl Applier<'_> {
         }
     }
 
+    #[inline(always)]
     fn run(
         &mut self,
         command: &Command,
@@ -626,6 +638,7 @@ impl Applier<'_> {
     }
 
     /// Creates the context of a writing command, the `ordinal`-th of the entry.
+    #[inline(always)]
     fn write_context(&mut self, database: usize) -> WriteContext<'_> {
         WriteContext {
             keyspace: &mut self.state.keyspace,

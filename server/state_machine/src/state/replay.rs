@@ -9,7 +9,7 @@
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{AccessClock, AccessPolicy};
+use bailiwick_keyspace::{AccessClock, AccessPolicy, Keyspace};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::proxied::KnownStep;
@@ -228,6 +228,10 @@ impl Visitor<'_, '_> {
 }
 
 impl EntryVisitor for Visitor<'_, '_> {
+    fn keyspace(&self) -> Option<&Keyspace> {
+        Some(self.applier.keyspace())
+    }
+
     fn proposal(&mut self, origin: Origin, sequence: u64, floor: u64) -> bool {
         if self.fault.is_some() {
             return false;

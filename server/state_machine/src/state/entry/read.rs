@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bailiwick_frame::{ArgRange, Args, Protocol};
-use bailiwick_keyspace::WatchState;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
+use bailiwick_keyspace::{Keyspace, LOOK_AHEAD, WatchState};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
 use super::super::Member;
@@ -51,6 +51,10 @@ pub trait EntryVisitor {
     fn seal(&mut self, configuration: ConfigurationId, members: &[Member]);
     /// Digest of the state right after the entry at `index`.
     fn digest(&mut self, index: LogIndex, digest: u64);
+    /// The keyspace in which the keys of the next items are to be prefetched, if any.
+    fn keyspace(&self) -> Option<&Keyspace> {
+        None
+    }
 }
 
 /// The head of a proposal, which precedes its items.
@@ -210,7 +214,14 @@ fn proposal(
     if !visitor.proposal(head.origin, head.sequence, head.floor) {
         return Ok(());
     }
-    for _ in 0..head.items {
+    for at in 0..head.items as usize {
+        if at % LOOK_AHEAD == 0
+            && head.items > 1
+            && let Some(keyspace) = visitor.keyspace()
+        {
+            let mut ahead = items.clone();
+            keyspace.prefetch(std::iter::from_fn(|| likely_key(&mut ahead)));
+        }
         item(&mut items, version, visitor, ranges)?;
     }
     if items.is_done() {
@@ -218,6 +229,24 @@ fn proposal(
     } else {
         Err(DecodeError::Malformed(items.at()))
     }
+}
+
+/// Skips a command, and returns its database and the argument that is most likely a key. `None` at
+/// any other item.
+fn likely_key<'a>(reader: &mut Reader<'a>) -> Option<(usize, &'a [u8])> {
+    match reader.array().ok()? {
+        [COMMAND] => {}
+        [PROXIED_COMMAND] => _ = protocol(reader).ok()?,
+        _ => return None,
+    }
+    let (database, mut key) = (reader.length().ok()?, &[][..]);
+    for at in 0..reader.length().ok()? {
+        let argument = reader.string().ok()?;
+        if at == 1 {
+            key = argument;
+        }
+    }
+    Some((database, key))
 }
 
 fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), DecodeError> {

@@ -93,14 +93,32 @@ impl<'a> ProposalWriter<'a> {
 
     /// Sets the answers that are logged with the scripts added from now on. If the second value is
     /// true, these scripts may ask for more, except in transactions.
+    #[inline]
     pub fn give(&mut self, answers: Option<(Arc<Answers>, bool)>) {
         self.given = answers;
     }
 
     /// Adds a command.
+    #[inline(always)]
     pub fn command(&mut self, database: usize, args: Args<'_>) {
-        self.item(COMMAND);
-        self.body(database, args, true);
+        match (
+            &self.given,
+            u8::try_from(database),
+            u8::try_from(args.len()),
+        ) {
+            // Numbers of one byte each, as nearly always.
+            (None, Ok(database @ ..0x80), Ok(count @ ..0x80)) => {
+                self.items += 1;
+                self.out.extend_from_slice(&[COMMAND, database, count]);
+                for arg in args.iter() {
+                    put_bytes(self.out, arg);
+                }
+            }
+            _ => {
+                self.item(COMMAND);
+                self.body(database, args, true);
+            }
+        }
     }
 
     /// Adds a transaction. [`ProposalWriter::transaction_command`] must be called `commands` times
@@ -210,6 +228,7 @@ impl<'a> ProposalWriter<'a> {
         self.out.truncate(self.start);
     }
 
+    #[inline]
     fn item(&mut self, tag: u8) {
         self.items += 1;
         self.out.push(tag);
