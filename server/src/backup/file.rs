@@ -16,9 +16,10 @@ const SYNC_BYTES: usize = 8 << 20;
 /// Maximum number of files of other programs that are kept.
 const MAX_ORIGINALS: usize = 1000;
 
-pub(super) fn replace(path: &Path, snapshot: Snapshot) -> io::Result<()> {
+/// Writes the file, and calls `rest` between its pieces.
+pub(super) fn replace(path: &Path, snapshot: Snapshot, rest: impl FnMut()) -> io::Result<()> {
     let partial = with_suffix(path, ".partial");
-    let named = write(&partial, snapshot)
+    let named = write(&partial, snapshot, rest)
         .and_then(|()| keep_original(path))
         .and_then(|()| fs::rename(&partial, path));
     if named.is_err() {
@@ -29,9 +30,10 @@ pub(super) fn replace(path: &Path, snapshot: Snapshot) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()
 }
 
-fn write(path: &Path, snapshot: Snapshot) -> io::Result<()> {
+fn write(path: &Path, snapshot: Snapshot, mut rest: impl FnMut()) -> io::Result<()> {
     let (mut file, mut unsynced) = (File::create(path)?, 0);
     snapshot.write(&mut |bytes| {
+        rest();
         unsynced += bytes.len();
         if unsynced > SYNC_BYTES {
             unsynced = 0;

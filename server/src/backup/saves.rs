@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::group::Rests;
 use bailiwick_cluster::routing::listing::{ListingVerdict, judge};
 use bailiwick_cluster::{NodeCore, threads};
 use bailiwick_state_machine::authority::Share;
@@ -196,7 +197,9 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
         );
     }
     let path = settings.data.join(&settings.dbfilename);
-    file::replace(&path, snapshot).map_err(|error| {
+    let accesses = || groups.iter().map(|it| it.totals().accesses()).sum();
+    let mut rests = Rests::begin(accesses());
+    file::replace(&path, snapshot, || rests.rest(accesses())).map_err(|error| {
         CommandError::composed(format!("ERR {} cannot be written: {error}", path.display()))
     })
 }

@@ -170,6 +170,7 @@ impl Snapshot {
                 put::select(database as u64, &mut out);
             }
             for segment in table.into_segments() {
+                segment.prefetch_all();
                 for entry in segment.iter() {
                     value.clear();
                     // Expired fields are included, like expired keys: the reader decides.

@@ -15,7 +15,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
@@ -29,7 +28,7 @@ use parking_lot::{Condvar, Mutex};
 use super::clock::clock_ms;
 use super::inbox::Event;
 use super::shared::Shared;
-use super::{Engine, Fsync, Group, stop_process};
+use super::{Engine, Fsync, Group, Rests, stop_process};
 
 /// Delay after a failed checkpoint before the log's growth starts another one.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
@@ -39,10 +38,8 @@ const LARGE_LOG: u64 = 4;
 /// A group spends at most one part in this many of its time on checkpoints for the sake of others.
 const SPARED: i64 = 10;
 
-/// Segments written in one step: about a tenth of a millisecond's work.
+/// Segments written in one step: a few tenths of a millisecond's work.
 const STEP_SEGMENTS: usize = 8;
-/// The rest after a step.
-const REST: Duration = Duration::from_micros(100);
 
 /// State of the checkpoint thread, and the status for INFO.
 #[derive(Default)]
@@ -153,14 +150,21 @@ impl Checkpoints {
         }
     }
 
-    /// Blocks until the checkpoint that [`request`](Self::request) asked for is done.
+    /// Blocks until the checkpoint that [`request`](Self::request) asked for is done. It is written
+    /// without rests meanwhile.
     pub fn wait(&self, ticket: u64) -> Result<(), String> {
         self.waiting.fetch_add(1, Ordering::AcqRel);
+        let done = self.wait_in_background(ticket);
+        self.waiting.fetch_sub(1, Ordering::AcqRel);
+        done
+    }
+
+    /// Like [`wait`](Self::wait), for a thread that no client waits for: the rests are kept.
+    pub fn wait_in_background(&self, ticket: u64) -> Result<(), String> {
         let mut inner = self.inner.lock();
         while inner.finished < ticket {
             self.changed.wait(&mut inner);
         }
-        self.waiting.fetch_sub(1, Ordering::AcqRel);
         inner.last_error.clone().map_or(Ok(()), Err)
     }
 
@@ -336,11 +340,8 @@ impl Group {
         Ok(path)
     }
 
-    /// Writes the content in short steps with a rest after each, so that on a machine with few
-    /// cores a connection thread never waits for longer than a step. (Lower priorities did not
-    /// help: a thread that is starved while it holds a kernel lock stalls every other thread.) The
-    /// rests are skipped if a caller waits for the checkpoint, or if the log has grown by another
-    /// checkpoint's worth meanwhile.
+    /// Writes the content in short steps with a rest after each. The rests are skipped if a caller
+    /// waits for the checkpoint, or if the log has grown by another checkpoint's worth meanwhile.
     fn write_content(
         &self,
         frozen: FrozenState,
@@ -349,13 +350,14 @@ impl Group {
         let mut content = frozen.into_writer();
         let log_bytes = || self.shared.totals.log_bytes.load(Ordering::Relaxed);
         let begun_at = log_bytes();
+        let mut rests = Rests::begin(self.totals().accesses());
         while content.step(STEP_SEGMENTS, |block| writer.block(block))? {
             // Garbage must not pile up while a long checkpoint is written.
             drop(mem::take(&mut self.checkpoints.inner.lock().garbage));
             let enough = self.tuning().checkpoint_log_bytes;
             let is_late = enough > 0 && log_bytes() - begun_at >= enough;
             if !is_late && !self.checkpoints.is_awaited() {
-                thread::sleep(REST);
+                rests.rest(self.totals().accesses());
             }
         }
         Ok(writer)

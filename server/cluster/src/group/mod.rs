@@ -48,6 +48,7 @@ mod read_scripts;
 mod recovery;
 mod refusal;
 mod reload;
+mod rests;
 mod runtime;
 mod script_monitor;
 mod scripts;
@@ -87,6 +88,7 @@ pub use offline::read_states;
 pub use proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
 pub use recovery::{LoadProgress, RecoverError};
 pub use reload::ReloadError;
+pub use rests::Rests;
 pub use script_monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
 pub use tuning::{Eviction, Fsync, SYNC_INTERVAL, Tuning};
@@ -169,6 +171,13 @@ impl Totals {
         }
     }
 
+    /// A count that rises with every lookup and change of a key.
+    #[must_use]
+    pub fn accesses(&self) -> u64 {
+        let counts = [&self.hits, &self.misses, &self.changes];
+        counts.iter().map(|it| it.load(Ordering::Relaxed)).sum()
+    }
+
     /// Resets the counters that `CONFIG RESETSTAT` resets.
     pub fn reset(&self) {
         for total in [
@@ -233,7 +242,14 @@ impl Group {
     #[must_use]
     #[inline]
     pub fn time_ms(&self, state: &State) -> i64 {
-        self.shared.time_ms(state, clock::boot_ns())
+        self.time_ms_at(state, clock::boot_ns())
+    }
+
+    /// Like [`Group::time_ms`], for a caller that has just read [`clock::boot_ns`].
+    #[must_use]
+    #[inline]
+    pub fn time_ms_at(&self, state: &State, now_ns: u64) -> i64 {
+        self.shared.time_ms(state, now_ns)
     }
 
     /// This node's standing in the group.

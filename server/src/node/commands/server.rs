@@ -97,7 +97,7 @@ pub(super) fn background_save(context: &mut NodeContext<'_>) -> NodeOutcome {
     let saving = Saving::begin(&node.core, &node.saves, last_ms);
     let save = move || {
         // A failed checkpoint has been logged, and does not affect the file.
-        let _ = group.checkpoints().wait(ticket);
+        let _ = group.checkpoints().wait_in_background(ticket);
         let _ = saving.write(&node.settings.load_full());
     };
     threads::spawn("save", save)
