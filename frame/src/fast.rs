@@ -6,6 +6,18 @@
 
 use crate::{ArgRange, Limits, Requests};
 
+/// Returns the arguments of the first request in `buf`, as far as they have arrived. Only a guess
+/// for prefetching, as the request may be malformed.
+#[inline]
+pub fn peek_arguments(buf: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let (count, mut at) = length(buf, 0).unwrap_or_default();
+    (0..count).map_while(move |_| {
+        let (bytes, start) = length(buf, at)?;
+        at = start + bytes as usize + 2;
+        buf.get(start..at - 2)
+    })
+}
+
 /// Appends the multibulk request at `start` to `out` and returns where it ends, if it is
 /// complete, well-formed and of ordinary size.
 #[inline]
@@ -79,4 +91,20 @@ pub(crate) fn length(buf: &[u8], at: usize) -> Option<(u32, usize)> {
         n += 1;
     }
     (digits[n] == b'\r' && digits.len() >= n + 2).then_some((number, at + n + 3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_seen_as_they_arrive_and_only_those_of_the_first_request() {
+        let requests = b"*2\r\n$3\r\nGET\r\n$2\r\nk1\r\n*1\r\n$4\r\nPING\r\n";
+        for len in 0..=requests.len() {
+            let seen: Vec<_> = peek_arguments(&requests[..len]).collect();
+            let arrived = usize::from(len >= 11) + usize::from(len >= 19);
+            assert_eq!(seen, [&b"GET"[..], b"k1"][..arrived], "{len} bytes");
+        }
+        assert_eq!(peek_arguments(b"GET k\r\n").count(), 0);
+    }
 }

@@ -38,6 +38,7 @@ pub use args::{ArgRange, Args, Requests};
 pub use double::format_double;
 pub use encoder::{Deferred, Encoder, Protocol};
 pub use error::ProtocolError;
+pub use fast::peek_arguments;
 pub use limits::Limits;
 pub use parser::Parser;
 pub use reply_ref::ReplyRef;

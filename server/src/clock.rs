@@ -20,3 +20,16 @@ pub fn now_us() -> i64 {
 pub fn now_ms() -> i64 {
     now_us() / 1000
 }
+
+/// Like [`now_ms`], but up to a tick of the scheduler old, and several times cheaper.
+#[must_use]
+pub fn coarse_ms() -> i64 {
+    let mut time = libc::timespec {
+        tv_sec: 0,
+        tv_nsec: 0,
+    };
+    // SAFETY: the pointer refers to a local timespec, which outlives the call.
+    let status = unsafe { libc::clock_gettime(libc::CLOCK_REALTIME_COARSE, &raw mut time) };
+    assert_eq!(status, 0, "every Linux since 2.6.32 has this clock");
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+}

@@ -38,7 +38,7 @@ use tokio::time::Instant;
 
 use super::ask::{ask, nanos_of};
 use super::waiting::Waiting;
-use super::{Connection, End, READ_BYTES, READ_MAX_BYTES};
+use super::{Connection, End, READ_BYTES, READ_MAX_BYTES, stream_of};
 use crate::clock;
 use crate::node::Shutdown;
 use crate::node::clients::bump;
@@ -245,10 +245,11 @@ impl Connection {
 
     /// Reads ahead until the client disconnects.
     async fn watch_client(&mut self) {
+        let stream = stream_of(&mut self.socket);
         loop {
             let proposal = self.proposal.as_mut().expect("nothing is under way");
             if proposal.buffer.len() >= READ_AHEAD_BYTES {
-                match self.stream.ready(Interest::READABLE).await {
+                match stream.ready(Interest::READABLE).await {
                     Ok(ready) if !ready.is_read_closed() => tokio::time::sleep(LOOK_AFTER).await,
                     _ => return,
                 }
@@ -256,7 +257,7 @@ impl Connection {
             }
             proposal.buffer.reserve(READ_BYTES);
             let buffer = &mut proposal.buffer;
-            match poll_fn(|context| self.stream.poll_receive(context, buffer)).await {
+            match poll_fn(|context| stream.poll_receive(context, buffer)).await {
                 Ok(0) | Err(_) => return,
                 Ok(received) => {
                     let received = received as u64;

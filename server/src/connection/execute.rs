@@ -13,10 +13,11 @@
 //! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
 //! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
 //!
-//! When something needs attention (the client is not authenticated, is in MULTI or has its replies
-//! off; the node is loading, paused or monitored), each request goes through [`Connection::admit`].
+//! When something needs attention (the client is not authenticated, is in MULTI or skips a
+//! reply; the node is loading, paused or monitored), each request goes through [`Connection::admit`].
 //!
 //! [`Connection::disposition`] decides what to do with a request, and [`Connection::step`] does it.
+//! `plain` is a short cut for the requests behind the first of a pipeline.
 
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -94,12 +95,12 @@ enum Disposition {
 }
 
 /// State of one call of [`Connection::run_here`].
-struct Run<'a> {
+pub(super) struct Run<'a> {
     /// `None` if this node's own group serves all keys.
-    routes: Option<Routes>,
-    reads: Reads<'a>,
+    pub(super) routes: Option<Routes>,
+    pub(super) reads: Reads<'a>,
     /// `None` on a node that runs alone, whose keys never move.
-    tied: Option<TiedKeys>,
+    pub(super) tied: Option<TiedKeys>,
 }
 
 impl Connection {
@@ -109,7 +110,7 @@ impl Connection {
         if self.guard.worker.node.core.partial_directory().is_some() {
             Box::pin(self.resolve_prefixes()).await;
         }
-        self.note_activity();
+        self.count_requests();
         while next < self.proposal().requests.len() {
             let (reached, stop) = self.run_here(next);
             next = reached;
@@ -138,14 +139,11 @@ impl Connection {
         Ok(())
     }
 
-    fn note_activity(&mut self) {
+    fn count_requests(&mut self) {
         let count = self.proposal().requests.len() as u64;
         let (worker, client) = (&self.guard.worker, &self.guard.client);
         bump(&worker.stats.processed, count);
         bump(&client.commands, count);
-        self.now_ns = clock::now_ns();
-        let now_ms = self.now_ns / 1_000_000;
-        self.guard.client.active_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Sends the gathered items to the group and waits for the answers. Without items, it waits
@@ -208,7 +206,7 @@ impl Connection {
         let group_replicas = worker.node.core.group_replicas.all();
         let mut run = Run {
             routes: worker.node.core.routes(),
-            reads: Reads::new(&worker, &group_replicas, &self.session, self.now_ns),
+            reads: Reads::new(&worker, &group_replicas, &self.session),
             tied: worker.node.core.host().map(|_| TiedKeys::default()),
         };
         let stop = loop {
@@ -226,6 +224,9 @@ impl Connection {
                     next += 1;
                     break stop;
                 }
+            }
+            if next < proposal.requests.len() {
+                next = self.run_plain(&mut run, &mut proposal, next, &mut out);
             }
         };
         run.reads.finish();
@@ -404,7 +405,7 @@ impl Connection {
             return Disposition::Limited;
         }
         let is_blocking = command.timeout != Timeout::Never
-            && timeout_of(&command, args, self.now_ns / 1_000_000).is_some();
+            && timeout_of(&command, args, clock::now_ms()).is_some();
         if is_blocking {
             Disposition::Blocking(id, command)
         } else {

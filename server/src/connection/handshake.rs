@@ -7,7 +7,7 @@ use std::time::Duration;
 use bailiwick_state_machine::acl::Reason;
 use tokio::io::AsyncWriteExt as _;
 
-use super::{Connection, End, Stream, denial};
+use super::{Connection, End, Stream, denial, stream_of};
 use crate::acl;
 use crate::clock;
 use crate::config::CertificateUser;
@@ -27,14 +27,14 @@ const USER_IS_OFF: &[u8] = b"-NOPERM The user of the certificate is off\r\n";
 impl Connection {
     /// Completes the handshake of a TLS connection.
     pub(super) async fn shake_hands(&mut self) -> Result<(), End> {
-        let Stream::Tls(stream) = &mut self.stream else {
+        let Stream::Tls(stream) = stream_of(&mut self.socket) else {
             return Ok(());
         };
         let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.accept()).await;
         if let Err(error) = accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
             if error.get_ref().is_some_and(|cause| cause.is::<PlainText>()) {
                 // Best effort, as for any refused client.
-                let _ = socket2::SockRef::from(&self.stream).send(USE_TLS);
+                let _ = socket2::SockRef::from(&stream.socket).send(USE_TLS);
             }
             tls::refusal::log(&self.guard.client.address, &error);
             return Err(End::Failed);
@@ -42,11 +42,11 @@ impl Connection {
         let certificate = stream.client_certificate();
         let name = certificate.and_then(|certificate| tls::common_name(certificate));
         if let Some(denial) = denial(&self.guard.worker, &self.guard.client) {
-            self.stream.write_all(denial).await?;
+            stream_of(&mut self.socket).write_all(denial).await?;
             return Err(End::Closed);
         }
         if name.is_some_and(|name| !self.log_in(&name)) {
-            self.stream.write_all(USER_IS_OFF).await?;
+            stream_of(&mut self.socket).write_all(USER_IS_OFF).await?;
             return Err(End::Closed);
         }
         Ok(())

@@ -1,8 +1,9 @@
 //! One client: bytes in, requests run, replies out.
 //!
 //! A connection's task reads the available bytes, parses requests, runs them in order and writes
-//! the replies, with one system call where possible. While it waits for a request it holds no
-//! buffer. `execute` decides which requests run here and which wait for the group.
+//! the replies, with one system call where possible. Usually it leaves the system calls to its
+//! thread (`lend`). While it waits for a request it holds no buffer. `execute` decides which
+//! requests run here and which wait for the group.
 
 mod abandoned_waiters;
 mod admission;
@@ -16,6 +17,7 @@ mod follow;
 mod foreign;
 mod handshake;
 mod join;
+mod lend;
 mod limited;
 mod listing;
 mod marks;
@@ -25,6 +27,7 @@ mod migrate_target;
 mod node_command;
 mod open_listing;
 mod overtaking;
+mod plain;
 mod push;
 mod questions;
 mod reads;
@@ -68,10 +71,10 @@ pub use tls_stream::TlsStream;
 use crate::clock;
 use crate::config::BufferLimit;
 use crate::node::clients::{Client, ClientFlag, bump};
-use crate::worker::{Worker, current_span};
+use crate::worker::{Socket, Worker, current_span};
 
 /// Buffer space reserved for each read, in bytes.
-const READ_BYTES: usize = 16 * 1024;
+pub(crate) const READ_BYTES: usize = 16 * 1024;
 /// Maximum size of one read for a large request.
 const READ_MAX_BYTES: usize = 1 << 20;
 /// Maximum number of requests that run before replies are written and more is parsed.
@@ -155,17 +158,17 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
     let client = session.client.clone();
     worker.add_client(client.clone());
     let proposal = worker.new_proposal();
+    let ticket = proposal.ticket;
     let connection = Connection {
-        stream,
+        socket: Some(worker.sockets.socket(stream, client.clone(), ticket)),
         guard: Guard {
             worker: worker.clone(),
             client: client.clone(),
-            ticket: proposal.ticket,
+            ticket,
         },
         session,
         parser: Parser::default(),
         proposal: Some(proposal),
-        now_ns: 0,
         database_before_exec: 0,
         exec_ran_admin: false,
         has_pushed: false,
@@ -216,14 +219,13 @@ impl Drop for Guard {
 
 /// The task of one client.
 pub(crate) struct Connection {
-    stream: Stream,
+    /// `None` while it is lent.
+    socket: Option<Box<Socket>>,
     guard: Guard,
     session: Session,
     parser: Parser,
     /// Buffers, requests and replies; `None` while the group has them.
     proposal: Option<Box<Proposal>>,
-    /// Time when the current batch began.
-    now_ns: i64,
     /// The database to return to if an EXEC turns out not to run.
     database_before_exec: usize,
     /// True if the last EXEC had an administrative command, which runs before its group is asked.
@@ -242,6 +244,8 @@ pub(crate) struct Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        // A socket that is lent has to be closed, too.
+        drop(self.guard.worker.sockets.take_back(self.guard.ticket));
         let Session {
             subscriptions,
             client,
@@ -273,17 +277,35 @@ impl Connection {
 
     async fn serve(&mut self) -> Result<(), End> {
         self.shake_hands().await?;
-        self.listen_to_push_queue().await;
+        self.register_wakers().await;
+        self.receive().await?;
         loop {
-            self.receive().await?;
             self.set_busy(true);
             while self.run_batch().await? {}
+            if self.may_lend_socket() && self.lend_socket().await? {
+                continue;
+            }
+            let known_bytes = self.proposal().buffer.len();
+            self.flush().await?;
+            if self.proposal().buffer.len() > known_bytes {
+                // Requests have arrived while the replies waited for room.
+                continue;
+            }
             self.set_busy(false);
             self.rest();
             if self.guard.worker.node.attention.has(Condition::Closing) {
                 return Err(End::Closed);
             }
+            self.receive().await?;
         }
+    }
+
+    /// Makes the push queue and the lent socket wake this task from now on.
+    async fn register_wakers(&mut self) {
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        self.guard.client.push_queue.set_waker(&waker);
+        let socket = self.socket.as_mut().expect("the socket is not lent");
+        socket.set_waker(&waker);
     }
 
     fn set_busy(&self, busy: bool) {
@@ -305,6 +327,11 @@ impl Connection {
                 Wake::PushQueue => self.send_pushes().await?,
             }
         };
+        self.note_received(received)
+    }
+
+    /// Counts the bytes of one read; none mean that the client has finished.
+    fn note_received(&self, received: usize) -> Result<(), End> {
         let worker = &self.guard.worker;
         bump(&worker.stats.reads, 1);
         bump(&worker.stats.received_bytes, received as u64);
@@ -332,7 +359,8 @@ impl Connection {
     }
 
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        ready!(self.stream.poll_read_ready(context))?;
+        let stream = stream_of(&mut self.socket);
+        ready!(stream.poll_read_ready(context))?;
         let wanted = self.parser.wanted();
         let buffer = &mut self.proposal.as_mut().expect("nothing is under way").buffer;
         if buffer.capacity() == 0 {
@@ -342,7 +370,7 @@ impl Connection {
         // reserves nothing.
         let missing = wanted.saturating_sub(buffer.len());
         buffer.reserve(missing.clamp(READ_BYTES, READ_MAX_BYTES));
-        let received = self.stream.poll_receive(context, buffer);
+        let received = stream.poll_receive(context, buffer);
         if received.is_pending() && buffer.is_empty() {
             // Encrypted bytes need not contain any for the connection.
             self.guard.worker.read_buffers.give(std::mem::take(buffer));
@@ -350,8 +378,12 @@ impl Connection {
         received
     }
 
-    /// Runs the complete requests in the buffer, at most one batch. False if no more can follow.
+    /// Runs the complete requests in the buffer, at most one batch. False if no more can follow;
+    /// its replies may then still have to be sent.
     async fn run_batch(&mut self) -> Result<bool, End> {
+        // A part of a request shows that the client is active, too.
+        let active_ms = &self.guard.client.active_ms;
+        active_ms.store(clock::coarse_ms(), Ordering::Relaxed);
         let settings = self.guard.worker.node.settings.load();
         let limits = Limits {
             max_bulk_bytes: settings.proto_max_bulk_len_bytes as usize,
@@ -397,6 +429,9 @@ impl Connection {
                 proposal.requests.clear();
                 proposal.buffer.drain(..consumed);
                 let is_too_long = proposal.buffer.len() > query_limit;
+                if self.may_lend_socket() {
+                    return Ok(false);
+                }
                 self.flush().await?;
                 self.trace = None;
                 if is_too_long {
@@ -416,7 +451,7 @@ impl Connection {
         }
     }
 
-    /// Writes the gathered replies.
+    /// Writes the gathered replies. Requests that arrive meanwhile are appended to the buffer.
     async fn flush(&mut self) -> Result<(), End> {
         let Proposal {
             replies, buffer, ..
@@ -436,9 +471,7 @@ impl Connection {
         let before = buffer.len();
         let trace = self.trace.as_mut();
         let span = trace.and_then(|trace| trace.begin_reply(replies, self.session.protocol));
-        let write = self
-            .stream
-            .write_and_read(replies, buffer, read_ahead_bytes);
+        let write = stream_of(&mut self.socket).write_and_read(replies, buffer, read_ahead_bytes);
         if replies.len() <= UNLIMITED_BYTES {
             write.await?;
         } else {
@@ -477,6 +510,11 @@ impl Connection {
                 .give(std::mem::take(&mut proposal.replies));
         }
     }
+}
+
+/// The stream of a connection that runs. Only that field is borrowed.
+fn stream_of(socket: &mut Option<Box<Socket>>) -> &mut Stream {
+    &mut socket.as_mut().expect("the socket is not lent").stream
 }
 
 /// Writes many replies to a client that may be slow; it is disconnected if it exceeds its limit.

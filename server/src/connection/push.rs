@@ -1,32 +1,20 @@
 //! Pushes: messages that a client receives without a request, sent between its replies in the order
 //! in which they arose.
 
-use std::future::poll_fn;
-use std::task::Poll;
-
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
 use tokio::io::AsyncWriteExt;
 
-use super::{Connection, End, FLUSH_BYTES};
+use super::{Connection, End, FLUSH_BYTES, stream_of};
 use crate::node::clients::bump;
 
 impl Connection {
-    /// Makes the push queue wake the connection's task from now on.
-    pub(super) async fn listen_to_push_queue(&self) {
-        poll_fn(|context| {
-            self.guard.client.push_queue.set_waker(context.waker());
-            Poll::Ready(())
-        })
-        .await;
-    }
-
     /// Sends pending pushes in one write, apart from replies.
     pub(super) async fn send_pushes(&mut self) -> Result<(), End> {
         let worker = self.guard.worker.clone();
         let client = self.guard.client.clone();
         let mut pushes = worker.reply_buffers.take();
         let taken = client.push_queue.take(&mut pushes, FLUSH_BYTES);
-        self.stream.write_all(&pushes).await?;
+        stream_of(&mut self.socket).write_all(&pushes).await?;
         client.push_queue.note_written(taken);
         bump(&worker.stats.sent_bytes, taken as u64);
         bump(&client.sent_bytes, taken as u64);

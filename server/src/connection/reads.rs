@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Group, Observer};
 use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
@@ -23,8 +24,7 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::state::State;
 use parking_lot::RwLockReadGuard;
 
-use super::Session;
-use crate::clock;
+use super::{FLUSH_BYTES, Session};
 use crate::node::clients::{Client, ClientFlag};
 use crate::worker::Worker;
 
@@ -39,8 +39,6 @@ pub(super) struct Reads<'a> {
     ahead: BTreeSet<GroupId>,
     /// True if even a fast command can be slow enough to be recorded, so each is timed separately.
     watches_fast: bool,
-    /// Time when the batch began.
-    started_ns: i64,
     /// Number of requests whose keys have been prefetched into the cache.
     prefetched: usize,
     view: Option<View<'a>>,
@@ -52,19 +50,23 @@ struct View<'a> {
     clock: AccessClock,
     now_ms: i64,
     counters: Counters,
+    timer: Timer,
+}
+
+/// Times consecutive calls of one command together.
+struct Timer {
     /// The command being timed, its number of calls so far, and when the first began.
-    timed: Option<(CommandRef, u64, i64)>,
+    timed: Option<(CommandRef, u64, u64)>,
     /// Last clock reading.
-    now_ns: i64,
+    now_ns: u64,
 }
 
 impl<'a> Reads<'a> {
-    /// Starts without a lock. `started_ns` is the time when the batch began.
+    /// Starts without a lock.
     pub(super) fn new(
         worker: &'a Worker,
         group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
         session: &Session,
-        started_ns: i64,
     ) -> Self {
         let may_be_stale = session.client.has(ClientFlag::Readonly);
         Self {
@@ -78,7 +80,6 @@ impl<'a> Reads<'a> {
                 BTreeSet::new()
             },
             watches_fast: worker.node.watches_fast.load(Ordering::Relaxed),
-            started_ns,
             prefetched: 0,
             view: None,
         }
@@ -141,7 +142,7 @@ impl<'a> Reads<'a> {
                 return false;
             };
             let state = group.readable(self.may_be_stale && !self.ahead.contains(&id));
-            self.view = state.map(|state| View::new(group, state, self.started_ns));
+            self.view = state.map(|state| View::new(group, state));
             if self.worker.node.notifications.wants_misses()
                 && let Some(view) = &self.view
             {
@@ -152,8 +153,7 @@ impl<'a> Reads<'a> {
         view.is_some_and(|view| view.state.not_served(command, args).is_none())
     }
 
-    /// Prefetches the keys of the request at `at` and of those behind it into the cache; for most
-    /// commands, the key is the first argument, and for scripts the third.
+    /// Prefetches the keys of the request at `at` and of those behind it into the cache.
     #[inline]
     pub(super) fn prefetch(
         &mut self,
@@ -161,16 +161,12 @@ impl<'a> Reads<'a> {
         (requests, buffer): (&Requests, &[u8]),
         at: usize,
     ) {
-        let count = requests.len();
-        if at < self.prefetched || at + 1 >= count {
-            return;
-        }
-        self.prefetched = (at + LOOK_AHEAD).min(count);
-        if let Some(view) = &self.view {
-            let args = (at..self.prefetched).map(|ahead| requests.args(ahead, buffer));
-            let first = if command.runs_script() { 3 } else { 1 };
-            let keys = args.filter_map(|args| Some((database, args.get(first)?)));
-            view.state.keyspace.prefetch(keys);
+        if at >= self.prefetched
+            && at + 1 < requests.len()
+            && let Some(view) = &self.view
+        {
+            let first = command.likely_key_index();
+            self.prefetched = prefetch(&view.state, (database, first), (requests, buffer), at);
         }
     }
 
@@ -194,7 +190,7 @@ impl<'a> Reads<'a> {
         let Some(view) = self.view.as_mut() else {
             return Some(Err(CommandError::Loading));
         };
-        view.time(command, self.worker);
+        view.timer.time(command, self.worker);
         let context = ReadContext {
             touch,
             may_wait: true,
@@ -213,13 +209,58 @@ impl<'a> Reads<'a> {
         };
         let Some(outcome) = outcome.filter(|outcome| !belongs_elsewhere(outcome)) else {
             // It is counted where it will run. Neither kind is fast, so nothing else was timed.
-            view.timed = None;
+            view.timer.timed = None;
             return None;
         };
         if self.watches_fast || !command.has(Flag::Fast) {
             self.finish_timed(Some((args, client)));
         }
         Some(outcome)
+    }
+
+    /// Runs the fast reads from the request at `next` on, under the lock that is held already, as
+    /// long as `admit` returns their commands. Errors are passed to `fail`, which writes them.
+    /// Returns the index of the first request that has not run, and the last command that has.
+    #[inline(always)]
+    pub(super) fn run_fast(
+        &mut self,
+        (database, (requests, buffer), mut next): (usize, (&Requests, &[u8]), usize),
+        encoder: &mut Encoder<'_>,
+        admit: impl Fn(GroupId, Args<'_>) -> Option<CommandRef>,
+        fail: impl Fn(CommandRef, &CommandError, &mut Vec<u8>),
+    ) -> (usize, Option<CommandRef>) {
+        let mut last = None;
+        let Some(view) = self.view.as_mut().filter(|_| !self.watches_fast) else {
+            return (next, last);
+        };
+        let (state, group) = (&*view.state, view.group.id());
+        let context = ReadContext {
+            touch: self.touch,
+            ..state.read_context(database, view.now_ms, &view.clock, &view.counters)
+        };
+        while next < requests.len() && encoder.position() < FLUSH_BYTES {
+            let args = requests.args(next, buffer);
+            let Some(command) = admit(group, args).filter(|it| it.has(Flag::Fast)) else {
+                break;
+            };
+            let Handler::Read(handler) = command.handler else {
+                break;
+            };
+            if state.not_served(&command, args).is_some() {
+                break;
+            }
+            if next >= self.prefetched {
+                self.prefetched = prefetch(state, (database, 1), (requests, buffer), next);
+            }
+            view.timer.time(command, self.worker);
+            let before = encoder.position();
+            if let Err(error) = &handler(&context, args, encoder) {
+                encoder.buffer().truncate(before);
+                fail(command, error, encoder.buffer());
+            }
+            (next, last) = (next + 1, Some(command));
+        }
+        (next, last)
     }
 
     /// Releases the lock and records the counters.
@@ -254,7 +295,7 @@ impl<'a> Reads<'a> {
         let Some(view) = &mut self.view else {
             return;
         };
-        let Some((command, calls, nanos)) = view.stop_timing(self.worker) else {
+        let Some((command, calls, nanos)) = view.timer.stop(self.worker) else {
             return;
         };
         if let Some((args, client)) = request {
@@ -263,6 +304,21 @@ impl<'a> Reads<'a> {
                 .note_duration(command, args, nanos / calls, Some(client));
         }
     }
+}
+
+/// Prefetches the argument at `position` of the next requests from `at` on. Returns where they end.
+#[inline(never)]
+fn prefetch(
+    state: &State,
+    (database, position): (usize, usize),
+    (requests, buffer): (&Requests, &[u8]),
+    at: usize,
+) -> usize {
+    let end = (at + LOOK_AHEAD).min(requests.len());
+    let args = (at..end).map(|ahead| requests.args(ahead, buffer));
+    let keys = args.filter_map(|args| Some((database, args.get(position)?)));
+    state.keyspace.prefetch(keys);
+    end
 }
 
 /// Whether nothing was done and the group has to be asked: the client may wait, or a script has
@@ -275,34 +331,39 @@ fn belongs_elsewhere(outcome: &Outcome) -> bool {
 }
 
 impl<'a> View<'a> {
-    fn new(group: &'a Group, state: RwLockReadGuard<'a, State>, now_ns: i64) -> Self {
-        let now_ms = group.time_ms(&state);
+    fn new(group: &'a Group, state: RwLockReadGuard<'a, State>) -> Self {
+        let now_ns = boot_ns();
+        let now_ms = group.time_ms_at(&state, now_ns);
         Self {
             clock: AccessClock::new(group.tuning().access, now_ms, fastrand::u64(..)),
             group,
             state,
             now_ms,
             counters: Counters::default(),
-            timed: None,
-            now_ns,
+            timer: Timer {
+                timed: None,
+                now_ns,
+            },
         }
     }
+}
 
+impl Timer {
+    #[inline]
     fn time(&mut self, command: CommandRef, worker: &Worker) {
         match &mut self.timed {
             Some((timed, calls, _)) if timed.id() == command.id() => *calls += 1,
             _ => {
-                self.stop_timing(worker);
+                self.stop(worker);
                 self.timed = Some((command, 1, self.now_ns));
             }
         }
     }
 
-    fn stop_timing(&mut self, worker: &Worker) -> Option<(CommandRef, u64, u64)> {
+    fn stop(&mut self, worker: &Worker) -> Option<(CommandRef, u64, u64)> {
         let (command, calls, since_ns) = self.timed.take()?;
-        self.now_ns = clock::now_ns();
-        // The clock may have been set back in between; that must not count as a huge duration.
-        let nanos = (self.now_ns - since_ns).max(0) as u64;
+        self.now_ns = boot_ns();
+        let nanos = self.now_ns - since_ns;
         worker.stats.ran(command.id(), calls, nanos);
         Some((command, calls, nanos))
     }

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::{spawn_blocking, yield_now};
 use tokio::time::{sleep, timeout};
 
-use super::{Connection, End, READ_BYTES};
+use super::{Connection, End, READ_BYTES, stream_of};
 use crate::backup::Snapshot;
 use crate::node::clients::{ClientFlag, bump};
 use crate::random::random_id;
@@ -180,7 +180,7 @@ impl<'a> ReplicaLink<'a> {
             }
             self.send(&out).await?;
             self.input.reserve(READ_BYTES);
-            let (stream, input) = (&mut self.connection.stream, &mut self.input);
+            let (stream, input) = (stream_of(&mut self.connection.socket), &mut self.input);
             tokio::select! {
                 biased;
                 received = poll_fn(|context| stream.poll_receive(context, input)) => match received? {
@@ -211,8 +211,8 @@ impl<'a> ReplicaLink<'a> {
         let (guard, before) = (&self.connection.guard, self.input.len());
         let node = &guard.worker.node;
         let patience = Duration::from_secs(node.settings.load().repl_timeout_s.into());
-        let write =
-            (self.connection.stream).write_and_read(bytes, &mut self.input, MAX_INPUT_BYTES);
+        let stream = stream_of(&mut self.connection.socket);
+        let write = stream.write_and_read(bytes, &mut self.input, MAX_INPUT_BYTES);
         timeout(patience, write).await.map_err(|_| End::Closed)??;
         let sent = bytes.len() as u64;
         node.replicas.sent_bytes.fetch_add(sent, Ordering::Relaxed);

@@ -160,7 +160,7 @@ impl Session {
     pub fn needs_attention(&self) -> bool {
         !self.is_authenticated
             || self.queued.is_some()
-            || self.reply_mode != ReplyMode::On
+            || !matches!(self.reply_mode, ReplyMode::On | ReplyMode::Off)
             || self.only_listens()
     }
 

@@ -34,7 +34,8 @@ macro_rules! either {
 
 impl Stream {
     /// Waits until there may be something to read.
-    pub(super) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    #[inline]
+    pub(crate) fn poll_read_ready(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         either!(
             self,
             socket => socket.poll_read_ready(context),
@@ -43,7 +44,8 @@ impl Stream {
     }
 
     /// Appends received bytes to a buffer, and returns their number; 0 if the client has finished.
-    pub(super) fn poll_receive(
+    #[inline]
+    pub(crate) fn poll_receive(
         &mut self,
         context: &mut Context<'_>,
         buffer: &mut Vec<u8>,

@@ -6,11 +6,13 @@
 //! **Batching of writes.** A connection that has writes puts its proposal into `pending` and waits.
 //! The thread's committer task runs after all connections that were ready at the same moment, and
 //! submits their proposals as one batch. So one log entry, and one sync, serves all of them.
+//! System calls on sockets are batched in a similar way (`socket_batch`).
 
 mod buffer_pool;
 pub mod current_span;
 mod listener;
 mod slots;
+mod socket_batch;
 mod ticket;
 
 use std::cell::RefCell;
@@ -31,6 +33,7 @@ use tokio::task::LocalSet;
 pub use buffer_pool::BufferPool;
 pub use listener::{Acceptor, ListenError, Listener, Listeners, remove_socket};
 use slots::Slots;
+pub use socket_batch::{Socket, SocketBatch, SocketEvent};
 pub use ticket::Ticket;
 
 use crate::clock;
@@ -62,6 +65,7 @@ pub struct Worker {
     slots: Slots,
     pending: RefCell<Vec<Box<Proposal>>>,
     committer: RefCell<Option<Waker>>,
+    pub sockets: SocketBatch,
     pub read_buffers: BufferPool,
     pub reply_buffers: BufferPool,
     clients: RefCell<BTreeMap<u64, Arc<Client>>>,
@@ -84,6 +88,7 @@ pub fn run(node: Arc<Node>, listeners: Vec<Listener>, is_first: bool) {
     let local = LocalSet::new();
     local.block_on(&runtime, async move {
         tokio::task::spawn_local(run_committer(worker.clone()));
+        tokio::task::spawn_local(socket_batch::run(worker.clone()));
         tokio::task::spawn_local(run_abandoned_waiters(worker.clone()));
         tokio::task::spawn_local(disconnect_idle(worker.clone()));
         if is_first {
@@ -117,6 +122,7 @@ impl Worker {
             slots: Slots::default(),
             pending: RefCell::default(),
             committer: RefCell::default(),
+            sockets: SocketBatch::default(),
             read_buffers: BufferPool::default(),
             reply_buffers: BufferPool::default(),
             clients: RefCell::default(),

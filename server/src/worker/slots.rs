@@ -46,19 +46,16 @@ impl Slots {
 
     /// Puts an answered proposal into the slot of its owner.
     pub fn answer(&self, proposal: Box<Proposal>) {
-        let waker = {
-            let ticket = proposal.ticket;
-            let slot = &mut self.slots.borrow_mut()[ticket];
-            if slot.abandoned {
-                slot.abandoned = false;
-                self.free.borrow_mut().push(ticket);
-                return;
-            }
-            slot.answered = Some(proposal);
-            slot.waker.take()
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+        let ticket = proposal.ticket;
+        let slot = &mut self.slots.borrow_mut()[ticket];
+        if slot.abandoned {
+            slot.abandoned = false;
+            self.free.borrow_mut().push(ticket);
+            return;
+        }
+        slot.answered = Some(proposal);
+        if let Some(waker) = &slot.waker {
+            waker.wake_by_ref();
         }
     }
 
@@ -68,7 +65,11 @@ impl Slots {
         match slot.answered.take() {
             Some(proposal) => Poll::Ready(proposal),
             None => {
-                slot.waker = Some(context.waker().clone());
+                // The waker stays, so that its task's next proposal need not clone one.
+                let waker = context.waker();
+                slot.waker
+                    .get_or_insert_with(|| waker.clone())
+                    .clone_from(waker);
                 Poll::Pending
             }
         }

@@ -1,0 +1,195 @@
+//! The short cuts of connections change nothing that a client can see: requests behind the first of
+//! a pipeline, and sockets that a thread reads and writes for many connections at once.
+
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that fails by panicking fails as it should"
+)]
+
+use bailiwick_harness::client::{Client, Value, request};
+use bailiwick_harness::server::{Launch, Server, wait_until};
+
+/// Reads and writes that succeed and fail, between requests that change what the others mean.
+const REQUESTS: &[&str] = &[
+    "SET text 1",
+    "GET text",
+    "get absent",
+    "GET list",
+    "GET",
+    "GET text more",
+    "STRLEN text",
+    "INCR text",
+    "RPUSH list a b",
+    "LLEN list",
+    "LRANGE list 0 -1",
+    "LPOP list",
+    "BLPOP other 0.001",
+    "SADD set a",
+    "HGET set a",
+    "DEL list set",
+    "MGET text list",
+    "OBJECT ENCODING text",
+    "NOSUCH text",
+    "_FREEZE text",
+    "SELECT 1",
+    "SELECT 0",
+    "MULTI",
+    "EXEC",
+    "EXEC",
+    "FLUSHDB",
+    "AUTH reader any",
+    "AUTH default any",
+    "EVAL return(redis.call('get','text')) 0",
+];
+
+fn bailiwick() -> Server {
+    let launch = Launch::unsynced().unwrap();
+    launch.args(["--threads", "1"]).start().unwrap()
+}
+
+fn encoded(line: &str) -> Vec<u8> {
+    request(line.split(' '))
+}
+
+/// The counts of INFO that do not depend on time.
+fn counts(client: &mut Client) -> Vec<String> {
+    let info = client.run("INFO commandstats errorstats stats").unwrap();
+    let is_count = |line: &&str| {
+        let names = ["cmdstat_", "errorstat_", "keyspace_"];
+        names.iter().any(|name| line.starts_with(name))
+    };
+    let text = info.text();
+    let fields = text.lines().filter(is_count).flat_map(|it| it.split(','));
+    let fields = fields.filter(|field| !field.starts_with("usec"));
+    fields.map(str::to_owned).collect()
+}
+
+#[test]
+fn a_pipeline_has_the_replies_and_counts_of_its_requests_one_by_one() {
+    let mut random = fastrand::Rng::with_seed(1);
+    let lines: Vec<_> = (0..3000)
+        .map(|_| *random.choice(REQUESTS).unwrap())
+        .chain(["EXEC", "AUTH default any"])
+        .collect();
+    let [alone, pipelined] = [1, 40].map(|length| {
+        let server = bailiwick();
+        let mut client = server.connect().unwrap();
+        let user = "ACL SETUSER reader on nopass ~text +@all -@write";
+        assert_eq!(client.run(user).unwrap(), Value::ok());
+        client.run("CONFIG RESETSTAT").unwrap();
+        let mut replies = Vec::new();
+        for lines in lines.chunks(length) {
+            let requests: Vec<_> = lines.iter().flat_map(|line| encoded(line)).collect();
+            client.send(&requests).unwrap();
+            replies.extend(lines.iter().map(|_| client.read().unwrap()));
+        }
+        (replies, counts(&mut client))
+    });
+    for (at, (one, other)) in alone.0.iter().zip(&pipelined.0).enumerate() {
+        assert_eq!(one, other, "request {at}: {}", lines[at]);
+    }
+    assert!(alone.1.len() > 30, "{:?}", alone.1);
+    assert_eq!(alone.1, pipelined.1);
+}
+
+#[test]
+fn more_clients_than_one_round_takes_each_get_their_own_replies() {
+    let server = bailiwick();
+    let mut clients: Vec<_> = (0..300).map(|_| server.connect().unwrap()).collect();
+    for round in 1..=20 {
+        for (number, client) in clients.iter_mut().enumerate() {
+            let line = format!("INCRBY {number} {number}");
+            client.send(&encoded(&line)).unwrap();
+        }
+        for (number, client) in clients.iter_mut().enumerate() {
+            let sum = client.read().unwrap().as_integer();
+            assert_eq!(sum, Some(round * number as i64));
+        }
+        // New connections get the tickets of closed ones.
+        clients[round as usize] = server.connect().unwrap();
+    }
+}
+
+#[test]
+fn a_client_that_does_not_read_loses_no_reply_and_holds_nobody_up() {
+    const REPLIES: usize = 1000;
+    let server = bailiwick();
+    let (mut slow, mut other) = (server.connect().unwrap(), server.connect().unwrap());
+    let value: Vec<u8> = (0..50_000).map(|at| (at % 251) as u8).collect();
+    other.call([&b"SET"[..], b"k", &value]).unwrap();
+    // Each reply is small enough for the thread to send it; together they fill any socket.
+    for _ in 0..REPLIES {
+        slow.send(&encoded("GET k")).unwrap();
+        assert_eq!(other.run("EXISTS k").unwrap().as_integer(), Some(1));
+    }
+    slow.send(&encoded("INCR last")).unwrap();
+    other.run("PING").unwrap();
+    // The requests that arrived while the socket was full need no further one to be run.
+    for _ in 0..REPLIES {
+        assert_eq!(slow.read().unwrap(), Value::bytes(&value));
+    }
+    assert_eq!(slow.read().unwrap().as_integer(), Some(1));
+}
+
+#[test]
+fn writes_without_replies_share_their_log_entries() {
+    let server = bailiwick();
+    let mut client = server.connect().unwrap();
+    let entries = |client: &mut Client| -> u64 {
+        let info = client.run("INFO everything").unwrap().text();
+        let mut counts = info.lines();
+        let count = counts.find_map(|line| line.strip_prefix("log_entries_appended:"));
+        count.unwrap().parse().unwrap()
+    };
+    let before = entries(&mut client);
+    let silent = ["GET n", "GET n", "INCR n", "LPOP n", "GET n"].repeat(100);
+    let end = ["CLIENT REPLY ON", "CLIENT REPLY SKIP", "INCR n", "INCR n"];
+    let lines = [&["CLIENT REPLY OFF"][..], &silent, &end].concat();
+    let requests: Vec<_> = lines.iter().flat_map(|line| encoded(line)).collect();
+    client.send(&requests).unwrap();
+    assert_eq!(client.read().unwrap(), Value::ok());
+    assert_eq!(client.read().unwrap().as_integer(), Some(102));
+    let appended = entries(&mut client) - before;
+    assert!(appended < 10, "{appended} entries");
+}
+
+#[test]
+fn a_client_that_is_sending_a_request_slowly_is_not_idle() {
+    let launch = Launch::unsynced().unwrap().args(["--timeout", "2"]);
+    let server = launch.start().unwrap();
+    let mut client = server.connect().unwrap();
+    for byte in encoded("ECHO slowly") {
+        client.send(&[byte]).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(150));
+    }
+    assert_eq!(client.read().unwrap(), Value::bytes("slowly"));
+}
+
+#[test]
+fn an_idle_connection_ends_whichever_side_closes_it() {
+    let server = bailiwick();
+    let [mut killed, mut gone, mut admin] = [(); 3].map(|()| server.connect().unwrap());
+    gone.run("PING").unwrap();
+    drop(gone);
+    let id = killed.run("CLIENT ID").unwrap().as_integer().unwrap();
+    let count = admin.run(&format!("CLIENT KILL ID {id}")).unwrap();
+    assert_eq!(count.as_integer(), Some(1));
+    assert_eq!(killed.read_to_end().unwrap(), b"");
+    let is_alone = || admin.run("CLIENT LIST").unwrap().text().lines().count() == 1;
+    wait_until("only one client is left", is_alone).unwrap();
+}
+
+#[test]
+fn a_message_comes_before_the_reply_to_a_request_that_was_sent_after_it() {
+    let launch = Launch::unsynced().unwrap().args(["--threads", "2"]);
+    let server = launch.start().unwrap();
+    let mut listener = server.connect().unwrap();
+    listener.run("SUBSCRIBE news").unwrap();
+    let mut publishers: Vec<_> = (0..8).map(|_| server.connect().unwrap()).collect();
+    for round in 0..1000 {
+        publishers[round % 8].run("PUBLISH news text").unwrap();
+        let first = listener.run("PING").unwrap();
+        assert_eq!(first.list()[0], Value::bytes("message"), "round {round}");
+        assert_eq!(listener.read().unwrap().list()[0], Value::bytes("pong"));
+    }
+}
