@@ -37,9 +37,8 @@ impl Connection {
             }
             NodeCommand::Wait | NodeCommand::Waitaof => self.count_copies(which, args, out),
             _ => {
-                let node = self.guard.worker.node.clone();
                 let mut context = NodeContext {
-                    node: &node,
+                    node: &self.guard.worker.node,
                     session: &mut self.session,
                     command,
                     args,
