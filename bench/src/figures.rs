@@ -24,7 +24,7 @@ use crate::node_program::NodeProgram;
 use crate::report::Machine;
 use crate::rounds::ROUNDS;
 
-/// The lengths are chosen so that seven rounds of all take about 12 minutes on two cores.
+/// The lengths are chosen so that seven rounds of all take about 11 minutes on two cores.
 const SECTIONS: [Section; 6] = [
     Section {
         name: "redis",
