@@ -312,7 +312,7 @@ fn refusal(error: &WalError) -> CommandError {
 pub(crate) fn deliver(proposals: &mut Vec<Box<Proposal>>) {
     while let Some(mailbox) = proposals.first().map(|first| first.mailbox.clone()) {
         let is_its = |proposal: &mut Box<Proposal>| Arc::ptr_eq(&proposal.mailbox, &mailbox);
-        if mailbox.put_all(proposals.extract_if(.., is_its)) {
+        if mailbox.put(proposals.extract_if(.., is_its)) {
             mailbox.wake();
         }
     }

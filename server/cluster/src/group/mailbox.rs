@@ -29,16 +29,11 @@ struct MailboxState {
 }
 
 impl Mailbox {
-    /// Adds an answered proposal without waking the reader; true if the reader must be woken.
-    pub fn put(&self, proposal: Box<Proposal>) -> bool {
-        self.put_all(std::iter::once(proposal))
-    }
-
-    /// Like [`Mailbox::put`], for several proposals.
+    /// Adds answered proposals without waking the reader; true if the reader must be woken.
     ///
     /// Every answer passes through here, so this is where it is checked that each request has its
     /// reply.
-    pub fn put_all(&self, proposals: impl Iterator<Item = Box<Proposal>>) -> bool {
+    pub fn put(&self, proposals: impl Iterator<Item = Box<Proposal>>) -> bool {
         let mut inner = self.inner.lock();
         let was_empty = inner.answered.is_empty();
         inner
