@@ -107,4 +107,13 @@ mod tests {
         }
         assert_eq!(peek_arguments(b"GET k\r\n").count(), 0);
     }
+
+    proptest::proptest! {
+        /// Clients are peeked at before they have authenticated.
+        #[test]
+        fn peeking_stays_within_any_bytes(text in "([*$]?-?[0-9]{0,11}(\r\n|\r)?[a-z]{0,3}){0,8}") {
+            let seen: usize = peek_arguments(text.as_bytes()).map(<[u8]>::len).sum();
+            proptest::prop_assert!(seen <= text.len());
+        }
+    }
 }

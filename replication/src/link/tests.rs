@@ -174,6 +174,13 @@ fn node(id: u64) -> Node {
     node_with(config(id, 1))
 }
 
+/// A node that reconnects quickly.
+fn impatient(id: u64) -> Node {
+    let mut config = config(id, 1);
+    config.limits.backoff_max = Duration::from_millis(40);
+    node_with(config)
+}
+
 fn peer(id: u64, address: SocketAddr) -> Peer {
     Peer {
         node: NodeId(id),
@@ -270,11 +277,6 @@ fn frames_arrive_in_order_among_three_nodes() {
 
 #[test]
 fn no_frame_is_doubled_or_crosses_a_cut_under_load() {
-    let impatient = |id| {
-        let mut config = config(id, 1);
-        config.limits.backoff_max = Duration::from_millis(40);
-        node_with(config)
-    };
     let (a, b) = (impatient(1), impatient(2));
     introduce(&[&a, &b]);
     let done = Arc::new(AtomicBool::new(false));

@@ -43,11 +43,6 @@ fn frames_keep_their_order_whichever_thread_writes_them_and_however_full_the_soc
 
 #[test]
 fn no_frame_that_is_written_directly_is_lost_in_a_session_or_crosses_a_cut() {
-    let impatient = |id| {
-        let mut config = config(id, 1);
-        config.limits.backoff_max = Duration::from_millis(40);
-        node_with(config)
-    };
     let (a, b) = (impatient(1), impatient(2));
     introduce(&[&a, &b]);
     for cut in 0..30 {
