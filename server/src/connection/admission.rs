@@ -1,5 +1,5 @@
 //! Admission of requests that need a check before they run: those of a client that is not
-//! authenticated, is in MULTI, only listens or has its replies off; and all requests while the node
+//! authenticated, is in MULTI, only listens or skips a reply; and all requests while the node
 //! is loading, paused or monitored, or runs a long script.
 //!
 //! A request is admitted, answered here (refused or queued), or held up by a pause.
