@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use bailiwick_replication::ConfigurationId;
 use parking_lot::{Condvar, Mutex};
 
-use super::clock::{FAR_MS, boot_ns, clock_ms};
+use super::clock::{FAR_MS, both_clocks};
 use super::commit::Committer;
 use super::{Proposal, Shared};
 
@@ -33,7 +33,7 @@ pub(super) struct Alone {
 impl Shared {
     /// The group's time now, which follows the node's clock.
     pub(super) fn own_time_ms(&self) -> i64 {
-        let (now, clock_ms) = (boot_ns(), clock_ms());
+        let (now, clock_ms) = both_clocks();
         let leap_ms = self.clock.follow(clock_ms * 1000, now);
         if leap_ms >= FAR_MS {
             tracing::warn!(
@@ -47,8 +47,8 @@ impl Shared {
 
     /// Starts the group's clock, no earlier than the time in the log.
     pub(super) fn begin_own_time(&self) {
-        let now = boot_ns();
-        self.clock.follow(clock_ms() * 1000, now);
+        let (now, clock_ms) = both_clocks();
+        self.clock.follow(clock_ms * 1000, now);
         self.clock.raise(self.state.read().time_ms, now);
     }
 }

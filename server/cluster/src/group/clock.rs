@@ -51,6 +51,14 @@ pub fn boot_ns() -> u64 {
     time.tv_sec as u64 * 1_000_000_000 + time.tv_nsec as u64
 }
 
+/// Returns [`boot_ns`] and [`clock_ms`]. The wall clock is read first: after a pause of the process
+/// between the two it then seems behind for a moment, and not ahead, which would make time jump.
+#[must_use]
+pub(super) fn both_clocks() -> (u64, i64) {
+    let clock_ms = clock_ms();
+    (boot_ns(), clock_ms)
+}
+
 /// The time of a group, as this node keeps it. All methods take a reading of [`boot_ns`].
 #[derive(Debug, Default)]
 pub struct GroupClock {

@@ -19,7 +19,7 @@ use bailiwick_state_machine::commands::observe_scripts;
 use bailiwick_state_machine::state::{is_seal, may_bind_groups};
 
 use super::checkpointer::Checkpoints;
-use super::clock::{boot_ns, clock_ms};
+use super::clock::{boot_ns, both_clocks, clock_ms};
 use super::commit::deliver;
 use super::inbox::{Event, Inbox};
 use super::member::Member;
@@ -126,7 +126,7 @@ impl Runtime {
 
     /// Runs one turn; true if something was written.
     fn turn(&mut self, proposals: &mut Vec<Box<Proposal>>, events: &mut Vec<Event>) -> bool {
-        let now = boot_ns();
+        let (now, clock_ms) = both_clocks();
         for event in events.drain(..) {
             self.handle(event, now);
         }
@@ -137,7 +137,7 @@ impl Runtime {
             self.begin_anew(contradiction);
         }
         self.look_for_room();
-        self.member.advance(now, clock_ms());
+        self.member.advance(now, clock_ms);
         self.need_links(now);
         let work = self.member.ready(now);
         self.trace(work.write.as_ref(), now);
