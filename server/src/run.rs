@@ -196,7 +196,7 @@ impl Running {
         if let Err(error) = running.load(data, membership, &now) {
             // Other nodes in this process go on, so nothing of this node may stay behind.
             running.node.order_shutdown(Shutdown::NoSave);
-            running.wait();
+            running.stop();
             return Err(error);
         }
         Ok(running)
@@ -233,6 +233,11 @@ impl Running {
 
     /// Waits until the node is told to stop, and shuts it down in order.
     pub fn wait(self) {
+        self.stop();
+        tracing::info!("stopped; everything that was acknowledged is on disk");
+    }
+
+    fn stop(self) {
         for worker in self.workers {
             // A worker that panicked has aborted the process.
             let _ = worker.join();
@@ -535,5 +540,4 @@ fn finish(node: &Node) {
     if let Some(host) = node.core.host() {
         host.close();
     }
-    tracing::info!("stopped; everything that was acknowledged is on disk");
 }
