@@ -37,7 +37,7 @@ use super::sync_times::SyncTimes;
 use crate::sys;
 
 /// Size of unsynced data from which on it is synced in the background.
-const SYNC_AHEAD_BYTES: u64 = 512 << 10;
+const SYNC_AHEAD_BYTES: u64 = 1 << 20;
 /// Small records are written over zeros, which are written in aligned pieces of this size.
 ///
 /// While syncs are frequent, that spares them the wait for the file system's own journal, which

@@ -12,11 +12,16 @@ pub const LOOK_AHEAD: usize = 16;
 /// Maximum length of a key to prefetch. Longer arguments are hardly ever keys, and hashing them
 /// twice costs more than it saves.
 const KEY_MAX_BYTES: usize = 256;
+/// A keyspace of this size stays in the cache anyway.
+const CACHED_BYTES: usize = 256 << 10;
 
 impl Keyspace {
     /// Prefetches the entries of up to [`LOOK_AHEAD`] keys, each given with its database.
     #[inline]
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = (usize, &'k [u8])>) {
+        if self.memory_bytes() <= CACHED_BYTES {
+            return;
+        }
         let keys = keys.filter(|(_, key)| key.len() <= KEY_MAX_BYTES);
         prefetch(
             keys.filter_map(|(database, key)| Some(self.table_of(database, key)?.locate(key))),

@@ -165,7 +165,7 @@ impl Table {
 
     /// Returns the hash of `key` in this table.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         KeyHash::of(key, self.seed)
     }

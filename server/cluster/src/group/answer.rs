@@ -3,6 +3,7 @@
 //! Used where the requests themselves are at hand: by the commit thread of a group of one, and by a
 //! member of a larger group when it applies an entry with a proposal of its own clients.
 
+use std::ops::Range;
 use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder, Protocol, Requests};
@@ -183,11 +184,21 @@ fn answer(
     proposal.ran_here = true;
     let (asked, mut answers) = apart(proposal);
     answers.clock = carried.clock;
-    for (at, item) in (first..).zip(&asked.items[first..]) {
-        if at % LOOK_AHEAD == 1 {
+    // The key of the first item was prefetched with those of other proposals.
+    let (mut at, mut prefetched) = (first, first + 1);
+    while let Some(item) = asked.items.get(at) {
+        if at >= prefetched {
             let items = asked.items[at..].iter().take(LOOK_AHEAD);
             let keys = items.filter_map(|item| item.likely_key(asked.requests, asked.buffer));
             applier.keyspace().prefetch(keys);
+            prefetched = at + LOOK_AHEAD;
+        }
+        if at > first {
+            let count = answers.repeat(applier, &asked, at..prefetched, refusals);
+            at += count;
+            if count > 0 {
+                continue;
+            }
         }
         answers.item = at;
         match item {
@@ -236,6 +247,7 @@ fn answer(
         }
         applier.serve();
         answers.end_item();
+        at += 1;
     }
     answers.stop_timing();
     carried.clock = answers.clock;
@@ -379,6 +391,47 @@ impl Answers<'_> {
         if outcome.is_err() {
             self.note(command, start, outcome);
         }
+    }
+
+    /// Runs those of `items` that repeat the writing command before them, by a short cut. Returns
+    /// their number, which may be less than there are.
+    #[inline]
+    fn repeat(
+        &mut self,
+        applier: &mut Applier<'_>,
+        asked: &ProposalRequests<'_>,
+        items: Range<usize>,
+        refusals: &Refusals,
+    ) -> usize {
+        let (Some((timing, _)), Item::Command { database, .. }) =
+            (&mut self.running, &asked.items[items.start])
+        else {
+            return 0;
+        };
+        let (repeated, first_database) = (timing.command, *database);
+        if self.ends.is_some() || refusals.of(repeated).is_some() {
+            return 0;
+        }
+        let items = asked.items[items.start..].iter().take(items.len());
+        let calls = items.map_while(|item| match item {
+            Item::Command {
+                request,
+                database,
+                command,
+            } if command.id() == repeated.id() && *database == first_database => {
+                Some(asked.args(*request))
+            }
+            _ => None,
+        });
+        let what = (&*repeated, first_database);
+        let (count, outcome) = applier.repeat(what, calls, self.protocol, self.out);
+        if count > 0 {
+            timing.calls += count as u64;
+            *self.answered += count;
+            self.failures.extend(outcome.err().map(|it| (repeated, it)));
+            applier.serve();
+        }
+        count
     }
 
     /// Runs a script unless it takes too long; then it is not counted either.

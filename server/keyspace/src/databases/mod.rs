@@ -273,14 +273,19 @@ impl Keyspace {
         times.flatten().min()
     }
 
-    /// Removes `key` if it has expired, and returns its entry for inspection.
+    /// Whether anything in the table of `key` has expired. Mostly not, and this is cheaper to check
+    /// than the key itself.
+    #[must_use]
     #[inline(always)]
-    pub fn remove_if_expired(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<Entry> {
-        let table = self.table_of(database, key)?;
-        // Most tables have nothing that has expired, which is cheaper to check.
+    pub fn may_have_expired(&self, database: usize, key: &[u8], now_ms: i64) -> bool {
         let is_due = |next_ms: Option<i64>| next_ms.is_some_and(|at_ms| at_ms < now_ms);
-        let may_be = is_due(table.next_expiry_ms()) || is_due(table.next_field_expiry_ms());
-        if !may_be || self.ignores_expiry || !table.get(key)?.is_expired(now_ms) {
+        let table = self.table_of(database, key);
+        table.is_some_and(|it| is_due(it.next_expiry_ms()) || is_due(it.next_field_expiry_ms()))
+    }
+
+    /// Removes `key` if it has expired, and returns its entry for inspection.
+    pub fn remove_if_expired(&mut self, database: usize, key: &[u8], now_ms: i64) -> Option<Entry> {
+        if self.ignores_expiry || !self.entry(database, key)?.is_expired(now_ms) {
             return None;
         }
         self.remove(database, key)

@@ -201,6 +201,25 @@ impl Block {
         }
     }
 
+    /// Replaces an inline value by one of the same kind and length, and keeps the expiry. Returns
+    /// false if it is of another kind or length, or if the block is shared.
+    #[inline(always)]
+    pub(super) fn overwrite(&mut self, kind: u8, bytes: &[u8], stamp: Stamp) -> bool {
+        let shape = self.shape();
+        let is_alike = self.kind() == kind && usize::from(shape.value_len) == bytes.len();
+        if !is_alike || kind >= KIND_OBJECT || !self.is_unshared() {
+            return false;
+        }
+        // SAFETY: the block is unshared, so `bytes` is not in it, and has a value of this length.
+        unsafe {
+            let header = &mut *self.at::<Header>(0);
+            header.version = stamp.version;
+            *header.access.get_mut() = stamp.access;
+            ptr::copy_nonoverlapping(bytes.as_ptr(), self.at(shape.value_offset()), bytes.len());
+        }
+        true
+    }
+
     #[inline]
     pub(super) fn stamp(&self) -> Stamp {
         Stamp {

@@ -27,15 +27,20 @@ impl Entry {
         store(value, |stored| self.0.replace(stored, expires_at_ms, stamp));
     }
 
+    /// Replaces a short string by one of the same length, and keeps the expiry. Returns false if
+    /// that cannot be done in place.
+    #[inline(always)]
+    pub(crate) fn overwrite(&mut self, bytes: &[u8], stamp: Stamp) -> bool {
+        self.0.overwrite(KIND_STRING, bytes, stamp)
+    }
+
     /// Replaces the value by a number, and keeps the expiry.
     #[inline]
     pub(crate) fn set_number(&mut self, number: i64, stamp: Stamp) {
         let bytes = number.to_ne_bytes();
-        self.0.replace(
-            Stored::Inline(KIND_INT, &bytes),
-            self.expires_at_ms(),
-            stamp,
-        );
+        if !self.0.overwrite(KIND_INT, &bytes, stamp) {
+            self.replace(NewValue::Int(number), self.expires_at_ms(), stamp);
+        }
     }
 
     /// Edits the value, without effect on clones. If `change` returns true, the entry gets this

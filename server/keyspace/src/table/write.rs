@@ -10,8 +10,16 @@ impl Table {
         let index = self.segment_index(hash);
         let segment = Self::unshare(&mut self.segments[index]);
         if let Some(entry) = segment.get_mut(hash, key) {
-            let before = (entry.memory_bytes(), entry.expires_at_ms());
-            let expires_at_ms = expiry.resolve(before.1);
+            let old_expiry_ms = entry.expires_at_ms();
+            let expires_at_ms = expiry.resolve(old_expiry_ms);
+            // Then neither the memory nor an index changes.
+            if let NewValue::String(bytes) = value
+                && expires_at_ms == old_expiry_ms
+                && entry.overwrite(bytes, stamp)
+            {
+                return false;
+            }
+            let before = (entry.memory_bytes(), old_expiry_ms);
             if entry.is_heavy() {
                 self.discarded.push(entry.clone());
             }

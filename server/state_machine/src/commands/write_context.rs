@@ -336,11 +336,17 @@ impl WriteContext<'_> {
     }
 
     /// Records that a key gets another value. Must be called before the change.
+    #[inline(always)]
     fn note_change(&self, database: usize, key: &[u8], expires: bool) {
         if self.counters.key_changes.is_on() {
-            let is_new = self.keyspace.entry(database, key).is_none();
-            self.note(database, key, ChangeKind::Changed { is_new, expires });
+            self.record_change(database, key, expires);
         }
+    }
+
+    #[inline(never)]
+    fn record_change(&self, database: usize, key: &[u8], expires: bool) {
+        let is_new = self.keyspace.entry(database, key).is_none();
+        self.note(database, key, ChangeKind::Changed { is_new, expires });
     }
 
     /// Returns the layout of values in the keyspace.
@@ -367,7 +373,15 @@ impl WriteContext<'_> {
         next_random(&mut self.random)
     }
 
+    #[inline(always)]
     fn drop_if_expired(&mut self, database: usize, key: &[u8]) {
+        if self.keyspace.may_have_expired(database, key, self.now_ms) {
+            self.remove_if_expired(database, key);
+        }
+    }
+
+    #[inline(never)]
+    fn remove_if_expired(&mut self, database: usize, key: &[u8]) {
         // An expired key must not pass on its expiry to the new one, and WATCH must see a creation
         // rather than a change.
         if let Some(entry) = self.keyspace.remove_if_expired(database, key, self.now_ms) {

@@ -21,6 +21,7 @@ mod handoff;
 mod origins;
 mod outlet;
 mod proxied;
+mod repeated;
 mod replay;
 mod serve;
 mod suspend;
@@ -134,6 +135,12 @@ fn empty_keyspace(databases: usize, seed: u64, authority: &Authority) -> Keyspac
         }
     }
     keyspace
+}
+
+/// Returns the start of the random sequence of the `ordinal`-th writing command of an entry.
+#[inline]
+fn random_of(seed: u64, ordinal: u64) -> u64 {
+    seed ^ ordinal.wrapping_mul(0xa076_1d64_78bd_642f)
 }
 
 /// Writes an error in place of the reply that begins at `start`.
@@ -650,7 +657,7 @@ impl Applier<'_> {
             database,
             now_ms: self.head.time_ms,
             level: self.head.level,
-            random: self.head.seed ^ self.ordinal.wrapping_mul(0xa076_1d64_78bd_642f),
+            random: random_of(self.head.seed, self.ordinal),
             clock: self.clock,
             counters: self.counters,
             waiters: &mut self.state.waiters,

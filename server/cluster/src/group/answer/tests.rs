@@ -200,6 +200,51 @@ proptest! {
     }
 }
 
+/// Calls of one command take a short cut on the proposer, and none on a reader of the log.
+#[test]
+fn repeated_commands_do_what_single_ones_do() {
+    let keys = ["here:s", "here:s", "here:n", "held:s", "here:s", "gone:s"];
+    let runs = ["SADD @ #", "INCR @", "SPOP @", "SET @ #", "SET @ x#"].map(|command| {
+        let line = |n: usize| {
+            command
+                .replace('@', keys[n % 6])
+                .replace('#', &n.to_string())
+        };
+        (0..if command == "SPOP @" { 20 } else { 50 })
+            .map(line)
+            .collect::<Vec<_>>()
+    });
+    for is_fenced in [false, true] {
+        let (mut proposer, mut reader) = (state(is_fenced), state(is_fenced));
+        let mut single = state(is_fenced);
+        let run = |state: &mut State, lines: &[String]| {
+            let Proposal {
+                items,
+                buffer,
+                requests,
+                ..
+            } = *proposal_of(lines);
+            propose(state, items, (buffer, requests))
+        };
+        for lines in &runs {
+            let (proposal, entry) = run(&mut proposer, lines);
+            replay(&mut reader, &entry);
+            assert_eq!(content(&proposer), content(&reader), "{}", lines[0]);
+            let singly: Vec<_> = lines
+                .chunks(1)
+                .map(|line| run(&mut single, line).0)
+                .collect();
+            let failed = singly.iter().map(|it| it.failures.len()).sum();
+            let unserved = (0..lines.len()).filter(|at| !singly[*at].unserved.is_empty());
+            assert_eq!(
+                (proposal.answered, proposal.failures.len()),
+                (lines.len(), failed)
+            );
+            assert!(proposal.unserved.iter().map(|it| it.item).eq(unserved));
+        }
+    }
+}
+
 #[test]
 fn one_step_that_has_strayed_keeps_the_whole_transaction_from_running() {
     let mut state = state(true);
@@ -242,9 +287,18 @@ const WITH_SCRIPTS: &[&str] = &[
 ];
 
 fn pipeline(lines: &[usize]) -> Box<Proposal> {
+    proposal_of(
+        &lines
+            .iter()
+            .map(|line| WITH_SCRIPTS[*line])
+            .collect::<Vec<_>>(),
+    )
+}
+
+fn proposal_of(lines: &[impl AsRef<str>]) -> Box<Proposal> {
     let mut proposal = Proposal::new(Arc::new(Mailbox::default()), 0);
     for (request, line) in lines.iter().enumerate() {
-        let (buffer, requests) = parse(WITH_SCRIPTS[*line]);
+        let (buffer, requests) = parse(line.as_ref());
         let args = requests.args(0, &buffer);
         proposal.requests.push(&mut proposal.buffer, args.iter());
         let command = lookup(args).expect("known");
