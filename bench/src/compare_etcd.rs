@@ -6,6 +6,8 @@
 //! within rounds; the processor time is that of all three processes, while that of the
 //! load generator is shown but not counted.
 //!
+//! For SET there is also the floor: two bare processes that do nothing but sync a majority.
+//!
 //! How it fails: a refusal, a read that finds nothing, a leader that changes under way, or a
 //! server that ends stops the comparison.
 
@@ -26,6 +28,7 @@ use crate::report::{Machine, Table, figure, times};
 use crate::requests::{KeyOrder, Mix, Shape};
 use crate::rounds::{Contender, ROUNDS, Runs, Versions, in_turn};
 use crate::schedule::Stop;
+use crate::servers::Server;
 use crate::stats::Figures;
 use crate::timed::figures;
 
@@ -132,7 +135,7 @@ pub(crate) fn measure(args: &CompareEtcdArgs) -> Result<Findings> {
         rows: rows(args),
     };
     for round in 1..=args.rounds {
-        for start in in_turn([System::etcd, System::bailiwick], round) {
+        for start in in_turn([System::etcd, System::floor, System::bailiwick], round) {
             let system = start(args)?;
             let outcome = measure_round(args, &system, round, &mut comparison);
             outcome.map_err(|error| system.explain(error))?;
@@ -158,12 +161,15 @@ fn measure_round(
     comparison: &mut Comparison,
 ) -> Result<()> {
     let who = system.contender();
-    comparison.versions.insert(who, system.version()?);
+    if let Some(version) = system.version()? {
+        comparison.versions.insert(who, version);
+    }
     let fill = shape(args, Mix::Set, KeyOrder::Sequential, 1);
     system
         .connect(args, FILL_CLIENTS, fill)?
         .run(&Stop::Requests(args.keys))?;
-    for row in &mut comparison.rows {
+    let takes_part = |row: &&mut Row| who != Contender::Floor || row.test == Test::Set;
+    for row in comparison.rows.iter_mut().filter(takes_part) {
         let figures = measure_run(args, system, row.test, row.clients, round as u64)?;
         eprintln!(
             "{round}/{} {} {} clients {}: {:.0}/s, {:.1} us of processor per operation",
@@ -219,12 +225,20 @@ fn shape(args: &CompareEtcdArgs, mix: Mix, order: KeyOrder, seed: u64) -> Shape 
 /// One running system.
 enum System {
     Etcd(Members),
+    Floor { leader: Server, follower: Server },
     Bailiwick { cluster: Cluster, leader: usize },
 }
 
 impl System {
     fn etcd(args: &CompareEtcdArgs) -> Result<Self> {
         Members::start(&args.etcd.etcd, || args.node.disk_dir()).map(Self::Etcd)
+    }
+
+    fn floor(args: &CompareEtcdArgs) -> Result<Self> {
+        let dir = args.node.parent_dir();
+        let follower = Server::start_logging_floor(&dir, None)?;
+        let leader = Server::start_logging_floor(&dir, Some(&follower))?;
+        Ok(Self::Floor { leader, follower })
     }
 
     fn bailiwick(args: &CompareEtcdArgs) -> Result<Self> {
@@ -236,40 +250,43 @@ impl System {
     fn contender(&self) -> Contender {
         match self {
             Self::Etcd(_) => Contender::Etcd,
+            Self::Floor { .. } => Contender::Floor,
             Self::Bailiwick { .. } => Contender::Bailiwick,
         }
     }
 
-    fn version(&self) -> Result<String> {
-        match self {
-            Self::Etcd(members) => Ok(members.version().to_owned()),
-            Self::Bailiwick { cluster, .. } => cluster.version(),
-        }
+    fn version(&self) -> Result<Option<String>> {
+        Ok(match self {
+            Self::Etcd(members) => Some(members.version().to_owned()),
+            Self::Floor { .. } => None,
+            Self::Bailiwick { cluster, .. } => Some(cluster.version()?),
+        })
     }
 
     fn connect(&self, args: &CompareEtcdArgs, clients: usize, shape: Shape) -> Result<Load> {
-        match self {
+        let address = match self {
             Self::Etcd(members) => {
-                EtcdLoad::connect(members.leader(), args.etcd_connections, clients, shape)
-                    .map(|load| Load::Etcd(Box::new(load)))
+                return EtcdLoad::connect(members.leader(), args.etcd_connections, clients, shape)
+                    .map(|load| Load::Etcd(Box::new(load)));
             }
-            Self::Bailiwick { cluster, leader } => {
-                let (pipeline, rate) = (1, None);
-                let spec = LoadSpec {
-                    address: cluster.address(*leader),
-                    clients,
-                    pipeline,
-                    rate,
-                    shape,
-                };
-                Generator::connect(spec).map(|load| Load::Bailiwick(Box::new(load)))
-            }
-        }
+            Self::Floor { leader, .. } => leader.address(),
+            Self::Bailiwick { cluster, leader } => cluster.address(*leader),
+        };
+        let (pipeline, rate) = (1, None);
+        let spec = LoadSpec {
+            address,
+            clients,
+            pipeline,
+            rate,
+            shape,
+        };
+        Generator::connect(spec).map(|load| Load::Resp(Box::new(load)))
     }
 
     fn clocks(&self) -> Result<Vec<ProcessClock>> {
         match self {
             Self::Etcd(members) => members.clocks(),
+            Self::Floor { leader, follower } => Ok(vec![leader.clock()?, follower.clock()?]),
             Self::Bailiwick { cluster, .. } => cluster.clocks(),
         }
     }
@@ -277,6 +294,7 @@ impl System {
     fn check_leader(&self) -> Result<()> {
         match self {
             Self::Etcd(members) => members.check_leader(),
+            Self::Floor { .. } => Ok(()),
             Self::Bailiwick { cluster, leader } => {
                 let now = cluster.view(*leader)?.leader;
                 ensure!(now == Some(*leader), "bailiwick has changed its leader");
@@ -288,6 +306,7 @@ impl System {
     fn explain(&self, error: anyhow::Error) -> anyhow::Error {
         match self {
             Self::Etcd(members) => members.explain(error),
+            Self::Floor { leader, .. } => leader.explain(error),
             Self::Bailiwick { cluster, .. } => cluster.explain(error),
         }
     }
@@ -296,14 +315,14 @@ impl System {
 /// Clients of one system.
 enum Load {
     Etcd(Box<EtcdLoad>),
-    Bailiwick(Box<Generator>),
+    Resp(Box<Generator>),
 }
 
 impl Load {
     fn run(&mut self, stop: &Stop) -> Result<LoadOutcome> {
         let outcome = match self {
             Self::Etcd(load) => load.run(stop),
-            Self::Bailiwick(load) => load.run(stop),
+            Self::Resp(load) => load.run(stop),
         }?;
         ensure!(
             outcome.operations > 0,
@@ -387,6 +406,16 @@ fn table(rows: &[Row]) -> Table {
                 ),
                 figure(figures.generator_cpu_ns_per_operation / 1e3, 1),
             ]);
+            cells.extend(goal::cells(&[]));
+            table.row(cells);
+        }
+        let (floor, etcd) = (row.runs.of(Contender::Floor), row.runs.of(Contender::Etcd));
+        if !floor.is_empty() {
+            let ratio = Figures::median_ratio(floor, etcd);
+            let mut cells = row.names("floor/etcd");
+            cells.extend([ratio.operations_per_s, ratio.p50_us, ratio.p99_us].map(times));
+            let cpu = times(ratio.server_cpu_ns_per_operation);
+            cells.extend([cpu, String::new(), String::new()]);
             cells.extend(goal::cells(&[]));
             table.row(cells);
         }

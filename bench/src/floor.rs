@@ -4,18 +4,25 @@
 //! bulk string and everything else with `+OK`; it has no keys, no clock and no counters. It is a
 //! process of its own so that its processor time can be read like that of any server.
 //!
+//! With a [`Log`], replies wait until the requests are on disk. An entry is made when every client
+//! has sent a request, which takes the fewest syncs.
+//!
 //! How it fails: a connection that breaks or sends no RESP is closed, and the others go on.
 
+mod log;
 mod scanner;
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token};
 
+use self::log::Log;
 use self::scanner::{Request, Scanner};
 use crate::interrupt;
 use crate::requests::MAX_VALUE_BYTES;
@@ -23,6 +30,8 @@ use crate::requests::MAX_VALUE_BYTES;
 const LISTENER: Token = Token(usize::MAX);
 const READ_BUFFER_BYTES: usize = 256 * 1024;
 const EVENTS_PER_POLL: usize = 1024;
+/// Time without a request after which an entry waits for no further client.
+const GATHER: Duration = Duration::from_millis(1);
 
 /// The arguments of `floor`.
 #[derive(Debug, clap::Args)]
@@ -33,6 +42,12 @@ pub(crate) struct FloorArgs {
     /// Length of the value that a GET is answered with
     #[arg(long, default_value_t = 64)]
     value_bytes: usize,
+    /// Create this file, and sync requests to it before they are answered
+    #[arg(long, value_name = "FILE")]
+    log: Option<PathBuf>,
+    /// Also wait until the floor on this port has them in its log
+    #[arg(long, value_name = "PORT", requires = "log")]
+    follower: Option<u16>,
 }
 
 /// The command that starts the floor.
@@ -55,6 +70,11 @@ pub(crate) fn run(args: &FloorArgs) -> Result<()> {
         args.value_bytes <= MAX_VALUE_BYTES,
         "a value has at most {MAX_VALUE_BYTES} bytes"
     );
+    let create = |path: &PathBuf| {
+        Log::create(path, args.follower)
+            .with_context(|| format!("cannot start the log {}", path.display()))
+    };
+    let mut log = args.log.as_ref().map(create).transpose()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     let mut listener =
         TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
@@ -66,8 +86,9 @@ pub(crate) fn run(args: &FloorArgs) -> Result<()> {
     let mut buffer = vec![0; READ_BUFFER_BYTES];
     let mut connections = Vec::new();
     let mut events = Events::with_capacity(EVENTS_PER_POLL);
+    let mut waiting = Vec::new();
     while interrupt::check().is_ok() {
-        match poll.poll(&mut events, None) {
+        match poll.poll(&mut events, (!waiting.is_empty()).then_some(GATHER)) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             outcome => outcome?,
         }
@@ -78,13 +99,34 @@ pub(crate) fn run(args: &FloorArgs) -> Result<()> {
             }
             let slot = &mut connections[event.token().0];
             let Some(connection) = slot else { continue };
-            let served = connection.serve(&mut buffer, &bulk, event.is_read_closed());
-            if served.is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
-                *slot = None;
+            let (was_idle, entry) = (
+                connection.out.is_empty(),
+                log.as_mut().map(|it| &mut it.entry),
+            );
+            let served = connection.serve((&mut buffer, &bulk), event.is_read_closed(), entry);
+            if log.is_some() && was_idle && !connection.out.is_empty() {
+                waiting.push(event.token().0);
+            }
+            close_if_failed(slot, served);
+        }
+        if let Some(log) = log.as_mut().filter(|_| !waiting.is_empty())
+            && (events.is_empty() || waiting.len() >= connections.iter().flatten().count())
+        {
+            log.commit().context("cannot write the log")?;
+            for index in waiting.drain(..) {
+                let slot = &mut connections[index];
+                // A client that does not read its replies is closed.
+                slot.take_if(|connection| connection.flush().is_err());
             }
         }
     }
     Ok(())
+}
+
+fn close_if_failed(slot: &mut Option<Connection>, served: io::Result<()>) {
+    if served.is_err_and(|error| error.kind() != ErrorKind::WouldBlock) {
+        *slot = None;
+    }
 }
 
 fn accept(
@@ -118,7 +160,7 @@ fn accept(
 
 /// One client.
 ///
-/// Invariant: `written <= out.len()`, and `out` holds the replies to one read at most.
+/// Invariant: `written <= out.len()`. Without a log, `out` holds the replies to one read at most.
 struct Connection {
     stream: TcpStream,
     scanner: Scanner,
@@ -127,9 +169,17 @@ struct Connection {
 }
 
 impl Connection {
-    /// Answers what has come. Any error but `WouldBlock` ends the connection.
-    fn serve(&mut self, buffer: &mut [u8], bulk: &[u8], is_closing: bool) -> io::Result<()> {
-        self.flush()?;
+    /// Answers what has come; or adds it to a log's `entry`, and keeps the replies. Any error but
+    /// `WouldBlock` ends the connection.
+    fn serve(
+        &mut self,
+        (buffer, bulk): (&mut [u8], &[u8]),
+        is_closing: bool,
+        mut entry: Option<&mut Vec<u8>>,
+    ) -> io::Result<()> {
+        if entry.is_none() {
+            self.flush()?;
+        }
         loop {
             let length = self.stream.read(buffer)?;
             if length == 0 {
@@ -140,7 +190,10 @@ impl Connection {
                     Request::Get => self.out.extend_from_slice(bulk),
                     Request::Other => self.out.extend_from_slice(b"+OK\r\n"),
                 })?;
-            self.flush()?;
+            match &mut entry {
+                Some(entry) => entry.extend_from_slice(&buffer[..length]),
+                None => self.flush()?,
+            }
             // A short read has emptied the socket, but no further event would tell of its end.
             if length < buffer.len() && !is_closing {
                 return Ok(());

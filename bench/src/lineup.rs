@@ -30,7 +30,7 @@ impl Lineup {
     /// Starts the peers and bailiwick. `peer` says what the program of `--redis` is.
     ///
     /// # Errors
-    /// If a server does not start, or Valkey is named twice.
+    /// If a server does not start, or Valkey is named twice or is not Valkey.
     pub(crate) fn start(
         programs: &Programs,
         peer: Contender,
@@ -43,9 +43,13 @@ impl Lineup {
         );
         let binaries = &programs.binaries;
         let start = |binaries: &Binaries, kind| Server::start_with(binaries, kind, class, tls);
-        let mut servers = vec![(peer, start(binaries, Kind::Redis)?)];
+        let mut first = start(binaries, Kind::Redis)?;
+        if peer == Contender::Valkey {
+            first = first.expect_valkey()?;
+        }
+        let mut servers = vec![(peer, first)];
         if let Some(path) = &programs.valkey {
-            let valkey = start(&binaries.with_peer(path), Kind::Redis)?;
+            let valkey = start(&binaries.with_peer(path), Kind::Redis)?.expect_valkey()?;
             servers.push((Contender::Valkey, valkey));
         }
         servers.push((Contender::Bailiwick, start(binaries, Kind::Bailiwick)?));

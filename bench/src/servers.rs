@@ -217,6 +217,35 @@ impl Server {
         )
     }
 
+    /// Starts a floor with a log in this directory, which also waits for a follower if it has one.
+    ///
+    /// # Errors
+    /// As `start`.
+    pub(crate) fn start_logging_floor(dir: &Path, follower: Option<&Server>) -> Result<Self> {
+        let command = |port, data: &Path| {
+            let mut command = floor::command(port, 0)?;
+            command.arg("--log").arg(data.join("log"));
+            if let Some(follower) = follower {
+                command.args(["--follower", &follower.address.port().to_string()]);
+            }
+            Ok(command)
+        };
+        Self::launch(Contender::Floor.name(), dir, None, command)
+    }
+
+    /// Checks that the server is Valkey, which also reports a version of Redis.
+    ///
+    /// # Errors
+    /// If it is another one.
+    pub(crate) fn expect_valkey(self) -> Result<Self> {
+        let version = Admin::connect(self.address)?.info("server", "valkey_version")?;
+        ensure!(
+            version.is_some(),
+            "the program given as Valkey reports no valkey_version; name a valkey-server"
+        );
+        Ok(self)
+    }
+
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
