@@ -25,6 +25,16 @@ const REQUESTS: &[&str] = &[
     "LPOP list",
     "BLPOP other 0.001",
     "SADD set a",
+    "SADD text a",
+    "ZADD scores 1 a",
+    "ZADD scores 2.0 a",
+    "ZADD scores nan a",
+    "ZPOPMIN scores",
+    "PING",
+    "ping hello",
+    "SET text ab",
+    "SET text cd PX 9999999",
+    "PERSIST text",
     "HGET set a",
     "DEL list set",
     "MGET text list",
@@ -67,8 +77,9 @@ fn counts(client: &mut Client) -> Vec<String> {
 #[test]
 fn a_pipeline_has_the_replies_and_counts_of_its_requests_one_by_one() {
     let mut random = fastrand::Rng::with_seed(1);
-    let lines: Vec<_> = (0..3000)
-        .map(|_| *random.choice(REQUESTS).unwrap())
+    // Runs of one command take short cuts of their own.
+    let lines: Vec<_> = (0..2000)
+        .flat_map(|_| [*random.choice(REQUESTS).unwrap()].repeat(1 << random.usize(..3)))
         .chain(["EXEC", "AUTH default any"])
         .collect();
     let [alone, pipelined] = [1, 40].map(|length| {
@@ -90,6 +101,55 @@ fn a_pipeline_has_the_replies_and_counts_of_its_requests_one_by_one() {
     }
     assert!(alone.1.len() > 30, "{:?}", alone.1);
     assert_eq!(alone.1, pipelined.1);
+}
+
+#[test]
+fn a_waiter_is_served_between_two_pushes_of_a_pipeline() {
+    let server = bailiwick();
+    let [mut waiter, mut client] = [(); 2].map(|()| server.connect().unwrap());
+    waiter.send(&encoded("BLPOP wanted 0")).unwrap();
+    let waits = || {
+        client
+            .run("INFO clients")
+            .unwrap()
+            .text()
+            .contains("blocked_clients:1")
+    };
+    wait_until("the client waits", waits).unwrap();
+    let lines = ["LPUSH other x", "LPUSH wanted a", "LPUSH wanted b"];
+    client.send(&lines.map(encoded).concat()).unwrap();
+    assert_eq!(
+        lines.map(|_| client.read().unwrap().as_integer()),
+        [Some(1); 3]
+    );
+    assert_eq!(waiter.read().unwrap().list()[1], Value::bytes("a"));
+}
+
+#[test]
+fn a_write_that_would_change_nothing_is_refused_like_any_other() {
+    let lines = ["SET text 1 NX", "SADD set a", "ZADD scores 1 a"];
+    let master = bailiwick();
+    let follow = format!("REPLICAOF 127.0.0.1 {}", master.port());
+    for (order, code) in [("CONFIG SET maxmemory 1", "OOM"), (&follow, "READONLY")] {
+        let server = bailiwick();
+        let mut client = server.connect().unwrap();
+        for line in lines {
+            master.connect().unwrap().run(line).unwrap();
+            client.run(line).unwrap();
+        }
+        assert_eq!(client.run(order).unwrap(), Value::ok());
+        let is_refusal = |reply: Value| format!("{reply:?}").contains(code);
+        let refuses = || is_refusal(client.run("INCR n").unwrap());
+        wait_until("writes are refused", refuses).unwrap();
+        for line in lines {
+            assert!(is_refusal(client.run(line).unwrap()), "{line}, {code}");
+            client
+                .send(&["GET text", line].map(encoded).concat())
+                .unwrap();
+            client.read().unwrap();
+            assert!(is_refusal(client.read().unwrap()), "GET and {line}, {code}");
+        }
+    }
 }
 
 #[test]

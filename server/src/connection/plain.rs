@@ -1,13 +1,14 @@
 //! The rest of a pipeline, as long as nothing has to be decided about its requests.
 //!
 //! Once [`Connection::step`] has locked a state for a read, or opened a proposal for a write, most
-//! of what it checks stays the same for the requests that follow. The two loops here take those
+//! of what it checks stays the same for the requests that follow. The loops here take those
 //! requests at a fraction of the cost, and leave the first that is different in any way to `step`.
 //!
 //! Invariant: they do with a request exactly what `step` would.
 
 use std::sync::atomic::Ordering;
 
+use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
@@ -22,7 +23,7 @@ impl Connection {
     /// not processed.
     #[inline(never)]
     pub(super) fn run_plain(
-        &self,
+        &mut self,
         run: &mut Run<'_>,
         proposal: &mut Proposal,
         next: usize,
@@ -33,6 +34,7 @@ impl Connection {
             return next;
         }
         let (reached, last) = match proposal.items.is_empty() {
+            true if is_ping(proposal, next) => self.ping_plain(run, proposal, next, out),
             true => self.read_plain(run, proposal, next, out),
             false => self.gather_plain(run, proposal, next),
         };
@@ -46,24 +48,61 @@ impl Connection {
     /// Continues a run of reads. Also returns the last command.
     #[inline]
     fn read_plain(
+        &mut self,
+        run: &mut Run<'_>,
+        proposal: &Proposal,
+        next: usize,
+        out: &mut Vec<u8>,
+    ) -> (usize, Option<CommandRef>) {
+        if self.session.reply_mode != ReplyMode::On {
+            return (next, None);
+        }
+        let routes = run.routes.as_ref();
+        let batch = (&proposal.requests, &*proposal.buffer);
+        let encoder = &mut Encoder::new(out, self.session.protocol);
+        let mut meter = self.meter.take();
+        let reached = run.reads.run_fast(
+            (self.session.database, batch, next),
+            encoder,
+            |group, args| self.plain_command(routes, group, args),
+            |command, error, out| self.note_failure(command, error, out),
+            |command, args, reply_bytes| {
+                if let Some(meter) = &mut meter {
+                    meter.count(routes, command, args, reply_bytes);
+                }
+            },
+        );
+        self.meter = meter;
+        reached
+    }
+
+    /// Answers a run of PINGs. Also returns the command, if there was one.
+    #[inline(never)]
+    fn ping_plain(
         &self,
         run: &mut Run<'_>,
         proposal: &Proposal,
         next: usize,
         out: &mut Vec<u8>,
     ) -> (usize, Option<CommandRef>) {
-        if self.meter.is_some() || self.session.reply_mode != ReplyMode::On {
+        let (worker, session) = (&self.guard.worker, &self.session);
+        let is_usual = session.reply_mode == ReplyMode::On
+            && session.user.is_free()
+            && !worker.node.attention.any()
+            && !worker.node.watches_fast.load(Ordering::Relaxed)
+            && !self.guard.client.push_queue.has_pending()
+            && !self.is_closing();
+        let Some(ping) = commands::find(b"ping").filter(|_| is_usual) else {
             return (next, None);
-        }
-        let routes = run.routes.as_ref();
-        let batch = (&proposal.requests, &*proposal.buffer);
-        let encoder = &mut Encoder::new(out, self.session.protocol);
-        run.reads.run_fast(
-            (self.session.database, batch, next),
-            encoder,
-            |group, args| self.plain_command(routes, group, args),
-            |command, error, out| self.note_failure(command, error, out),
-        )
+        };
+        run.reads.finish();
+        let began_ns = boot_ns();
+        let rest = next..proposal.requests.len();
+        let count = rest.take_while(|at| is_ping(proposal, *at)).count();
+        (0..count).for_each(|_| out.extend_from_slice(b"+PONG\r\n"));
+        let nanos = boot_ns() - began_ns;
+        worker.stats.ran(ping.id(), count as u64, nanos);
+        (next + count, Some(ping))
     }
 
     /// Adds requests to the open proposal. Also returns the last command.
@@ -113,4 +152,11 @@ impl Connection {
         };
         is_here.then_some(command)
     }
+}
+
+/// Whether the request at this index is a PING without a message.
+#[inline]
+fn is_ping(proposal: &Proposal, at: usize) -> bool {
+    let args = proposal.requests.args(at, &proposal.buffer);
+    args.len() == 1 && args.arg(0).eq_ignore_ascii_case(b"ping")
 }

@@ -18,10 +18,11 @@ use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Counters, Flag, Handler, Outcome, QUICK_STEPS, ReadContext,
+    CommandError, CommandRef, Counters, Flag, Handler, Noop, Outcome, QUICK_STEPS, ReadContext,
     ReadHandler, is_worth_trying, trial_of, within,
 };
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::upstream::FollowMode;
 use parking_lot::RwLockReadGuard;
 
 use super::{FLUSH_BYTES, Session};
@@ -49,6 +50,8 @@ struct View<'a> {
     state: RwLockReadGuard<'a, State>,
     clock: AccessClock,
     now_ms: i64,
+    /// False if writes may be refused, which includes those that would change nothing.
+    takes_writes: bool,
     counters: Counters,
     timer: Timer,
 }
@@ -106,21 +109,12 @@ impl<'a> Reads<'a> {
             Handler::Write(_) if !self.may_be_stale => {
                 let noop = command.noop(args)?;
                 let runs = self.may_run(id, &command, args);
-                let view = self.view.as_ref().filter(|_| runs)?;
-                let (keyspace, key) = (&view.state.keyspace, args.arg(1));
-                let entry = keyspace.entry(database, key);
-                if entry.is_some_and(|entry| entry.is_expired(view.now_ms)) {
-                    // An expired key is removed through the log.
-                    return None;
-                }
-                let is_noop = (noop.when)(entry, args);
-                if is_noop
-                    && self.touch
-                    && let Some(entry) = entry
-                {
-                    view.clock.touch(entry);
-                }
-                is_noop.then(|| noop.reply.handler())
+                let view = self.view.as_ref().filter(|it| runs && it.takes_writes)?;
+                let context = ReadContext {
+                    touch: self.touch,
+                    ..(view.state).read_context(database, view.now_ms, &view.clock, &view.counters)
+                };
+                noop_handler(&context, noop, args)
             }
             _ => None,
         }
@@ -218,8 +212,9 @@ impl<'a> Reads<'a> {
         Some(outcome)
     }
 
-    /// Runs the fast reads from the request at `next` on, under the lock that is held already, as
-    /// long as `admit` returns their commands. Errors are passed to `fail`, which writes them.
+    /// Runs fast reads, and fast writes that change nothing, from the request at `next` on, under
+    /// the lock that is held already, as long as `admit` returns their commands. Errors are passed
+    /// to `fail`, which writes them; `count` gets each request with the size of its reply.
     /// Returns the index of the first request that has not run, and the last command that has.
     #[inline(always)]
     pub(super) fn run_fast(
@@ -228,6 +223,7 @@ impl<'a> Reads<'a> {
         encoder: &mut Encoder<'_>,
         admit: impl Fn(GroupId, Args<'_>) -> Option<CommandRef>,
         fail: impl Fn(CommandRef, &CommandError, &mut Vec<u8>),
+        mut count: impl FnMut(CommandRef, Args<'_>, usize),
     ) -> (usize, Option<CommandRef>) {
         let mut last = None;
         let Some(view) = self.view.as_mut().filter(|_| !self.watches_fast) else {
@@ -243,21 +239,27 @@ impl<'a> Reads<'a> {
             let Some(command) = admit(group, args).filter(|it| it.has(Flag::Fast)) else {
                 break;
             };
-            let Handler::Read(handler) = command.handler else {
-                break;
-            };
             if state.not_served(&command, args).is_some() {
                 break;
             }
             if next >= self.prefetched {
                 self.prefetched = prefetch(state, (database, 1), (requests, buffer), next);
             }
+            let handler = match command.handler {
+                Handler::Read(handler) => Some(handler),
+                _ if self.may_be_stale || !view.takes_writes => None,
+                _ => (command.noop(args)).and_then(|noop| noop_handler(&context, noop, args)),
+            };
+            let Some(handler) = handler else {
+                break;
+            };
             view.timer.time(command, self.worker);
             let before = encoder.position();
             if let Err(error) = &handler(&context, args, encoder) {
                 encoder.buffer().truncate(before);
                 fail(command, error, encoder.buffer());
             }
+            count(command, args, encoder.position() - before);
             (next, last) = (next + 1, Some(command));
         }
         (next, last)
@@ -321,6 +323,21 @@ fn prefetch(
     end
 }
 
+/// Returns the function that replies to a write, if that would change nothing. It counts as an
+/// access to the key then.
+#[inline]
+fn noop_handler(context: &ReadContext<'_>, noop: Noop, args: Args<'_>) -> Option<ReadHandler> {
+    let entry = context.keyspace.entry(context.database, args.arg(1));
+    // An expired key is removed through the log.
+    if entry.is_some_and(|entry| entry.is_expired(context.now_ms)) || !(noop.when)(entry, args) {
+        return None;
+    }
+    if let Some(entry) = entry.filter(|_| context.touch) {
+        context.clock.touch(entry);
+    }
+    Some(noop.reply.handler())
+}
+
 /// Whether nothing was done and the group has to be asked: the client may wait, or a script has
 /// come to a key of another group or has to be logged.
 fn belongs_elsewhere(outcome: &Outcome) -> bool {
@@ -334,8 +351,11 @@ impl<'a> View<'a> {
     fn new(group: &'a Group, state: RwLockReadGuard<'a, State>) -> Self {
         let now_ns = boot_ns();
         let now_ms = group.time_ms_at(&state, now_ns);
+        let tuning = group.tuning();
+        let is_full = (1..state.keyspace.memory_bytes() as u64).contains(&tuning.max_memory_bytes);
         Self {
-            clock: AccessClock::new(group.tuning().access, now_ms, fastrand::u64(..)),
+            clock: AccessClock::new(tuning.access, now_ms, fastrand::u64(..)),
+            takes_writes: !is_full && state.upstream.mode != FollowMode::ReadOnly,
             group,
             state,
             now_ms,

@@ -355,6 +355,7 @@ mod tests {
             assert!(command.is_write(), "{}", command.name);
             let others = match command.name {
                 "set" => " x PX 9 NX".to_owned(),
+                "zadd" => " 1 x".to_owned(),
                 _ => " x".repeat(usize::from(command.arity.unsigned_abs()) - 2),
             };
             let request = format!("{} key{others}", command.name);

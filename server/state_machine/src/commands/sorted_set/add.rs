@@ -1,13 +1,16 @@
 //! Commands that add members and change scores: ZADD, ZINCRBY.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Layout, SortedSet};
+use bailiwick_keyspace::{Entry, Layout, SortedSet};
 
 use super::{ROW, write_score};
+use crate::commands::context::held;
 use crate::commands::double::double;
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
-use crate::commands::{Command, CommandError, Handler, Outcome, WriteContext, is_option};
+use crate::commands::{
+    Command, CommandError, Handler, Noop, NoopReply, Outcome, WriteContext, is_option,
+};
 
 const NX_WITH_XX: CommandError =
     CommandError::text("ERR XX and NX options at the same time are not compatible");
@@ -27,6 +30,11 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Adds members to a sorted set, or gives those that are there other scores.",
         syntax: "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
         handler: Handler::Write(zadd),
+        noop: Some(Noop {
+            may_be: Command::is_shortest,
+            when: has_score,
+            reply: NoopReply::Zero,
+        }),
         key_uses: &[key_uses::UPDATE],
         ..ROW
     },
@@ -130,6 +138,13 @@ impl Tally {
             self.added
         }
     }
+}
+
+/// Whether the only member of a ZADD without options has its score already.
+fn has_score(entry: Option<&Entry>, args: Args<'_>) -> bool {
+    let set = entry.and_then(|entry| held::<SortedSet>(entry).ok());
+    let score = set.and_then(|set| set.score(args.arg(3)));
+    score.is_some_and(|score| double(args.arg(2)) == Ok(score))
 }
 
 fn zadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
