@@ -10,6 +10,7 @@ use omnipaxos::{ClusterConfig, OmniPaxos, ServerConfig};
 use super::entry::LogSlot;
 use super::log::SharedLog;
 use super::meta::Configuration;
+use super::thrift::HeldMessages;
 use super::{BUFFER_MESSAGES, Replica};
 use crate::{LogIndex, NodeId};
 
@@ -153,7 +154,6 @@ impl Replica {
         self.engine = Engine::Idle;
         self.epoch = None;
         self.sealing = None;
-        self.held_decides.clear();
         self.late.clear();
         self.in_write.clear();
         self.held_prepares.clear();
@@ -163,6 +163,7 @@ impl Replica {
         self.reads.depose();
         for peer in self.peers.values_mut() {
             peer.forget_messages();
+            peer.held = HeldMessages::default();
         }
     }
 }

@@ -19,6 +19,7 @@
 //! * **Disks that have forgotten.** Logs are compared before they are merged (`lineage`), and a
 //!   member that has forgotten votes makes up for them first (`healing`).
 //! * **Leases** (`lease`) and read rounds (`reads`).
+//! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone
@@ -54,6 +55,7 @@ mod sessions;
 #[cfg(test)]
 mod simulation;
 mod survivor;
+mod thrift;
 mod view;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -81,6 +83,7 @@ use log::{Log, SharedLog};
 use message::Message;
 use reads::Reads;
 use sessions::PeerSession;
+use thrift::Thrift;
 
 /// A member whose decided log is behind by more than this catches up outside of consensus.
 const CATCH_UP_BYTES: usize = 4 << 20;
@@ -91,16 +94,14 @@ const MAX_UNDECIDED_BYTES: usize = 256 << 20;
 /// Size of the decided entries kept in memory for members that are a little behind. Small in tests,
 /// so that entries are read back.
 const RESIDENT_BYTES: usize = if cfg!(test) { 2400 } else { 64 << 20 };
+/// The same for entries that every member has confirmed. Only a member that restarts may need them.
+const CONFIRMED_BYTES: usize = if cfg!(test) { 600 } else { 256 << 10 };
 /// [`CATCH_UP_BYTES`], but small in tests, so that catching up is common there.
 const FAR_BEHIND_BYTES: usize = if cfg!(test) { 1200 } else { CATCH_UP_BYTES };
 /// Ticks between two status reports.
 const STATUS_TICKS: u64 = 8;
 /// Ticks after which an unanswered request is repeated.
 const RETRY_TICKS: u64 = 20;
-/// Ticks for which a member that waits for decisions is told of them at once.
-const HURRY_TICKS: u64 = 8;
-/// Time that a Decide waits for another message to travel with.
-const RIDE_NS: u64 = 1_000_000;
 /// Size of the crate's outgoing buffer, in messages.
 const BUFFER_MESSAGES: usize = 64;
 
@@ -166,11 +167,7 @@ pub struct Replica {
     status: Status,
     is_writing: bool,
     out: Vec<Outgoing>,
-    /// Decides for members that need not know at once: they leave with the next message to the same
-    /// member, or after [`RIDE_NS`].
-    held_decides: Vec<Outgoing>,
-    /// Time since which the first of them waits.
-    held_since: u64,
+    thrift: Thrift,
     /// Messages that wait for a write that has not been handed out yet.
     late: Vec<(NodeId, Message)>,
     /// Messages that wait for the write that is under way.
@@ -226,8 +223,7 @@ impl Replica {
             status: Status::default(),
             is_writing: false,
             out: Vec::new(),
-            held_decides: Vec::new(),
-            held_since: 0,
+            thrift: Thrift::default(),
             late: Vec::new(),
             in_write: Vec::new(),
             held_prepares: Vec::new(),
@@ -262,15 +258,6 @@ impl Replica {
         if was_full != is_full {
             self.tell_status();
         }
-    }
-
-    /// Tells a member of decisions at once for a while, as it waits for them, and not only with the
-    /// next entry or a little later.
-    pub fn hurry(&mut self, node: NodeId) {
-        let until = self.ticks + HURRY_TICKS;
-        self.peers.entry(node).or_default().hurried_until = until;
-        let held = self.held_decides.extract_if(.., |held| held.to == node);
-        self.out.extend(held);
     }
 
     /// Appends an entry to the log if this node leads and there is room. Returns its index, which
@@ -355,6 +342,7 @@ impl Replica {
         if self.ticks.is_multiple_of(STATUS_TICKS) {
             self.tell_status();
         }
+        self.shed_confirmed();
     }
 
     /// Takes the next decided entries that no earlier call returned, with the index of the first:
@@ -417,6 +405,14 @@ impl Replica {
 }
 
 impl Replica {
+    /// Drops entries from memory that all members have.
+    fn shed_confirmed(&mut self) {
+        let confirmed = |node| self.peers.get(&node).map_or(0, |peer| peer.confirmed);
+        let others = self.others().into_iter().map(confirmed);
+        let upto = others.fold(self.applied, u64::min);
+        self.log.lock().shed(CONFIRMED_BYTES, upto);
+    }
+
     fn tell_status(&mut self) {
         {
             let log = self.log.lock();

@@ -2,8 +2,8 @@
 //!
 //! Messages that depend on the log wait for the write that carries it (`late` before it is handed
 //! out, `in_write` while it is under way); all others are sent at once. This node's own Prepare
-//! also waits until a lease that it granted to another member has ended (`held_prepares`). A Decide
-//! is sent with the next message, if that comes soon and no member waits for it (`held_decides`).
+//! also waits until a lease that it granted to another member has ended (`held_prepares`). Entries
+//! and Decides that are not needed at once wait for each other (`thrift`).
 //!
 //! The crate names a long decided prefix without its entries; [`Replica::complete`] inserts those
 //! that the receiver lacks.
@@ -20,7 +20,7 @@ use super::injected_bug::{self, InjectedBug};
 use super::mark::Marks;
 use super::message::Message;
 use super::sessions::PeerSession;
-use super::{Outgoing, RIDE_NS, Ready, Replica};
+use super::{Outgoing, Ready, Replica};
 use crate::link::Class;
 use crate::{Level, LogIndex, NodeId};
 
@@ -28,10 +28,9 @@ impl Replica {
     /// Returns the messages to send and the write to do now. If there is a write,
     /// [`Replica::persisted`] must be called before the next one is returned.
     pub fn ready(&mut self, now: u64) -> Ready {
+        self.plan_entry(now);
         self.drain_engine(now);
-        if self.rides_until().is_some_and(|until| now >= until) {
-            self.out.append(&mut self.held_decides);
-        }
+        self.release_due(now);
         let mut write = None;
         if !self.is_writing {
             write = self.log.lock().take_write();
@@ -45,13 +44,6 @@ impl Replica {
             messages.extend(self.leave(late, now));
         }
         Ready { messages, write }
-    }
-
-    /// Time at which [`Replica::ready`] is to be called again if nothing happens before. The other
-    /// members are then told of decisions, as their clients may read the entries there or wait for
-    /// a change.
-    pub fn rides_until(&self) -> Option<u64> {
-        (!self.held_decides.is_empty()).then_some(self.held_since + RIDE_NS)
     }
 
     /// Notes that the write of [`Replica::ready`] is on disk, and returns the messages that waited
@@ -79,11 +71,16 @@ impl Replica {
     }
 
     pub(super) fn push(&mut self, to: NodeId, class: Class, message: &Message) {
-        if class == Class::Ordered {
-            let held = self.held_decides.extract_if(.., |held| held.to == to);
-            self.out.extend(held);
-        }
         let message = self.outgoing(to, class, message);
+        self.enqueue(message);
+    }
+
+    fn enqueue(&mut self, message: Outgoing) {
+        if message.class == Class::Ordered
+            && let Some(peer) = self.peers.get_mut(&message.to)
+        {
+            peer.held.release(&mut self.out);
+        }
         self.out.push(message);
     }
 
@@ -138,11 +135,7 @@ impl Replica {
             return;
         }
         let is_early = !waits_for_disk(&message) || injected_early(&message);
-        let may_wait = is_decide(&message)
-            && self
-                .peers
-                .get(&to)
-                .is_none_or(|peer| self.ticks >= peer.hurried_until);
+        let hold = holder_of(&message);
         let marks = match &message {
             CrateMessage::SequencePaxos(PaxosMessage {
                 msg: PaxosMsg::Promise(promise),
@@ -163,12 +156,11 @@ impl Replica {
             message: Box::new(message),
             marks,
         };
-        if may_wait {
+        if let Some(hold) = hold {
             let message = self.outgoing(to, Class::Ordered, &message);
-            if self.held_decides.is_empty() {
-                self.held_since = now;
+            if let Some(message) = hold(self, message, now) {
+                self.enqueue(message);
             }
-            self.held_decides.push(message);
         } else if is_early {
             let class = class_of(&message);
             self.push(to, class, &message);
@@ -257,11 +249,19 @@ fn waits_for_disk(message: &CrateMessage<LogSlot>) -> bool {
     )
 }
 
-fn is_decide(message: &CrateMessage<LogSlot>) -> bool {
+/// A function that holds a message back at some time, or returns it.
+type Holder = fn(&mut Replica, Outgoing, u64) -> Option<Outgoing>;
+
+/// Returns the function that decides about a message that may be held.
+fn holder_of(message: &CrateMessage<LogSlot>) -> Option<Holder> {
     let CrateMessage::SequencePaxos(message) = message else {
-        return false;
+        return None;
     };
-    matches!(message.msg, PaxosMsg::Decide(_))
+    match message.msg {
+        PaxosMsg::AcceptDecide(_) => Some(Replica::hold_entry),
+        PaxosMsg::Decide(_) => Some(Replica::hold_decide),
+        _ => None,
+    }
 }
 
 fn is_prepare(message: &Message) -> bool {

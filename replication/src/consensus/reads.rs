@@ -174,6 +174,10 @@ impl Replica {
 
     /// Handles a read on the leader, from another member or from this node.
     pub(super) fn read_as_leader(&mut self, of: Option<NodeId>, token: u64, now: u64) {
+        if let Some(node) = of {
+            // It has to write what it lacks before it can answer its clients.
+            self.hurry_entries(node);
+        }
         let decided = self.log.lock().decided();
         let is_ready = match self.epoch {
             _ if self.sealing.is_some() => false,

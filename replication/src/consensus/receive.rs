@@ -257,8 +257,9 @@ impl Replica {
                     let has_accepted = self.log.lock().has_accepted(own, index);
                     if !has_accepted && !injected_bug::is_on(InjectedBug::LeaderNotSynced) {
                         peer.held_accepted = Some((own, index, message));
-                        return;
+                        return self.note_accepted(from, index);
                     }
+                    self.note_accepted(from, index);
                 }
                 PaxosMsg::AcceptSync(_) | PaxosMsg::AcceptDecide(_) | PaxosMsg::Decide(_) => {
                     peer.odd_prepares = 0;

@@ -14,6 +14,7 @@ use super::entry::LogSlot;
 use super::injected_bug::{self, InjectedBug};
 use super::mark::{Mark, Marks};
 use super::message::{Message, Status};
+use super::thrift::HeldMessages;
 use super::{RETRY_TICKS, Replica};
 use crate::link::Class;
 use crate::{Level, NodeId};
@@ -58,8 +59,8 @@ pub(crate) struct PeerSession {
     pub(crate) heard_at: u64,
     /// Tick at which it was told of a later configuration.
     pub(crate) told_sealed: u64,
-    /// Tick until which it is told of decisions at once.
-    pub(crate) hurried_until: u64,
+    /// Messages to it that wait for others.
+    pub(crate) held: HeldMessages,
 }
 
 impl PeerSession {

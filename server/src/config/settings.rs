@@ -111,6 +111,10 @@ pub struct Settings {
     pub clock_drift_per_mille: u32,
     /// True if a leader reads without asking while its lease holds.
     pub lease_reads: bool,
+    /// Whether a busy leader sends entries in batches to members that a majority does not need.
+    pub thrifty_replication: bool,
+    /// Whether a thread may sleep for a moment so that more requests share a round.
+    pub request_linger: bool,
     /// Whether nodes that cannot encrypt their links are refused.
     pub peer_encryption: PeerEncryption,
     /// Milliseconds that a command waits for a leader.
@@ -244,6 +248,8 @@ impl Settings {
             lease_duration_ms: 0,
             clock_drift_per_mille: 0,
             lease_reads: true,
+            thrifty_replication: true,
+            request_linger: true,
             peer_encryption: PeerEncryption::Preferred,
             request_timeout_ms: 0,
             ring: RingSettings::default(),

@@ -105,6 +105,13 @@ pub(super) static WORKING: &[Parameter] = &[
         summary: "Threads that serve connections; 0 is one for each processor core but one, which \
                   is left to the log and the system",
     }),
+    field!(request_linger {
+        name: "request-linger",
+        section: Section::Network,
+        default: "yes",
+        summary: "Whether a thread sleeps for about 0.1 ms to gather requests, while it has many \
+                  busy clients that all send pipelines or wait for syncs; saves processor time",
+    }),
     field!(tcp_backlog {
         name: "tcp-backlog",
         section: Section::Network,
@@ -374,6 +381,13 @@ pub(super) static WORKING: &[Parameter] = &[
         default: "yes",
         summary: "Whether this node, as a leader, reads without asking while its lease holds; if \
                   not, a majority confirms each read, which needs no clocks",
+    }),
+    field!(thrifty_replication {
+        name: "thrifty-replication",
+        section: Section::Replication,
+        default: "yes",
+        summary: "Whether this node, as a busy leader, sends writes at once only to the fastest \
+                  majority, and in batches of up to 5 ms to the other members",
     }),
     field!(peer_encryption {
         name: "peer-encryption",

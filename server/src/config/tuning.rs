@@ -38,5 +38,6 @@ pub fn tuning(settings: &Settings) -> Tuning {
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,
         busy_ms: settings.busy_reply_threshold_ms,
         lease_reads: settings.lease_reads,
+        thrifty_replication: settings.thrifty_replication,
     }
 }

@@ -20,9 +20,9 @@
 //! `plain` is a short cut for the requests behind the first of a pipeline.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder, reply};
@@ -159,8 +159,9 @@ impl Connection {
         proposal.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
         let before = proposal.replies.len();
-        let (has_items, began) = (!proposal.items.is_empty(), Instant::now());
+        let (has_items, began_ns) = (!proposal.items.is_empty(), worker.batch_began_ns());
         let mut proposal = worker.submit(proposal).await;
+        let mut ended_ns = worker.answered_ns();
         if has_items {
             self.session.marks.note_answer(group, proposal.ran_here);
             if !proposal.is_read_only() {
@@ -173,11 +174,12 @@ impl Connection {
         if !proposal.unserved.is_empty() {
             self.follow_unserved(&mut proposal).await;
             self.distrust();
+            ended_ns = boot_ns();
         }
         if cfg!(debug_assertions) {
             check_replies(&proposal, before);
         }
-        self.note_answered(&mut proposal, began);
+        self.note_answered(&mut proposal, ended_ns - began_ns);
         self.note_reader(&mut proposal);
         proposal.items.clear();
         proposal.runs_script = false;

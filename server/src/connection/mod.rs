@@ -71,6 +71,7 @@ pub use tls_stream::TlsStream;
 use crate::clock;
 use crate::config::BufferLimit;
 use crate::node::clients::{Client, ClientFlag, bump};
+use crate::worker::linger::{self, LastBatch};
 use crate::worker::{Socket, Worker, current_span};
 
 /// Buffer space reserved for each read, in bytes.
@@ -174,6 +175,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         has_pushed: false,
         is_relayed,
         carried_bytes: 0,
+        last_batch: LastBatch::default(),
         meter: meter::Meter::of(worker),
         trace: None,
     };
@@ -236,6 +238,7 @@ pub(crate) struct Connection {
     is_relayed: bool,
     /// Bytes from the client's push queue that are among the replies.
     carried_bytes: usize,
+    last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.
     meter: Option<Box<meter::Meter>>,
     /// The span of the running requests, if they are traced.
@@ -393,6 +396,7 @@ impl Connection {
         };
         let query_limit = settings.client_query_buffer_limit_bytes as usize;
         let sample_ratio = settings.trace_sample_ratio.0;
+        let may_linger = settings.request_linger;
         let has_renames = !settings.directives.renames.is_empty();
         drop(settings);
         // Limits are narrow before AUTH; what follows an AUTH is parsed under wider ones.
@@ -413,6 +417,9 @@ impl Connection {
             return self.hang_up(found).await.map(|()| false);
         }
         if count > 0 {
+            if may_linger {
+                linger::note_batch(&mut self.last_batch, count);
+            }
             if has_renames {
                 let consumed = self.translate_names(*parsed.as_ref().unwrap_or(&0))?;
                 parsed = parsed.map(|_| consumed);

@@ -3,8 +3,8 @@
 //!
 //! A client waits for the time that its command runs and, usually longer, for the time until its
 //! group can answer: until the write is on disk, until other members have it, or until another
-//! group has executed it. The clock is read before and after a proposal, so a pipeline pays for
-//! that once. The wait counts for each command of it, since each reply came that much later.
+//! group has executed it. The clock is read before and after a thread's batch of proposals, which
+//! pay for that once. The wait counts for each command, since each reply came that much later.
 //!
 //! Not measured here: the time that a blocking command waits for keys, which Redis does not count
 //! either, and reads that this node answers at once (`reads`).
@@ -18,11 +18,12 @@ use bailiwick_state_machine::commands::{CommandRef, find};
 use super::Connection;
 use crate::latency;
 use crate::node::clients::bump;
+use crate::worker::linger::PATIENT_NS;
 
 impl Connection {
-    /// Records the group's results for the answered items, for which the client has waited since
-    /// `began`.
-    pub(super) fn note_answered(&self, proposal: &mut Proposal, began: Instant) {
+    /// Records the group's results for the answered items, for which the client has waited this
+    /// long.
+    pub(super) fn note_answered(&mut self, proposal: &mut Proposal, elapsed_ns: u64) {
         let worker = &self.guard.worker;
         if !proposal.denied.is_empty() {
             // Scripts of clients with limited rights run separately, except in a transaction; so
@@ -37,9 +38,9 @@ impl Connection {
         for unserved in proposal.unserved.drain(..) {
             worker.node.note_error(&unserved.not_served.to_string());
         }
-        let elapsed = began.elapsed().as_nanos() as u64;
         let ran: u64 = proposal.timings.iter().map(|timing| timing.nanos).sum();
-        let waited = elapsed.saturating_sub(ran);
+        let waited = elapsed_ns.saturating_sub(ran);
+        self.last_batch.has_waited |= waited >= PATIENT_NS;
         let mut timings = std::mem::take(&mut proposal.timings);
         for timing in &timings {
             let nanos = timing.nanos + waited * timing.calls;

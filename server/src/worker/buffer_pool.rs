@@ -9,20 +9,31 @@ const KEPT_BUFFER_BYTES: usize = 256 * 1024;
 
 /// Buffers for one purpose. With mixed sizes, the small ones would have to grow again and again.
 #[derive(Default)]
-pub struct BufferPool(RefCell<Vec<Vec<u8>>>);
+pub struct BufferPool {
+    buffers: RefCell<Vec<Vec<u8>>>,
+    /// Smaller buffers are freed.
+    min_bytes: usize,
+}
 
 impl BufferPool {
+    /// Creates a pool that keeps only buffers with this capacity or more.
+    pub fn of_at_least(min_bytes: usize) -> Self {
+        let buffers = RefCell::default();
+        Self { buffers, min_bytes }
+    }
+
     /// Returns an empty buffer, with the capacity of an earlier use if there is one.
     #[inline]
     pub fn take(&self) -> Vec<u8> {
-        self.0.borrow_mut().pop().unwrap_or_default()
+        self.buffers.borrow_mut().pop().unwrap_or_default()
     }
 
     /// Keeps a buffer for reuse.
     #[inline]
     pub fn give(&self, mut buffer: Vec<u8>) {
-        let mut buffers = self.0.borrow_mut();
-        if buffers.len() < KEPT_BUFFERS && buffer.capacity() <= KEPT_BUFFER_BYTES {
+        let mut buffers = self.buffers.borrow_mut();
+        let fits = (self.min_bytes..=KEPT_BUFFER_BYTES).contains(&buffer.capacity());
+        if fits && buffers.len() < KEPT_BUFFERS {
             buffer.clear();
             buffers.push(buffer);
         }

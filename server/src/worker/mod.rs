@@ -6,16 +6,18 @@
 //! **Batching of writes.** A connection that has writes puts its proposal into `pending` and waits.
 //! The thread's committer task runs after all connections that were ready at the same moment, and
 //! submits their proposals as one batch. So one log entry, and one sync, serves all of them.
-//! System calls on sockets are batched in a similar way (`socket_batch`).
+//! System calls on sockets are batched in a similar way (`socket_batch`). Where it delays no
+//! client noticeably, the thread lets more of them become ready (`linger`).
 
 mod buffer_pool;
 pub mod current_span;
+pub mod linger;
 mod listener;
 mod slots;
 mod socket_batch;
 mod ticket;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
@@ -37,7 +39,7 @@ pub use socket_batch::{Socket, SocketBatch, SocketEvent};
 pub use ticket::Ticket;
 
 use crate::clock;
-use crate::connection::{AbandonedWaiters, AskingScripts, run_abandoned_waiters};
+use crate::connection::{AbandonedWaiters, AskingScripts, READ_BYTES, run_abandoned_waiters};
 use crate::node::clients::{Client, ClientFlag};
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
@@ -64,6 +66,10 @@ pub struct Worker {
     mailbox: Arc<Mailbox>,
     slots: Slots,
     pending: RefCell<Vec<Box<Proposal>>>,
+    /// Time at which the first timed one of the pending proposals came; 0 if there is none.
+    pending_since_ns: Cell<u64>,
+    /// Time at which the last answers came.
+    answered_ns: Cell<u64>,
     committer: RefCell<Option<Waker>>,
     pub sockets: SocketBatch,
     pub read_buffers: BufferPool,
@@ -82,6 +88,7 @@ pub fn run(node: Arc<Node>, listeners: Vec<Listener>, is_first: bool) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
+        .on_thread_park(linger::before_waiting)
         .build()
         .expect("the system has room for an event queue at the start");
     let worker = Rc::new(Worker::new(node));
@@ -121,9 +128,11 @@ impl Worker {
             mailbox: Arc::default(),
             slots: Slots::default(),
             pending: RefCell::default(),
+            pending_since_ns: Cell::new(0),
+            answered_ns: Cell::new(0),
             committer: RefCell::default(),
             sockets: SocketBatch::default(),
-            read_buffers: BufferPool::default(),
+            read_buffers: BufferPool::of_at_least(READ_BYTES),
             reply_buffers: BufferPool::default(),
             clients: RefCell::default(),
             awaited: Rc::default(),
@@ -140,6 +149,20 @@ impl Worker {
     /// Gives a proposal's ticket back, even while the proposal is under way.
     pub fn retire(&self, ticket: usize, under_way: bool) {
         self.slots.give_back(ticket, under_way);
+    }
+
+    /// The time from which the wait counts for a proposal that is submitted next. All of a batch
+    /// share one reading of the clock.
+    pub fn batch_began_ns(&self) -> u64 {
+        if self.pending_since_ns.get() == 0 {
+            self.pending_since_ns.set(boot_ns());
+        }
+        self.pending_since_ns.get()
+    }
+
+    /// The time at which this thread last got answers.
+    pub fn answered_ns(&self) -> u64 {
+        self.answered_ns.get()
     }
 
     /// Submits a proposal and waits until it is answered.
@@ -208,9 +231,13 @@ impl Worker {
             mem::swap(&mut *self.pending.borrow_mut(), batch);
             let submitted = !batch.is_empty();
             if submitted {
+                self.pending_since_ns.set(0);
                 self.node.core.submit(batch);
             }
             let arrived = self.mailbox.poll_take(context, answered).is_ready();
+            if arrived {
+                self.answered_ns.set(boot_ns());
+            }
             for proposal in answered.drain(..) {
                 self.slots.answer(proposal);
             }

@@ -37,6 +37,9 @@ use crate::node::clients::{Client, bump};
 
 /// Maximum number of sockets that are read before their connections run. Each takes a buffer.
 const MAX_READS: usize = 64;
+/// Up to this many received bytes are copied out of the read buffer, which is then used again while
+/// it is in the cache. Small requests lie close together, and take little memory while they wait.
+const COPIED_BYTES: usize = 512;
 
 /// A client's socket, with what is needed to use it without its connection.
 pub struct Socket {
@@ -205,7 +208,12 @@ impl Socket {
             worker.read_buffers.give(buffer);
             return false;
         };
-        self.received = buffer;
+        if buffer.len() <= COPIED_BYTES {
+            self.received = buffer.clone();
+            worker.read_buffers.give(buffer);
+        } else {
+            self.received = buffer;
+        }
         self.end_with(received.map_or_else(SocketEvent::Failed, SocketEvent::Received));
         true
     }

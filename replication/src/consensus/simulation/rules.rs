@@ -5,9 +5,9 @@ use omnipaxos::ballot_leader_election::Ballot;
 
 use super::*;
 
-const TICK: u64 = 10 * MS;
+pub(super) const TICK: u64 = 10 * MS;
 
-fn three(id: u32) -> Configuration {
+pub(super) fn three(id: u32) -> Configuration {
     Configuration {
         id: ConfigurationId(id),
         members: [1, 2, 3].map(member).into(),
@@ -16,7 +16,7 @@ fn three(id: u32) -> Configuration {
 }
 
 /// Opens a replica of a group of three on an existing log.
-fn open(node: u64, meta: Meta, applied: u64) -> Replica {
+pub(super) fn open(node: u64, meta: Meta, applied: u64) -> Replica {
     let disk = Disk::default();
     disk.write(&LogWrite {
         compact: None,
@@ -96,7 +96,7 @@ fn decided_while_the_round_is_being_written() -> u64 {
     first.decided().0
 }
 
-fn deliver(from: u64, messages: Vec<Outgoing>, to: &mut Replica, now: u64) {
+pub(super) fn deliver(from: u64, messages: Vec<Outgoing>, to: &mut Replica, now: u64) {
     let own = to.member().node;
     for message in messages.iter().filter(|message| message.to == own) {
         to.receive(NodeId(from), message.configuration, &message.payload, now)
@@ -143,10 +143,10 @@ fn what_is_decided_is_told_soon_if_nothing_else_is() {
         exchange(&mut first, &mut second, now);
     }
     assert!(first.decided() >= index && second.decided() < index);
-    let until = first.rides_until().expect("there is something to tell");
+    let until = first.holds_until().expect("there is something to tell");
     exchange(&mut first, &mut second, until);
     assert!(second.decided() >= index && until < now + TICK);
-    assert_eq!(first.rides_until(), None);
+    assert_eq!(first.holds_until(), None);
 }
 
 /// The node may have granted a lease before it restarted.

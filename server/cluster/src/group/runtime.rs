@@ -119,7 +119,7 @@ impl Runtime {
         if !self.links.is_mesh() && self.member.is_bystander() {
             return (BYSTANDER_TICK, 1);
         }
-        let news = self.member.replica().rides_until();
+        let news = self.member.replica().holds_until();
         let left = news.map_or(self.tick_ns, |until| until.saturating_sub(boot_ns()));
         (Duration::from_nanos(left.clamp(1, self.tick_ns)), 1)
     }

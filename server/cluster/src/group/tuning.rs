@@ -61,6 +61,8 @@ pub struct Tuning {
     pub busy_ms: u64,
     /// True if a leader reads without asking the others while its lease holds.
     pub lease_reads: bool,
+    /// True if a busy leader sends entries in batches to the members that a majority does not need.
+    pub thrifty_replication: bool,
     /// Limit for hints, repairs and rebalancing of each open prefix.
     pub open_transfer_bytes_per_s: u64,
 }
@@ -76,6 +78,7 @@ impl Default for Tuning {
             checkpoint_log_bytes: 256 << 20,
             busy_ms: 5000,
             lease_reads: true,
+            thrifty_replication: true,
             open_transfer_bytes_per_s: 64 << 20,
         }
     }

@@ -303,8 +303,10 @@ impl Member {
 
     /// Does the work that is due at this time: proposes, forwards, asks, gives up.
     pub fn advance(&mut self, now: u64, clock_ms: i64) {
-        let uses_lease = self.shared.tuning.load().lease_reads;
-        self.replica.set_reads_under_lease(uses_lease);
+        let tuning = self.shared.tuning.load();
+        self.replica.set_reads_under_lease(tuning.lease_reads);
+        self.replica.set_thrifty(tuning.thrifty_replication);
+        drop(tuning);
         self.follow_healing(now);
         self.tick(now);
         self.note_leadership();

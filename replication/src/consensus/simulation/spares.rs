@@ -1,0 +1,167 @@
+//! Which members get an entry at once, in a group of three whose second member is the faster one.
+
+use super::super::thrift::{HEDGE_NS, SPARE_NS};
+use super::rules::{TICK, deliver, open, three};
+use super::*;
+
+/// Time between two entries of a busy leader.
+const GAP: u64 = SPARE_NS / 10;
+
+struct Trio {
+    /// The leader, the fast and the slow follower.
+    replicas: Vec<Replica>,
+    /// Number of writes of each.
+    writes: [usize; 3],
+    /// The one that is not running.
+    stopped: Option<usize>,
+    now: u64,
+}
+
+impl Trio {
+    fn new() -> Self {
+        let replicas = (1..=3).map(|node| open(node, Meta::new(three(1)), 0));
+        let mut trio = Self {
+            replicas: replicas.collect(),
+            writes: [0; 3],
+            stopped: None,
+            now: MS,
+        };
+        // Long enough for the hurry of the start to be over.
+        for _ in 0..100 {
+            trio.now += TICK;
+            trio.replicas.iter_mut().for_each(|it| it.tick(trio.now));
+            trio.settle();
+        }
+        let leader = trio.replicas.iter().position(Replica::is_leader);
+        trio.replicas.swap(0, leader.expect("one of them leads"));
+        trio.writes = [0; 3];
+        trio
+    }
+
+    /// Lets the members act and talk, without time passing.
+    fn settle(&mut self) {
+        for at in (0..3).cycle().take(30) {
+            if self.stopped == Some(at) {
+                continue;
+            }
+            let (replica, now) = (&mut self.replicas[at], self.now);
+            let ready = replica.ready(now);
+            let (from, mut messages) = (replica.member().node.0, ready.messages);
+            if ready.write.is_some() {
+                self.writes[at] += 1;
+                messages.extend(replica.persisted(now));
+            }
+            for other in &mut self.replicas {
+                deliver(from, messages.clone(), other, now);
+            }
+        }
+    }
+
+    fn propose_after(&mut self, gap: u64) -> LogIndex {
+        self.now += gap;
+        let entry = encode(self.replicas[0].end().0 + 1, &[]);
+        let index = self.replicas[0].propose(entry).expect("it leads");
+        self.settle();
+        index
+    }
+
+    /// Goes on until an entry is held, and returns it.
+    fn hold_one(&mut self) -> LogIndex {
+        let held = (0..3).find_map(|_| {
+            let index = self.propose_after(GAP);
+            (self.replicas[2].end() < index).then_some(index)
+        });
+        held.expect("the slow follower is spare")
+    }
+
+    fn wait_for_held(&mut self) {
+        self.now = self.replicas[0].holds_until().expect("something is held");
+        self.settle();
+    }
+}
+
+#[test]
+fn a_spare_member_writes_seldom_and_lags_by_a_bounded_time() {
+    let mut trio = Trio::new();
+    for _ in 0..100 {
+        let index = trio.propose_after(GAP);
+        assert_eq!(trio.replicas[0].decided(), index);
+        assert!(index.0 - trio.replicas[2].durable().0 <= SPARE_NS / GAP);
+    }
+    assert_eq!(trio.writes, [100, 100, 10]);
+    let (last, since) = (trio.replicas[0].end(), trio.now);
+    while trio.replicas[0].holds_until().is_some() {
+        trio.wait_for_held();
+    }
+    assert!(trio.now <= since + SPARE_NS);
+    assert!(trio.replicas.iter().all(|it| it.decided() == last));
+}
+
+#[test]
+fn nothing_is_held_under_light_load_or_without_thrift() {
+    for (gap, is_thrifty) in [(SPARE_NS / 2, true), (GAP, false)] {
+        let mut trio = Trio::new();
+        trio.replicas[0].set_thrifty(is_thrifty);
+        for _ in 0..20 {
+            let index = trio.propose_after(gap);
+            assert_eq!(trio.replicas[2].durable(), index);
+        }
+    }
+}
+
+#[test]
+fn a_dead_member_of_the_majority_delays_one_entry() {
+    let mut trio = Trio::new();
+    trio.hold_one();
+    trio.stopped = Some(1);
+    let (index, since) = (trio.propose_after(GAP), trio.now + HEDGE_NS);
+    assert!(trio.replicas[0].decided() < index);
+    trio.wait_for_held();
+    assert_eq!((trio.replicas[0].decided(), trio.now), (index, since));
+    for _ in 0..30 {
+        let index = trio.propose_after(GAP);
+        assert_eq!(trio.replicas[0].decided(), index);
+    }
+}
+
+#[test]
+fn a_member_whose_clients_wait_is_not_spare() {
+    let forwards = |trio: &mut Trio| {
+        let node = trio.replicas[2].member().node;
+        trio.replicas[0].hurry(node);
+    };
+    let reads = |trio: &mut Trio| trio.replicas[2].read(7, trio.now);
+    for waits in [forwards, reads] {
+        let mut trio = Trio::new();
+        let held = trio.hold_one();
+        waits(&mut trio);
+        trio.settle();
+        assert_eq!(trio.replicas[2].decided(), held);
+        for _ in 0..20 {
+            let index = trio.propose_after(GAP);
+            assert_eq!(trio.replicas[2].durable(), index);
+        }
+    }
+}
+
+#[test]
+fn entries_stay_in_memory_only_while_a_member_lacks_them() {
+    for stopped in [None, Some(2)] {
+        let mut trio = Trio::new();
+        trio.stopped = stopped;
+        let bytes = encode(1, &[]).len();
+        for _ in 0..2 * CONFIRMED_BYTES / bytes {
+            trio.propose_after(GAP);
+        }
+        for _ in 0..3 * STATUS_TICKS {
+            trio.now += TICK;
+            for replica in &mut trio.replicas {
+                replica.take_decided(usize::MAX);
+                replica.tick(trio.now);
+            }
+            trio.settle();
+        }
+        let is_on_disk_only = trio.replicas[0].log.lock().is_heavy(0, 1, usize::MAX);
+        assert_eq!(is_on_disk_only, stopped.is_none());
+    }
+}
