@@ -20,6 +20,8 @@ use crate::{Entry, Expiry, Garbage, NewValue, Table};
 const FEW_STEPS: usize = 16;
 /// Maximum memory for keys that is used again.
 const SPARE_KEY_BYTES: usize = 4096;
+/// Maximum size of an entry that is copied instead of shared.
+const COPIED_BYTES: usize = 512;
 
 /// Changes since the undo was opened, in order.
 ///
@@ -103,6 +105,16 @@ impl Undo {
         self.steps.push(Step::Swapped(first, second));
         self.settled = self.steps.len();
     }
+}
+
+/// Returns an entry with the same content that later changes leave alone. A small one is copied:
+/// if it were shared, the key would move to another block with each change, which is slower.
+fn set_aside(entry: &Entry) -> Entry {
+    if entry.memory_bytes() > COPIED_BYTES {
+        return entry.clone();
+    }
+    let (value, expires_at_ms) = (NewValue::Same(entry), entry.expires_at_ms());
+    Entry::new(entry.key(), value, expires_at_ms, entry.stamp())
 }
 
 impl Keyspace {
@@ -189,7 +201,7 @@ impl Keyspace {
         };
         if undo.touch(database, key) {
             let table = self.partitions[slot].tables.get(database);
-            let entry = table.and_then(|table| table.get(key)).cloned();
+            let entry = table.and_then(|table| table.get(key)).map(set_aside);
             let range = undo.keys.len()..undo.keys.len() + key.len();
             undo.keys.extend_from_slice(key);
             undo.steps.push(Step::Key(database, range, entry));

@@ -25,23 +25,38 @@ use super::run::{self, Name, RunOptions};
 use super::texts::script_digest;
 use crate::commands::{Command, CommandError, Outcome, ReadContext, ReadHandler};
 
-/// Number of calls without a trial after a call that wrote.
+/// Number of calls without a trial after a call that wrote. It doubles while each trial fails, as
+/// an aborted script costs as much as several whole ones.
 const NOT_TRIED: u8 = 15;
 /// Maximum number of writing scripts that a thread remembers.
 const MAX_REMEMBERED: usize = 1000;
 
 thread_local! {
-    /// Remaining calls without a trial, by the hash of the argument that names the script.
-    static WRITERS: RefCell<PrehashedMap<u64, u8>> = RefCell::default();
+    /// By the hash of the argument that names the script.
+    static WRITERS: RefCell<PrehashedMap<u64, Backoff>> = RefCell::default();
+}
+
+/// The pause in the trials of a script that has written.
+#[derive(Default)]
+struct Backoff {
+    /// Its length, and the calls that are left of it.
+    calls: u8,
+    left: u8,
+    /// Number of trials since it ended.
+    trials: u8,
 }
 
 /// Whether to run a request's script as a read first, as far as this thread remembers.
 pub fn is_worth_trying(args: Args<'_>) -> bool {
     let name = args.get(1).map_or(0, xxh3_64);
     WRITERS.with_borrow_mut(|writers| match writers.get_mut(&name) {
-        Some(0) | None => true,
-        Some(left) => {
-            *left -= 1;
+        None => true,
+        Some(backoff) if backoff.left == 0 => {
+            backoff.trials = backoff.trials.saturating_add(1);
+            true
+        }
+        Some(backoff) => {
+            backoff.left -= 1;
             false
         }
     })
@@ -52,7 +67,16 @@ fn note_writer(args: Args<'_>) {
         if writers.len() >= MAX_REMEMBERED {
             writers.clear();
         }
-        writers.insert(xxh3_64(args.arg(1)), NOT_TRIED);
+        let backoff = writers.entry(xxh3_64(args.arg(1))).or_default();
+        let calls = match backoff.trials {
+            1 => backoff.calls.saturating_mul(2),
+            _ => NOT_TRIED,
+        };
+        *backoff = Backoff {
+            calls,
+            left: calls,
+            trials: 0,
+        };
     });
 }
 
@@ -145,4 +169,28 @@ fn try_job<const BOUNDED: bool>(
         note_writer(call.request);
     }
     outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_frame::RequestBuf;
+
+    use super::*;
+
+    #[test]
+    fn trials_become_rare_while_they_fail_and_frequent_once_one_succeeds() {
+        let mut request = RequestBuf::default();
+        request.push([&b"EVAL"[..], b"a script", b"0"].into_iter());
+        let args = request.get(0);
+        let pause_after_write = || {
+            note_writer(args);
+            (0..).take_while(|_| !is_worth_trying(args)).count()
+        };
+        assert_eq!(
+            [(); 7].map(|()| pause_after_write()),
+            [15, 30, 60, 120, 240, 255, 255]
+        );
+        assert!(is_worth_trying(args), "the last trial has only read");
+        assert_eq!(pause_after_write(), 15);
+    }
 }
