@@ -47,7 +47,7 @@ const SYNC_AHEAD_BYTES: u64 = 1 << 20;
 const ZERO_AHEAD_BYTES: u64 = 256 << 10;
 /// Syncs up to this size count as frequent, and from [`SYNC_AHEAD_BYTES`] on as rare. In between,
 /// zeros save less than it costs to write everything to the disk twice.
-const SMALL_SYNC_BYTES: u64 = 16 << 10;
+const SMALL_SYNC_BYTES: u64 = 64 << 10;
 static ZEROS: [u8; ZERO_AHEAD_BYTES as usize] = [0; ZERO_AHEAD_BYTES as usize];
 
 /// Whether the files of a log can still be trusted, and how fast they sync; shared by all of them.

@@ -14,7 +14,8 @@ use crate::consensus::entry::LogSlot;
 impl Message {
     /// The bytes to send.
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = BytesMut::new();
+        // Enough for the frequent messages without entries.
+        let mut out = BytesMut::with_capacity(96);
         match self {
             Message::Hello { session, echo } => {
                 out.put_u8(HELLO);

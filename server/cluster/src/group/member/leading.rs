@@ -34,6 +34,8 @@ const LINGER_NS_PER_CLIENT: u64 = 4_000;
 const MAX_LINGER_NS: u64 = 4_000_000;
 /// Proposals beyond this many bytes go into the next entry.
 const ENTRY_TARGET_BYTES: usize = 32 << 20;
+/// Room for the heads of an entry and of its first proposal.
+const HEADS_BYTES: usize = 64;
 
 /// A member's state as leader.
 pub(super) struct Leading {
@@ -194,7 +196,8 @@ impl Member {
         if due.is_empty() && self.forwarded.is_empty() && chores.is_none() {
             return;
         }
-        let mut entry = Vec::new();
+        let expected_bytes = (self.waiting_bytes() as usize).min(ENTRY_TARGET_BYTES);
+        let mut entry = Vec::with_capacity(expected_bytes + HEADS_BYTES);
         let mut writer = EntryWriter::new(&mut entry, head);
         if let Some(chores) = &chores {
             writer.append_encoded(chores);
@@ -279,7 +282,9 @@ impl Member {
         }
     }
 
-    fn propose(&mut self, entry: Vec<u8>, head: EntryHead, count: usize) {
+    fn propose(&mut self, mut entry: Vec<u8>, head: EntryHead, count: usize) {
+        // The log keeps it in memory and counts only its length. Reads took no room in it.
+        entry.shrink_to(2 * entry.len());
         let proposed = self.replica.propose(Bytes::from(entry));
         debug_assert!(proposed.is_some(), "there was room");
         self.leading.proposed = proposed.map(|index| (index, count));
