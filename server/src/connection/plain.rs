@@ -13,7 +13,7 @@ use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{self, CommandRef};
+use bailiwick_state_machine::commands::{self, CommandError, CommandRef};
 
 use super::execute::Run;
 use super::{Connection, ReplyMode};
@@ -61,17 +61,21 @@ impl Connection {
         let batch = (&proposal.requests, &*proposal.buffer);
         let encoder = &mut Encoder::new(out, self.session.protocol);
         let mut meter = self.meter.take();
-        let reached = run.reads.run_fast(
-            (self.session.database, batch, next),
-            encoder,
-            |group, args| self.plain_command(routes, group, args),
-            |command, error, out| self.note_failure(command, error, out),
-            |command, args, reply_bytes| {
-                if let Some(meter) = &mut meter {
+        let from = (self.session.database, batch, next);
+        let admit = |group, args: Args<'_>| self.plain_command(routes, group, args);
+        let fail = |command, error: &CommandError, out: &mut Vec<u8>| {
+            self.note_failure(command, error, out);
+        };
+        // Two loops, so that nodes that do not count pay nothing for it.
+        let reached = match &mut meter {
+            None => run.reads.run_fast(from, encoder, admit, fail, |_, _, _| {}),
+            Some(meter) => {
+                let count = |command, args: Args<'_>, reply_bytes| {
                     meter.count(routes, command, args, reply_bytes);
-                }
-            },
-        );
+                };
+                run.reads.run_fast(from, encoder, admit, fail, count)
+            }
+        };
         self.meter = meter;
         reached
     }

@@ -18,8 +18,8 @@ use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Counters, Flag, Handler, Noop, Outcome, QUICK_STEPS, ReadContext,
-    ReadHandler, is_worth_trying, trial_of, within,
+    Command, CommandError, CommandRef, Counters, Flag, Handler, Noop, Outcome, QUICK_STEPS,
+    ReadContext, ReadHandler, is_worth_trying, trial_of, within,
 };
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::upstream::FollowMode;
@@ -246,12 +246,12 @@ impl<'a> Reads<'a> {
                 self.prefetched = prefetch(state, (database, 1), (requests, buffer), next);
             }
             let handler = match command.handler {
-                Handler::Read(handler) => Some(handler),
-                _ if self.may_be_stale || !view.takes_writes => None,
-                _ => (command.noop(args)).and_then(|noop| noop_handler(&context, noop, args)),
-            };
-            let Some(handler) = handler else {
-                break;
+                Handler::Read(handler) => handler,
+                _ if self.may_be_stale || !view.takes_writes => break,
+                _ => match try_noop(&context, &command, args) {
+                    Some(handler) => handler,
+                    None => break,
+                },
             };
             view.timer.time(command, self.worker);
             let before = encoder.position();
@@ -321,6 +321,12 @@ fn prefetch(
     let keys = args.filter_map(|args| Some((database, args.get(position)?)));
     state.keyspace.prefetch(keys);
     end
+}
+
+/// [`noop_handler`] for any write. Out of line, so that the loop over reads stays small.
+#[inline(never)]
+fn try_noop(context: &ReadContext<'_>, command: &Command, args: Args<'_>) -> Option<ReadHandler> {
+    noop_handler(context, command.noop(args)?, args)
 }
 
 /// Returns the function that replies to a write, if that would change nothing. It counts as an
