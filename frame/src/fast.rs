@@ -38,16 +38,18 @@ pub(crate) fn multibulk(
         return None;
     }
     let first = out.ranges.len();
-    // Filled in place: a push would store and load the length for each argument.
-    out.ranges
-        .resize(first + count as usize, ArgRange::new(0, 0));
-    for place in &mut out.ranges[first..] {
-        let Some(range) = argument(buf, at, limits) else {
-            out.ranges.truncate(first);
-            return None;
-        };
-        *place = range;
-        at = range.end as usize + 2;
+    out.ranges.reserve(count as usize);
+    for _ in 0..count {
+        match argument(buf, at, limits) {
+            Some(range) => {
+                out.ranges.push(range);
+                at = range.end as usize + 2;
+            }
+            None => {
+                out.ranges.truncate(first);
+                return None;
+            }
+        }
     }
     out.finish();
     Some(at)

@@ -13,7 +13,7 @@ use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{self, CommandError, CommandRef};
+use bailiwick_state_machine::commands::{self, CommandRef};
 
 use super::execute::Run;
 use super::{Connection, ReplyMode};
@@ -57,27 +57,37 @@ impl Connection {
         if self.session.reply_mode != ReplyMode::On {
             return (next, None);
         }
+        // Two loops, so that nodes that do not count pay nothing for it.
+        let Some(mut meter) = self.meter.take() else {
+            return self.read_counted(run, (proposal, next), out, |_, _, _, _| {});
+        };
+        let count = |routes: Option<&Routes>, command, args: Args<'_>, reply_bytes| {
+            meter.count(routes, command, args, reply_bytes);
+        };
+        let reached = self.read_counted(run, (proposal, next), out, count);
+        self.meter = Some(meter);
+        reached
+    }
+
+    /// The loop of [`Connection::read_plain`]; `count` gets each request and its reply's size.
+    #[inline(always)]
+    fn read_counted(
+        &self,
+        run: &mut Run<'_>,
+        (proposal, next): (&Proposal, usize),
+        out: &mut Vec<u8>,
+        mut count: impl FnMut(Option<&Routes>, CommandRef, Args<'_>, usize),
+    ) -> (usize, Option<CommandRef>) {
         let routes = run.routes.as_ref();
         let batch = (&proposal.requests, &*proposal.buffer);
         let encoder = &mut Encoder::new(out, self.session.protocol);
-        let mut meter = self.meter.take();
-        let from = (self.session.database, batch, next);
-        let admit = |group, args: Args<'_>| self.plain_command(routes, group, args);
-        let fail = |command, error: &CommandError, out: &mut Vec<u8>| {
-            self.note_failure(command, error, out);
-        };
-        // Two loops, so that nodes that do not count pay nothing for it.
-        let reached = match &mut meter {
-            None => run.reads.run_fast(from, encoder, admit, fail, |_, _, _| {}),
-            Some(meter) => {
-                let count = |command, args: Args<'_>, reply_bytes| {
-                    meter.count(routes, command, args, reply_bytes);
-                };
-                run.reads.run_fast(from, encoder, admit, fail, count)
-            }
-        };
-        self.meter = meter;
-        reached
+        run.reads.run_fast(
+            (self.session.database, batch, next),
+            encoder,
+            |group, args| self.plain_command(routes, group, args),
+            |command, error, out| self.note_failure(command, error, out),
+            |command, args, reply_bytes| count(routes, command, args, reply_bytes),
+        )
     }
 
     /// Answers a run of PINGs. Also returns the command, if there was one.
