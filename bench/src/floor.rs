@@ -70,14 +70,11 @@ pub(crate) fn run(args: &FloorArgs) -> Result<()> {
         args.value_bytes <= MAX_VALUE_BYTES,
         "a value has at most {MAX_VALUE_BYTES} bytes"
     );
-    let create = |path: &PathBuf| {
-        Log::create(path, args.follower)
-            .with_context(|| format!("cannot start the log {}", path.display()))
-    };
-    let mut log = args.log.as_ref().map(create).transpose()?;
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     let mut listener =
         TcpListener::bind(address).with_context(|| format!("cannot listen on {address}"))?;
+    let create = |path: &PathBuf| Log::create(path, args.follower);
+    let mut log = args.log.as_ref().map(create).transpose()?;
     let mut poll = Poll::new()?;
     poll.registry()
         .register(&mut listener, LISTENER, Interest::READABLE)?;
@@ -112,7 +109,8 @@ pub(crate) fn run(args: &FloorArgs) -> Result<()> {
         if let Some(log) = log.as_mut().filter(|_| !waiting.is_empty())
             && (events.is_empty() || waiting.len() >= connections.iter().flatten().count())
         {
-            log.commit().context("cannot write the log")?;
+            log.commit()
+                .context("the disk has failed, or the follower is gone")?;
             for index in waiting.drain(..) {
                 let slot = &mut connections[index];
                 // A client that does not read its replies is closed.

@@ -9,6 +9,8 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use anyhow::{Context, Result};
+
 /// Size of the file, which is written in a circle.
 const FILE_BYTES: usize = 16 << 20;
 
@@ -22,15 +24,18 @@ pub(super) struct Log {
 
 impl Log {
     /// Creates the file, and connects to the follower on this port, which is a floor with a log.
-    pub(super) fn create(path: &Path, follower: Option<u16>) -> io::Result<Self> {
-        let mut file = File::create_new(path)?;
-        // Pages of the usual size: a large one would be written to the disk as a whole.
+    pub(super) fn create(path: &Path, follower: Option<u16>) -> Result<Self> {
+        let connect = |port| {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port))
+                .with_context(|| format!("no follower on port {port}; start it first"))
+        };
+        let follower = follower.map(connect).transpose()?;
+        let mut file =
+            File::create_new(path).with_context(|| format!("cannot create {}", path.display()))?;
         for _ in 0..FILE_BYTES / 4096 {
             file.write_all(&[0; 4096])?;
         }
         file.sync_all()?;
-        let follower = follower.map(|port| TcpStream::connect((Ipv4Addr::LOCALHOST, port)));
-        let follower = follower.transpose()?;
         if let Some(follower) = &follower {
             follower.set_nodelay(true)?;
         }
