@@ -19,6 +19,11 @@ use crate::{ConfigurationId, LogIndex, NodeId};
 /// Size of one step in bytes. Small in tests, so that there are many steps.
 pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
 
+/// An entry is never divided. An answer of this many steps' size is not repeated while it may be on
+/// its way, for which each step is given this many ticks.
+const LARGE_STEPS: usize = 4;
+const TICKS_PER_STEP: u64 = 3;
+
 /// Limit on the bytes of entries that wait for the disk; beyond it no more are fetched.
 const MAX_UNWRITTEN_BYTES: usize = 256 << 20;
 
@@ -50,6 +55,11 @@ impl CatchUp {
     fn may_help(&self, here: LogIndex) -> bool {
         self.checkpoint.is_some() || self.decided.is_none_or(|there| there > here)
     }
+}
+
+/// Size of entries, in steps.
+fn steps_of(entries: &[Bytes]) -> usize {
+    entries.iter().map(Bytes::len).sum::<usize>() / STEP_BYTES
 }
 
 impl Replica {
@@ -160,18 +170,31 @@ impl Replica {
             self.push(to, Class::Bulk, &Message::CheckpointNeeded { index });
             return;
         }
+        // A large answer may take longer than the other side waits, and a second copy would
+        // overflow the link. An answer to another question shows that this node is still there.
+        let sending = self.large_answers.get(&to);
+        let is_sending = sending.is_some_and(|(of, until)| *of == behind && self.ticks < *until);
+        let (behind, class) = match is_sending {
+            true => (decided, Class::Ordered),
+            false => (behind, Class::Bulk),
+        };
         let entries = if behind < decided {
             self.log.lock().read_step(behind.0..decided.0, STEP_BYTES)
         } else {
             Vec::new()
         };
+        let steps = steps_of(&entries);
+        if steps >= LARGE_STEPS {
+            let until = self.ticks + RETRY_TICKS + steps as u64 * TICKS_PER_STEP;
+            self.large_answers.insert(to, (behind, until));
+        }
         let message = Message::Entries {
             behind,
             decided,
             entries,
             origin: self.origin(to, behind.0),
         };
-        self.push(to, Class::Bulk, &message);
+        self.push(to, class, &message);
     }
 
     /// Takes entries that are decided at their source, which is in the given configuration.
@@ -183,9 +206,15 @@ impl Replica {
         entries: Vec<Bytes>,
         origin: Option<Origin>,
     ) {
-        let Some(catch_up) = self.catch_up.as_mut().filter(|it| it.source == from) else {
+        // The sender of a large answer may have been given up while it was making it.
+        let is_awaited = |it: &CatchUp| it.asked == Some(behind) && it.checkpoint.is_none();
+        let is_large = steps_of(&entries) >= LARGE_STEPS;
+        let catch_up = self.catch_up.as_mut();
+        let Some(catch_up) = catch_up.filter(|it| it.source == from || is_large && is_awaited(it))
+        else {
             return;
         };
+        catch_up.source = from;
         catch_up.answered_at = self.ticks;
         catch_up.decided = Some(decided);
         // A repeated request has two answers; the second must not begin a chain of its own.

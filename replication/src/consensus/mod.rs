@@ -142,6 +142,8 @@ pub struct Replica {
     quarantined_until: u64,
     reads: Reads,
     catch_up: Option<CatchUp>,
+    /// By the node that fetches: the request whose large answer is on its way, and until which tick.
+    large_answers: BTreeMap<NodeId, (LogIndex, u64)>,
     /// Set while this member makes up for votes that it has forgotten.
     healing: Option<Healing>,
     contradiction: Option<Contradiction>,
@@ -164,6 +166,8 @@ pub struct Replica {
     applied: u64,
     ticks: u64,
     last_tick: u64,
+    /// Time of the crate's last tick, and the minimum time until its next one.
+    engine_tick: (u64, u64),
     status: Status,
     is_writing: bool,
     out: Vec<Outgoing>,
@@ -207,6 +211,7 @@ impl Replica {
             quarantined_until: 0,
             reads: Reads::default(),
             catch_up: None,
+            large_answers: BTreeMap::new(),
             healing: None,
             contradiction: None,
             votes: Votes::new(),
@@ -220,6 +225,7 @@ impl Replica {
             applied: applied.0,
             ticks: 0,
             last_tick: now,
+            engine_tick: (now, 0),
             status: Status::default(),
             is_writing: false,
             out: Vec::new(),
@@ -304,6 +310,12 @@ impl Replica {
         self.received.pop_front()
     }
 
+    /// Makes an election period this long, in nanoseconds; `None` restores the usual one. Leases,
+    /// reads and reports keep their pace.
+    pub fn stretch_elections(&mut self, period_ns: Option<u64>) {
+        self.engine_tick.1 = period_ns.unwrap_or(0) / self.options.timing.election_ticks;
+    }
+
     /// Advances time; to be called often, at least once per tick.
     pub fn tick(&mut self, now: u64) {
         let tick_ns = self.options.timing.tick_ns;
@@ -313,9 +325,11 @@ impl Replica {
         // One tick is enough after a stall: messages show what the others did meanwhile.
         self.last_tick = now;
         self.ticks += 1;
-        if now >= self.quarantined_until
+        let (ticked_at, gap_ns) = self.engine_tick;
+        if now >= self.quarantined_until.max(ticked_at + gap_ns)
             && let Engine::Paxos(instance) = &mut self.engine
         {
+            self.engine_tick.0 = now;
             instance.tick();
         }
         self.note_epoch(now);

@@ -36,7 +36,7 @@ impl Replica {
             write = self.log.lock().take_write();
             self.is_writing = write.is_some();
         }
-        let mut messages = std::mem::take(&mut self.out);
+        let mut messages = self.take_messages();
         if write.is_some() {
             self.in_write = std::mem::take(&mut self.late);
         } else if !self.is_writing {
@@ -44,6 +44,11 @@ impl Replica {
             messages.extend(self.leave(late, now));
         }
         Ready { messages, write }
+    }
+
+    /// Takes the messages that are ready to be sent, without the other work of [`Replica::ready`].
+    pub fn take_messages(&mut self) -> Vec<Outgoing> {
+        std::mem::take(&mut self.out)
     }
 
     /// Notes that the write of [`Replica::ready`] is on disk, and returns the messages that waited

@@ -82,6 +82,7 @@ impl Replica {
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
         self.levels.insert(node, level);
+        self.large_answers.remove(&node);
         self.remind(node);
         if matches!(self.engine, Engine::Paxos(_)) && self.number_of(node).is_some() {
             self.open_session(node);

@@ -37,6 +37,7 @@ pub(super) struct Thrift {
     raced: u64,
     /// The members that accepted it first, as many as the leader needs for a majority.
     fastest: Vec<NodeId>,
+    held_entries: u64,
 }
 
 /// The messages that wait for one member.
@@ -74,6 +75,18 @@ impl Replica {
     pub fn hurry(&mut self, node: NodeId) {
         self.peers.entry(node).or_default().held.decides_from = self.ticks + HURRY_TICKS;
         self.hurry_entries(node);
+    }
+
+    /// Keeps all members from being spare for a while, as a client waits for their copies.
+    pub fn hurry_copies(&mut self) {
+        for node in self.others() {
+            self.hurry_entries(node);
+        }
+    }
+
+    /// Number of times that an entry was held for a spare member.
+    pub fn held_entries(&self) -> u64 {
+        self.thrift.held_entries
     }
 
     /// Time at which [`Replica::ready`] is to be called again if nothing happens before, because
@@ -121,6 +134,7 @@ impl Replica {
         if !held.has_entries() {
             held.until = now + SPARE_NS;
         }
+        self.thrift.held_entries += 1;
         held.entry_bytes += message.payload.len();
         held.messages.push(message);
         None

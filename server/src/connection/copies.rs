@@ -32,7 +32,8 @@ use crate::replicas::Feed;
 
 /// Interval between two looks at this node's group replicas; groups elsewhere are asked less often.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
-const LOOK_AT_REPLICAS_EVERY: Duration = Duration::from_millis(1);
+/// The same at first, and for Redis replicas.
+const LOOK_SOON: Duration = Duration::from_millis(1);
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
 /// Known copies in a group.
@@ -216,6 +217,12 @@ impl Connection {
         let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
         let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut unblocked = false;
+        let groups = copies.seen.iter().map(|seen| seen.group);
+        for group in groups.filter_map(|group| group_replica(&worker.node, group)) {
+            if let Some(replica) = group.group_replica() {
+                replica.hurry_copies();
+            }
+        }
         if let Some(wakeup) = worker
             .node
             .core
@@ -229,7 +236,7 @@ impl Connection {
                     |seen: &KnownCopies| group_replica(&worker.node, seen.group).is_none();
                 let pause = match copies.seen.iter().any(is_elsewhere) {
                     true => ASK_EVERY,
-                    false if copies.feed.is_some() => LOOK_AT_REPLICAS_EVERY,
+                    false if copies.feed.is_some() || started.elapsed() < LOOK_EVERY => LOOK_SOON,
                     false => LOOK_EVERY,
                 };
                 match self.listen(&wakeup, deadline, pause).await {

@@ -38,6 +38,8 @@ pub struct WorkerStats {
     pub reads: AtomicU64,
     /// Number of writes to clients.
     pub writes: AtomicU64,
+    /// Number of sleeps to gather requests.
+    pub lingers: AtomicU64,
     pub received_bytes: AtomicU64,
     pub sent_bytes: AtomicU64,
     /// Traffic by prefix.
@@ -120,6 +122,7 @@ impl Default for WorkerStats {
             processed: AtomicU64::new(0),
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
+            lingers: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             prefixes: PrefixStats::default(),
@@ -152,6 +155,7 @@ impl WorkerStats {
             &self.processed,
             &self.reads,
             &self.writes,
+            &self.lingers,
             &self.received_bytes,
             &self.sent_bytes,
         ] {

@@ -13,6 +13,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use crate::node::clients::bump;
+use crate::node::stats::WorkerStats;
+
 /// Length of a sleep. Linux adds up to 50 µs of timer slack.
 const LINGER: Duration = Duration::from_micros(75);
 /// A pipeline of this many requests is patient.
@@ -106,11 +109,12 @@ pub fn note_batch(last: &mut LastBatch, requests: usize) {
 }
 
 /// Sleeps if that pays. To be called when the thread has nothing left to do.
-pub(super) fn before_waiting() {
+pub(super) fn before_waiting(stats: &WorkerStats) {
     let mut rounds = ROUNDS.get();
     let sleeps = rounds.end();
     ROUNDS.set(rounds);
     if sleeps {
+        bump(&stats.lingers, 1);
         std::thread::sleep(LINGER);
     }
 }

@@ -85,13 +85,14 @@ pub struct Worker {
 
 /// Runs a thread until the node shuts down. The first worker also removes expired keys.
 pub fn run(node: Arc<Node>, listeners: Vec<Listener>, is_first: bool) {
+    let worker = Rc::new(Worker::new(node));
+    let stats = worker.stats.clone();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_io()
         .enable_time()
-        .on_thread_park(linger::before_waiting)
+        .on_thread_park(move || linger::before_waiting(&stats))
         .build()
         .expect("the system has room for an event queue at the start");
-    let worker = Rc::new(Worker::new(node));
     let local = LocalSet::new();
     local.block_on(&runtime, async move {
         tokio::task::spawn_local(run_committer(worker.clone()));

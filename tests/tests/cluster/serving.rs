@@ -137,6 +137,31 @@ fn a_big_value_passes_through_a_follower() {
     cluster.wait_for_agreement().unwrap();
 }
 
+/// Each keeps the threads of all members busy for longer than an election period.
+#[test]
+fn huge_values_do_not_unseat_leaders_and_reach_a_member_that_was_down() {
+    let options = Options::direct(3).with("--request-timeout", "60000");
+    let mut cluster = Cluster::start(&options).unwrap();
+    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let others: Vec<u32> = cluster.nodes().filter(|node| *node != leader).collect();
+    let ballot = |cluster: &Cluster| cluster.group_info::<u32>(leader, "ballot").unwrap();
+    let value = vec![7; 64 << 20];
+    cluster.kill(others[1]).unwrap();
+    let before = ballot(&cluster);
+    for node in [leader, others[0], leader] {
+        let mut client = connect(&cluster, node);
+        client.set_timeout(Duration::from_secs(90)).unwrap();
+        let set = client.call([b"SET".as_slice(), b"huge", &value]).unwrap();
+        assert_eq!(set, Value::ok(), "through node {node}");
+    }
+    // A busy machine may cause one election of its own.
+    assert!(ballot(&cluster) <= before + 1, "{}", cluster.states());
+    cluster.restart(others[1]).unwrap();
+    cluster.wait_for_agreement().unwrap();
+    let output = cluster.output(leader) + &cluster.output(others[0]);
+    assert!(!output.contains("queue is full"), "{output}");
+}
+
 #[test]
 fn keys_expire_on_all_nodes() {
     let cluster = Cluster::start(&Options::direct(3)).unwrap();

@@ -1,4 +1,4 @@
-//! Which members get an entry at once, in a group of three whose second member is the faster one.
+//! When a leader sends what, in a group of three whose second member is the faster follower.
 
 use super::super::thrift::{HEDGE_NS, SPARE_NS};
 use super::rules::{TICK, deliver, open, three};
@@ -89,6 +89,7 @@ fn a_spare_member_writes_seldom_and_lags_by_a_bounded_time() {
         assert!(index.0 - trio.replicas[2].durable().0 <= SPARE_NS / GAP);
     }
     assert_eq!(trio.writes, [100, 100, 10]);
+    assert_eq!(trio.replicas[0].held_entries(), 90);
     let (last, since) = (trio.replicas[0].end(), trio.now);
     while trio.replicas[0].holds_until().is_some() {
         trio.wait_for_held();
@@ -131,7 +132,8 @@ fn a_member_whose_clients_wait_is_not_spare() {
         trio.replicas[0].hurry(node);
     };
     let reads = |trio: &mut Trio| trio.replicas[2].read(7, trio.now);
-    for waits in [forwards, reads] {
+    let counts_copies = |trio: &mut Trio| trio.replicas[0].hurry_copies();
+    for waits in [forwards, reads, counts_copies] {
         let mut trio = Trio::new();
         let held = trio.hold_one();
         waits(&mut trio);
@@ -164,4 +166,45 @@ fn entries_stay_in_memory_only_while_a_member_lacks_them() {
         let is_on_disk_only = trio.replicas[0].log.lock().is_heavy(0, 1, usize::MAX);
         assert_eq!(is_on_disk_only, stopped.is_none());
     }
+}
+
+#[test]
+fn stretched_elections_spare_a_silent_leader_until_they_are_restored() {
+    let mut trio = Trio::new();
+    let leader = trio.replicas[0].member().node;
+    trio.stopped = Some(0);
+    for period_ns in [Some(1000 * TICK), None] {
+        for _ in 0..100 {
+            trio.now += TICK;
+            for replica in &mut trio.replicas[1..] {
+                replica.stretch_elections(period_ns);
+                replica.tick(trio.now);
+            }
+            trio.settle();
+        }
+        assert_eq!(
+            trio.replicas[1].leader() == Some(leader),
+            period_ns.is_some()
+        );
+    }
+}
+
+#[test]
+fn a_large_answer_is_not_repeated_while_it_may_be_on_its_way() {
+    let mut trio = Trio::new();
+    let behind = trio.replicas[0].end();
+    let large = Bytes::from(vec![1; 8 * catch_up::STEP_BYTES]);
+    trio.replicas[0].propose(large.clone()).expect("it leads");
+    trio.settle();
+    let (asker, now) = (trio.replicas[2].member().node, trio.now);
+    let sends_it = |source: &mut Replica| {
+        source.serve(asker, behind);
+        let answers = source.ready(now).messages;
+        assert!(answers.iter().any(|it| it.to == asker));
+        answers.iter().any(|it| it.payload.len() > large.len())
+    };
+    let source = &mut trio.replicas[0];
+    assert_eq!([(); 3].map(|()| sends_it(source)), [true, false, false]);
+    source.link_up(asker, Level::CURRENT);
+    assert!(sends_it(source));
 }

@@ -206,6 +206,11 @@ impl GroupReplica {
         self.call(move |member, now| member.order(change, mpsc::channel().0, now));
     }
 
+    /// See [`Member::hurry_copies`].
+    pub fn hurry_copies(&self) {
+        self.call(|member, _| member.hurry_copies());
+    }
+
     /// Hands the leadership of the groups that this node leads to other members, if there are any.
     /// Blocks, for two seconds at most, whatever the number of groups.
     pub fn hand_over_all(group_replicas: &[&Self]) {

@@ -36,6 +36,17 @@ pub(super) enum Event {
     Look,
 }
 
+impl Event {
+    /// Size of the data that it brings, in bytes.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::Frames(_, frames) => frames.iter().map(|frame| frame.payload.len()).sum(),
+            Self::Proxied(_, proposal) => proposal.len(),
+            _ => 0,
+        }
+    }
+}
+
 /// A queue with one reader.
 #[derive(Default)]
 pub(super) struct Inbox {

@@ -127,6 +127,10 @@ impl Runtime {
     /// Runs one turn; true if something was written.
     fn turn(&mut self, proposals: &mut Vec<Box<Proposal>>, events: &mut Vec<Event>) -> bool {
         let (now, clock_ms) = both_clocks();
+        let input_bytes = proposals.iter().map(|proposal| proposal.bytes());
+        let input_bytes: usize = input_bytes.chain(events.iter().map(Event::bytes)).sum();
+        let announcements = self.member.announce(input_bytes as u64, now);
+        self.send(announcements);
         for event in events.drain(..) {
             self.handle(event, now);
         }
@@ -224,6 +228,9 @@ impl Runtime {
     }
 
     fn send(&self, messages: Vec<Outgoing>) {
+        if messages.is_empty() {
+            return;
+        }
         let frames = messages.into_iter().filter_map(|message| {
             let frame = Frame {
                 class: message.class,

@@ -28,6 +28,7 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
         sum(|worker| &worker.received_bytes),
     );
     lines.field("total_net_output_bytes", sum(|worker| &worker.sent_bytes));
+    lines.field("total_request_lingers", sum(|worker| &worker.lingers));
     lines.field("total_net_repl_input_bytes", 0);
     lines.field(
         "total_net_repl_output_bytes",

@@ -154,6 +154,7 @@ fn unknown(node: NodeId, leader: Option<NodeId>) -> Description {
         trimmed: LogIndex::ZERO,
         transfer: None,
         is_stranger: false,
+        held_entries: 0,
     }
 }
 

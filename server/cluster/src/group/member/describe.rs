@@ -29,6 +29,8 @@ pub struct Description {
     /// True if this node has another data directory than the group knows, or one from before the
     /// group went on without it.
     pub is_stranger: bool,
+    /// Number of times that this node, as leader, held an entry for a spare member.
+    pub held_entries: u64,
 }
 
 /// A member as another one sees it.
@@ -74,6 +76,7 @@ impl Member {
             trimmed: replica.trimmed(),
             transfer: self.transfer.progress(),
             is_stranger: self.bootstrap.is_stranger || replica.is_shut_out(),
+            held_entries: replica.held_entries(),
         }
     }
 

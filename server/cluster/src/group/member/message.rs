@@ -48,6 +48,8 @@ pub(crate) enum Message {
     Report(Report),
     /// An operator wants the receiver to lead. Only sent to members of [`Level::CURRENT`].
     Chosen,
+    /// The leader may be silent for this long. Only sent to members of [`Level::CURRENT`].
+    Busy { length_ns: u64 },
 }
 
 /// A member's report on itself to the others.
@@ -78,6 +80,7 @@ const ASK: u8 = 8;
 const ANSWERED: u8 = 9;
 const REPORT: u8 = 10;
 const CHOSEN: u8 = 11;
+const BUSY: u8 = 12;
 
 impl Message {
     pub(crate) fn encode(&self) -> Bytes {
@@ -132,6 +135,7 @@ impl Message {
                 put_tagged(&mut out, REPORT, &fields);
             }
             Self::Chosen => put_tagged(&mut out, CHOSEN, &[]),
+            Self::Busy { length_ns } => put_tagged(&mut out, BUSY, &[*length_ns]),
         }
         out.into()
     }
@@ -192,6 +196,9 @@ impl Message {
                 priority: reader.varint()? as u32,
             }),
             CHOSEN => Self::Chosen,
+            BUSY => Self::Busy {
+                length_ns: reader.varint()?,
+            },
             _ => return Err(DecodeError::Malformed(0)),
         };
         Ok(message)
@@ -256,6 +263,7 @@ mod tests {
                 priority: 3,
             }),
             Message::Chosen,
+            Message::Busy { length_ns: 1 << 35 },
         ];
         for message in messages {
             assert_eq!(Message::decode(&message.encode()), Ok(message));

@@ -11,7 +11,7 @@
 //! without an entry in the log.
 //!
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
-//! (`succession`), checkpoints for members that lag behind (`transfer`, `catching_up`), the
+//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`transfer`, `catching_up`), the
 //! founding of the group (`bootstrap`), changes of members and leader (`changes`), full disks
 //! (`room`), and clients' requests when there is no answer (`giving_up`), no link to the leader
 //! (`cut_off`), or when this node is no longer a member (`leaving`).
@@ -37,6 +37,7 @@ mod describe;
 mod forwarding;
 mod giving_up;
 mod healing;
+mod heavy_writes;
 mod leading;
 mod leaving;
 mod links;
@@ -79,6 +80,7 @@ use changes::{ActiveChange, ChangeOrder};
 use contacts::Contacts;
 use copies::Copies;
 use forwarding::Forwarded;
+use heavy_writes::HeavyWrites;
 use leading::Leading;
 use message::Message;
 use proposal_batches::ProposalBatches;
@@ -166,6 +168,7 @@ pub struct Member {
     /// Time at which this node, as leader, next checks whether another one should lead.
     gives_way_at: u64,
     election_clock: ElectionClock,
+    heavy_writes: HeavyWrites,
     orders: Vec<ChangeOrder>,
     last_request: u64,
     change: Option<ActiveChange>,
@@ -215,6 +218,7 @@ impl Member {
             is_cut_off: false,
             gives_way_at: 0,
             election_clock: ElectionClock::default(),
+            heavy_writes: HeavyWrites::default(),
             orders: Vec::new(),
             // Answers to orders of an earlier incarnation must not be taken for answers to this
             // one's.
@@ -308,6 +312,7 @@ impl Member {
         self.replica.set_thrifty(tuning.thrifty_replication);
         drop(tuning);
         self.follow_healing(now);
+        self.pace_elections(now);
         self.tick(now);
         self.note_leadership();
         self.leave_if_shut_out();
@@ -393,6 +398,11 @@ impl Member {
         true
     }
 
+    /// Has entries sent to all members at once for a while, as a client waits for their copies.
+    pub fn hurry_copies(&mut self) {
+        self.replica.hurry_copies();
+    }
+
     /// Sets the shape of a new group of which this node knew only that it is a member.
     pub fn learn_shape(&mut self, databases: usize, hash_seed: u64) {
         if self.options.databases == 0 {
@@ -468,6 +478,7 @@ impl Member {
             Message::Answered { request, error } => self.finish_order(request, &error),
             Message::Report(report) => self.note_report(from, report, now),
             Message::Chosen => self.reports.is_chosen = true,
+            Message::Busy { length_ns } => self.note_busy(from, length_ns, now),
         }
         Ok(())
     }

@@ -14,6 +14,7 @@ use bailiwick_replication::{ConfigurationId, NodeId};
 use bailiwick_state_machine::state::{Origin, ProposalWriter};
 use bytes::Bytes;
 
+use super::heavy_writes::NS_PER_BYTE;
 use crate::group::encode::encode_items;
 use crate::group::proposal::Proposal;
 use crate::group::refusal::Refusals;
@@ -33,6 +34,11 @@ impl ProposalBatch {
     /// Number of proposals in it.
     pub(super) fn len(&self) -> usize {
         self.proposals.len()
+    }
+
+    /// Size of its requests, in bytes.
+    fn bytes(&self) -> usize {
+        self.proposals.iter().map(|proposal| proposal.bytes()).sum()
     }
 
     /// The configuration in which it was last sent, unless it may not have arrived.
@@ -88,11 +94,7 @@ impl ProposalBatches {
 
     /// Total size of the requests in all open batches, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let proposals = self
-            .open
-            .values()
-            .flat_map(|proposal_batch| &proposal_batch.proposals);
-        proposals.map(|proposal| proposal.bytes()).sum()
+        self.open.values().map(ProposalBatch::bytes).sum()
     }
 
     /// Assigns a sequence to a proposal that is sent at most once and has no client to answer.
@@ -142,7 +144,8 @@ impl ProposalBatches {
             None => true,
             Some(sent) => {
                 let doublings = (sent.times - 1).min(MAX_DOUBLINGS);
-                let wait = self.resend_after << doublings;
+                let work_ns = proposal_batch.bytes() as u64 * NS_PER_BYTE;
+                let wait = (self.resend_after << doublings) + work_ns;
                 sent.to != post || now >= sent.at + wait
             }
         };
@@ -188,9 +191,7 @@ impl ProposalBatches {
 
     /// Encodes a proposal batch on its own.
     pub(super) fn encoded(&self, sequence: u64) -> Bytes {
-        let proposals = self.open[&sequence].proposals.iter();
-        let bytes: usize = proposals.map(|proposal| proposal.bytes()).sum();
-        let mut out = Vec::with_capacity(bytes + 256);
+        let mut out = Vec::with_capacity(self.open[&sequence].bytes() + 256);
         let floor = self.floor_below(sequence);
         let mut writer = ProposalWriter::new(&mut out, self.origin, sequence, floor);
         self.fill(sequence, &mut writer);

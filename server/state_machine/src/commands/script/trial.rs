@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn trials_become_rare_while_they_fail_and_frequent_once_one_succeeds() {
         let mut request = RequestBuf::default();
-        request.push([&b"EVAL"[..], b"a script", b"0"].into_iter());
+        request.push([&b"EVAL"[..], b"a script", b"0"]);
         let args = request.get(0);
         let pause_after_write = || {
             note_writer(args);
