@@ -241,6 +241,9 @@ impl Replica {
             {
                 return self.contradict(from, origin.round);
             }
+            if !self.is_member() && self.lacks_seal_of(configuration, [behind, decided]) {
+                return self.contradict(from, origin.round);
+            }
             if !is_later && self.is_newer_than(origin, behind.0, &entries) {
                 return self.leave_source();
             }

@@ -341,6 +341,18 @@ impl Replica {
             && source_round.is_some_and(|round| round < origin.round)
     }
 
+    /// Whether this node has applied more than the source has decided, without coming to the Seal
+    /// that began the source's configuration: the group has lost entries that were fetched here.
+    /// The first configuration begins without a Seal.
+    pub(super) fn lacks_seal_of(
+        &self,
+        configuration: crate::ConfigurationId,
+        [behind, decided]: [LogIndex; 2],
+    ) -> bool {
+        let is_later = configuration.0 > self.configuration_id().0.max(1);
+        is_later && behind > decided && self.applied >= behind.0
+    }
+
     /// Whether this log is newer than the source's and differs from it, so that the source's
     /// decided entries must not be taken: the source may be the one that is wrong.
     pub(super) fn is_newer_than(&self, origin: Origin, behind: u64, entries: &[Bytes]) -> bool {
