@@ -4,8 +4,9 @@
 //! would be replaced, and so would each successor, which has to handle the same entry. So a leader
 //! announces such work before it begins, and elections run slowly on all members for that time.
 //!
-//! A leader that dies meanwhile is missed as quickly as ever, since its links end. Only a leader
-//! announces, so one whose thread hangs is replaced when its last announcement has run out.
+//! A leader that dies meanwhile is missed as quickly as ever, since its links end. Its successor
+//! inherits the rest of the time, as it may have to handle the same entry. Only a leader announces,
+//! so one whose thread hangs is replaced when its last announcement has run out.
 
 use bailiwick_replication::consensus::Outgoing;
 use bailiwick_replication::link::Class;
@@ -70,11 +71,13 @@ impl Member {
         }
     }
 
-    /// Slows down elections while an announcement lasts, and the leader is linked.
+    /// Slows down elections while an announcement lasts, and the leader and a majority are linked.
+    /// A leader that has lost its majority must say so in time, or a member that still reaches it
+    /// would not take over.
     pub(super) fn pace_elections(&mut self, now: u64) {
         let is_linked = |node| node == self.replica.member().node || self.peers.contains_key(&node);
         let is_slow = now < self.heavy_writes.until && self.replica.leader().is_some_and(is_linked);
-        let period_ns = is_slow.then_some(self.heavy_writes.length_ns);
+        let period_ns = (is_slow && self.sees_majority()).then_some(self.heavy_writes.length_ns);
         self.replica.stretch_elections(period_ns);
     }
 }

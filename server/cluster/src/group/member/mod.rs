@@ -11,16 +11,17 @@
 //! without an entry in the log.
 //!
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
-//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`transfer`, `catching_up`), the
-//! founding of the group (`bootstrap`), changes of members and leader (`changes`), full disks
-//! (`room`), and clients' requests when there is no answer (`giving_up`), no link to the leader
-//! (`cut_off`), or when this node is no longer a member (`leaving`).
+//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`transfer`,
+//! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
+//! (`changes`), full disks (`room`), and clients' requests when there is no answer (`giving_up`), no
+//! link to the leader (`cut_off`), or when this node is no longer a member (`leaving`).
 //!
 //! The thread around it (`runtime`), or the simulator, first passes in the input
 //! ([`submit`](Member::submit), [`receive`](Member::receive), links) and calls
 //! [`advance`](Member::advance). Then it calls [`ready`](Member::ready) and sends its messages,
 //! calls [`apply`](Member::apply) and delivers the answers, performs the write from `ready` and
-//! calls [`persisted`](Member::persisted).
+//! calls [`persisted`](Member::persisted). Before all that, the thread sends what
+//! [`announce`](Member::announce) returns; the simulator has no large writes, and does not.
 //!
 //! Invariants: the replica's applied index equals the state's whenever no method runs; the standing
 //! is published before messages that depend on it are sent; an entry's time is never before that of
