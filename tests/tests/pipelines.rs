@@ -153,6 +153,29 @@ fn a_write_that_would_change_nothing_is_refused_like_any_other() {
 }
 
 #[test]
+fn a_thread_lingers_only_for_many_pipelining_clients_and_if_it_may() {
+    let server = bailiwick();
+    let mut clients: Vec<_> = (0..50).map(|_| server.connect().unwrap()).collect();
+    let mut lingers = |setting: &str, count: usize, length: usize| -> u64 {
+        let order = format!("CONFIG SET request-linger {setting}");
+        assert_eq!(clients[0].run(&order).unwrap(), Value::ok());
+        clients[0].run("CONFIG RESETSTAT").unwrap();
+        for turn in 0..500 {
+            let client = &mut clients[turn % count];
+            client.send(&encoded("GET absent").repeat(length)).unwrap();
+            (0..length).for_each(|_| drop(client.read().unwrap()));
+        }
+        let info = clients[0].run("INFO stats").unwrap().text();
+        let count = bailiwick_harness::cluster::field(&info, "total_request_lingers");
+        count.unwrap().parse().unwrap()
+    };
+    assert_eq!(lingers("yes", 4, 16), 0);
+    assert_eq!(lingers("yes", 50, 1), 0);
+    assert_eq!(lingers("no", 50, 16), 0);
+    assert!(lingers("yes", 50, 16) > 0);
+}
+
+#[test]
 fn more_clients_than_one_round_takes_each_get_their_own_replies() {
     let server = bailiwick();
     let mut clients: Vec<_> = (0..300).map(|_| server.connect().unwrap()).collect();

@@ -38,7 +38,7 @@ use super::injected_bug::{self, InjectedBug};
 use super::mark::{Mark, Marks, Origin};
 use super::message::Message;
 use crate::link::Class;
-use crate::{LogIndex, NodeId};
+use crate::{ConfigurationId, LogIndex, NodeId};
 
 /// A contradiction between a member's log and the group's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -346,7 +346,7 @@ impl Replica {
     /// The first configuration begins without a Seal.
     pub(super) fn lacks_seal_of(
         &self,
-        configuration: crate::ConfigurationId,
+        configuration: ConfigurationId,
         [behind, decided]: [LogIndex; 2],
     ) -> bool {
         let is_later = configuration.0 > self.configuration_id().0.max(1);

@@ -166,8 +166,10 @@ pub struct Replica {
     applied: u64,
     ticks: u64,
     last_tick: u64,
-    /// Time of the crate's last tick, and the minimum time until its next one.
-    engine_tick: (u64, u64),
+    /// Time of the crate's last tick.
+    engine_ticked_at: u64,
+    /// Minimum time between two of the crate's ticks; 0 unless elections are stretched.
+    engine_tick_ns: u64,
     status: Status,
     is_writing: bool,
     out: Vec<Outgoing>,
@@ -225,7 +227,8 @@ impl Replica {
             applied: applied.0,
             ticks: 0,
             last_tick: now,
-            engine_tick: (now, 0),
+            engine_ticked_at: now,
+            engine_tick_ns: 0,
             status: Status::default(),
             is_writing: false,
             out: Vec::new(),
@@ -313,7 +316,7 @@ impl Replica {
     /// Makes an election period this long, in nanoseconds; `None` restores the usual one. Leases,
     /// reads and reports keep their pace.
     pub fn stretch_elections(&mut self, period_ns: Option<u64>) {
-        self.engine_tick.1 = period_ns.unwrap_or(0) / self.options.timing.election_ticks;
+        self.engine_tick_ns = period_ns.unwrap_or(0) / self.options.timing.election_ticks;
     }
 
     /// Advances time; to be called often, at least once per tick.
@@ -325,11 +328,11 @@ impl Replica {
         // One tick is enough after a stall: messages show what the others did meanwhile.
         self.last_tick = now;
         self.ticks += 1;
-        let (ticked_at, gap_ns) = self.engine_tick;
-        if now >= self.quarantined_until.max(ticked_at + gap_ns)
+        if now >= self.quarantined_until
+            && now >= self.engine_ticked_at + self.engine_tick_ns
             && let Engine::Paxos(instance) = &mut self.engine
         {
-            self.engine_tick.0 = now;
+            self.engine_ticked_at = now;
             instance.tick();
         }
         self.note_epoch(now);

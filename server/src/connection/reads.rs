@@ -358,7 +358,8 @@ impl<'a> View<'a> {
         let now_ns = boot_ns();
         let now_ms = group.time_ms_at(&state, now_ns);
         let tuning = group.tuning();
-        let is_full = (1..state.keyspace.memory_bytes() as u64).contains(&tuning.max_memory_bytes);
+        let limit = tuning.max_memory_bytes;
+        let is_full = limit > 0 && state.keyspace.memory_bytes() as u64 > limit;
         Self {
             clock: AccessClock::new(tuning.access, now_ms, fastrand::u64(..)),
             takes_writes: !is_full && state.upstream.mode != FollowMode::ReadOnly,

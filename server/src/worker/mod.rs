@@ -6,8 +6,8 @@
 //! **Batching of writes.** A connection that has writes puts its proposal into `pending` and waits.
 //! The thread's committer task runs after all connections that were ready at the same moment, and
 //! submits their proposals as one batch. So one log entry, and one sync, serves all of them.
-//! System calls on sockets are batched in a similar way (`socket_batch`). Where it delays no
-//! client noticeably, the thread lets more of them become ready (`linger`).
+//! System calls on sockets are batched in a similar way (`socket_batch`). With many patient
+//! clients, the thread sleeps for a moment to let more of them become ready (`linger`).
 
 mod buffer_pool;
 pub mod current_span;

@@ -23,7 +23,7 @@ mod network;
 mod node;
 mod partial;
 mod rules;
-mod spares;
+mod sending;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -301,3 +301,27 @@ fn who_hears_of_a_later_era_never_takes_part_in_an_earlier_one() {
     let fetches = |message: &Outgoing| message.class == Class::Bulk;
     assert!(!second.ready(MS + 201 * TICK).messages.iter().any(fetches));
 }
+
+/// A node that is no member has fetched five entries, and asks a source that has decided three.
+#[test]
+fn a_joining_node_that_has_passed_no_seal_of_its_source_starts_over() {
+    let starts_over = |configuration, applied| {
+        let meta = Meta {
+            end: 5,
+            decided: 5,
+            ..Meta::new(three(1))
+        };
+        let mut joining = open(4, meta, applied);
+        joining.fall_behind(NodeId(1));
+        let origin = mark::Origin {
+            round: Ballot::default(),
+            mark: Mark::Absent,
+        };
+        let (id, indexes) = (ConfigurationId(configuration), [5, 3].map(LogIndex));
+        joining.take_entries(NodeId(1), id, indexes, Vec::new(), Some(origin));
+        joining.contradiction().is_some()
+    };
+    assert!(starts_over(2, 5));
+    assert!(!starts_over(1, 5), "the source only lags");
+    assert!(!starts_over(2, 2), "the Seal may be among the rest");
+}
