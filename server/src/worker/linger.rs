@@ -1,7 +1,7 @@
 //! A short sleep before the thread waits for its sockets, so that more requests share a round.
 //!
 //! A thread that is faster than its clients wakes up for each batch of requests, runs it with cold
-//! caches, and writes a log entry for it alone. A [`LINGER`] lets several batches share these
+//! caches, and writes a log entry for it alone. A short sleep lets several batches share these
 //! costs, like the interrupt coalescing of a network card. It delays requests, so it is taken only
 //! where that matters little, and only while it pays:
 //!
