@@ -179,6 +179,10 @@ impl Log {
         if from < self.resident {
             return from < to;
         }
+        // A member with a full disk asks at each message, about ever more entries.
+        if self.resident_bytes <= limit {
+            return false;
+        }
         let mut bytes = 0;
         let range = (from - self.resident) as usize..(to.max(from) - self.resident) as usize;
         self.entries.range(range).any(|entry| {
