@@ -96,7 +96,10 @@ pub enum RecoverError {
         reason: String,
     },
     /// The node cannot listen on its address for other nodes.
-    #[error("cannot listen for other nodes on {address}: {source}")]
+    #[error(
+        "cannot listen for other nodes on {address}: {source}; a node's peer address has to be \
+         one of its machine, with a port that nothing else uses"
+    )]
     Listen {
         /// The address in the cluster's file.
         address: String,
