@@ -23,6 +23,10 @@ const REQUESTS: &[&str] = &[
     "LLEN list",
     "LRANGE list 0 -1",
     "LPOP list",
+    "RPOP list",
+    "HSET hash a 1",
+    "HSET text a 1",
+    "DECRBY text 3",
     "BLPOP other 0.001",
     "SADD set a",
     "SADD text a",
@@ -123,6 +127,25 @@ fn a_waiter_is_served_between_two_pushes_of_a_pipeline() {
         [Some(1); 3]
     );
     assert_eq!(waiter.read().unwrap().list()[1], Value::bytes("a"));
+}
+
+#[test]
+fn each_push_of_a_streak_counts_as_an_access() {
+    let server = bailiwick();
+    let mut client = server.connect().unwrap();
+    let counting = "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0";
+    assert_eq!(client.run(counting).unwrap(), Value::ok());
+    let [alone, pipelined] = [1, 40].map(|length| {
+        let pushes = encoded(&format!("RPUSH list{length} a")).repeat(length);
+        for _ in 0..40 / length {
+            client.send(&pushes).unwrap();
+            (0..length).for_each(|_| drop(client.read().unwrap()));
+        }
+        let frequency = client.run(&format!("OBJECT FREQ list{length}")).unwrap();
+        frequency.as_integer().unwrap()
+    });
+    assert!(alone >= 40, "{alone}");
+    assert_eq!(pipelined, alone);
 }
 
 #[test]

@@ -45,6 +45,14 @@ impl Awaited {
         self.keys.is_empty()
     }
 
+    /// Whether this key is awaited.
+    #[must_use]
+    #[inline]
+    pub fn contains(&self, database: usize, key: &[u8]) -> bool {
+        let keys = self.keys.get(&database);
+        keys.is_some_and(|keys| keys.contains_key(key))
+    }
+
     /// Adds a waiter for this key: for it to be set or, if `follows`, for any change of it.
     pub fn add(&mut self, database: usize, key: &[u8], follows: bool) {
         let keys = self.keys.entry(database).or_default();

@@ -1,8 +1,9 @@
 //! Comparison of short strings, such as keys and fields, without a call of `memcmp`.
 
 /// Whether two strings are equal.
+#[must_use]
 #[inline(always)]
-pub(crate) fn same_bytes(one: &[u8], other: &[u8]) -> bool {
+pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             8..=16 => same_ends::<8>(one, other),

@@ -3,7 +3,8 @@
 //! Used where the requests themselves are at hand: by the commit thread of a group of one, and by a
 //! member of a larger group when it applies an entry with a proposal of its own clients.
 
-use std::ops::Range;
+mod repeats;
+
 use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder, Protocol, Requests};
@@ -188,6 +189,14 @@ fn answer(
     let (mut at, mut prefetched) = (first, first + 1);
     while let Some(item) = asked.items.get(at) {
         if at >= prefetched {
+            // Asked only here, so that calls with different keys pay next to nothing for it.
+            if asked.repeats_key(at) {
+                let count = answers.streak(applier, &asked, at, refusals);
+                at += count;
+                if count > 0 {
+                    continue;
+                }
+            }
             let items = asked.items[at..].iter().take(LOOK_AHEAD);
             let keys = items.filter_map(|item| item.likely_key(asked.requests, asked.buffer));
             applier.keyspace().prefetch(keys);
@@ -391,47 +400,6 @@ impl Answers<'_> {
         if outcome.is_err() {
             self.note(command, start, outcome);
         }
-    }
-
-    /// Runs those of `items` that repeat the writing command before them, by a short cut. Returns
-    /// their number, which may be less than there are.
-    #[inline]
-    fn repeat(
-        &mut self,
-        applier: &mut Applier<'_>,
-        asked: &ProposalRequests<'_>,
-        items: Range<usize>,
-        refusals: &Refusals,
-    ) -> usize {
-        let (Some((timing, _)), Item::Command { database, .. }) =
-            (&mut self.running, &asked.items[items.start])
-        else {
-            return 0;
-        };
-        let (repeated, first_database) = (timing.command, *database);
-        if self.ends.is_some() || refusals.of(repeated).is_some() {
-            return 0;
-        }
-        let items = asked.items[items.start..].iter().take(items.len());
-        let calls = items.map_while(|item| match item {
-            Item::Command {
-                request,
-                database,
-                command,
-            } if command.id() == repeated.id() && *database == first_database => {
-                Some(asked.args(*request))
-            }
-            _ => None,
-        });
-        let what = (&*repeated, first_database);
-        let (count, outcome) = applier.repeat(what, calls, self.protocol, self.out);
-        if count > 0 {
-            timing.calls += count as u64;
-            *self.answered += count;
-            self.failures.extend(outcome.err().map(|it| (repeated, it)));
-            applier.serve();
-        }
-        count
     }
 
     /// Runs a script unless it takes too long; then it is not counted either.

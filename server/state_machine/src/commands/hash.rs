@@ -4,7 +4,7 @@
 //! hash that loses its last field is removed with its key.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Hash, HashRef};
+use bailiwick_keyspace::{Hash, HashRef, Layout};
 
 use super::context::{held, is_absent_or};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
@@ -32,6 +32,7 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Gives fields of a hash values and counts the fields that are new.",
         syntax: "key field value [field value ...]",
         handler: Handler::Write(hset),
+        streak: Some(hset_streak),
         key_uses: &[key_uses::UPDATE],
         ..ROW
     },
@@ -144,6 +145,19 @@ fn hset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     Ok(())
 }
 
+fn hset_streak(ctx: &mut WriteContext<'_>, calls: &[Args<'_>], out: &mut Encoder<'_>) -> usize {
+    let (key, layout) = (calls[0].arg(1), ctx.layout());
+    let keyspace = &ctx.keyspace;
+    if calls[0].len() % 2 == 1 || keyspace.may_have_expired_fields(ctx.database, key, ctx.now_ms) {
+        return 0;
+    }
+    ctx.edit_each(calls, |hash: &mut Hash, args| {
+        let (created, changes) = set_pairs(hash, args.from(2), &layout);
+        out.integer(created);
+        changes
+    })
+}
+
 fn hmset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     set_fields(ctx, args, "hmset")?;
     out.ok();
@@ -160,16 +174,20 @@ fn set_fields(
         return Err(CommandError::arity(command));
     }
     let (layout, pairs) = (ctx.layout(), args.from(2));
-    let longest = pairs.iter().map(<[u8]>::len).max().unwrap_or(0);
     ctx.drop_expired_fields(args.arg(1), pairs.iter().step_by(2));
-    ctx.edit_or_create(args.arg(1), |hash: &mut Hash| {
-        hash.prepare(pairs.len() / 2, longest, &layout);
-        let mut created = 0;
-        for at in (0..pairs.len()).step_by(2) {
-            created += i64::from(hash.set(pairs.arg(at), pairs.arg(at + 1), &layout));
-        }
-        (created, pairs.len() as u64 / 2)
-    })
+    ctx.edit_or_create(args.arg(1), |hash| set_pairs(hash, pairs, &layout))
+}
+
+/// Sets fields to values; returns the numbers of new fields and of changes.
+#[inline]
+fn set_pairs(hash: &mut Hash, pairs: Args<'_>, layout: &Layout) -> (i64, u64) {
+    let longest = pairs.iter().map(<[u8]>::len).max().unwrap_or(0);
+    hash.prepare(pairs.len() / 2, longest, layout);
+    let mut created = 0;
+    for at in (0..pairs.len()).step_by(2) {
+        created += i64::from(hash.set(pairs.arg(at), pairs.arg(at + 1), layout));
+    }
+    (created, pairs.len() as u64 / 2)
 }
 
 fn hsetnx(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

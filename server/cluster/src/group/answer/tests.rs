@@ -245,6 +245,80 @@ fn repeated_commands_do_what_single_ones_do() {
     }
 }
 
+/// Commands that have streaks, with all that can end one, and commands that prepare their keys.
+const IN_STREAKS: &[&str] = &[
+    "SET @ #",
+    "SET @ v# PX 500",
+    "SET @ 9223372036854775790",
+    "INCR @",
+    "DECR @",
+    "INCRBY @ #",
+    "DECRBY @ -#",
+    "INCRBY @ #?",
+    "LPUSH @ #",
+    "RPUSH @ a# %",
+    "LPOP @",
+    "RPOP @",
+    "LPOP @ 2",
+    "HSET @ f# v#",
+    "HSET @ f1 % f2 #",
+    "HSET @ odd # #",
+    "HPEXPIREAT @ 1700000000001 FIELDS 2 f1 f3",
+    "PEXPIREAT @ 1700000000001",
+    "APPEND @ 1",
+    "DEL @",
+];
+
+/// Applies the lines as one entry, and returns all that can be seen of it. With `wants_ends`, no
+/// short cut is taken.
+fn apply_lines(state: &mut State, lines: &[String], wants_ends: bool) -> String {
+    let mut proposals = [proposal_of(lines)];
+    proposals[0].wants_ends = wants_ends;
+    let (counters, clock) = (Counters::default(), AccessClock::default());
+    let index = state.applied.next();
+    let mut head = head(index.0);
+    head.time_ms += index.0 as i64 / 4;
+    let mut applier = state.begin(index, head, &clock, &counters);
+    answer_all(&mut applier, &mut proposals, &Refusals::default());
+    applier.finish();
+    state.check_invariants();
+    let [proposal] = proposals;
+    proposal.check_answered();
+    let unserved: Vec<_> = proposal.unserved.iter().map(|it| it.item).collect();
+    let calls: u64 = proposal.timings.iter().map(|timing| timing.calls).sum();
+    let versions = state.keyspace.watch_counters();
+    let (replies, failures) = (proposal.replies.escape_ascii(), proposal.failures.len());
+    let content = content(state);
+    format!("{replies} {failures} {unserved:?} {calls} {content:?} {versions:?} {counters:?}")
+}
+
+proptest! {
+    #[test]
+    fn streaks_do_what_single_calls_do(
+        entries in prop::collection::vec(
+            prop::collection::vec((0..IN_STREAKS.len(), 0..6usize, 1..40usize), 1..4),
+            1..16,
+        ),
+    ) {
+        let (mut fast, mut single) = (state(true), state(true));
+        for streaks in entries {
+            let lines = streaks.iter().flat_map(|&(command, key, count)| {
+                let key = ["here:1", "here:1", "here:1", "here:2", "here:2", "held:1"][key];
+                (0..count).map(move |n| {
+                    IN_STREAKS[command]
+                        .replace('@', key)
+                        .replace('#', &n.to_string())
+                        .replace('?', if n % 7 == 5 { "x" } else { "" })
+                        .replace('%', &"long".repeat(1 + n * n / 4))
+                })
+            });
+            let lines: Vec<_> = lines.collect();
+            let expected = apply_lines(&mut single, &lines, true);
+            prop_assert_eq!(apply_lines(&mut fast, &lines, false), expected);
+        }
+    }
+}
+
 #[test]
 fn one_step_that_has_strayed_keeps_the_whole_transaction_from_running() {
     let mut state = state(true);
