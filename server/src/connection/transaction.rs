@@ -163,23 +163,24 @@ impl Connection {
             }
         }
         let group = self.group_of_transaction(&transaction, &queued.steps)?;
-        if watched_in.is_some_and(|watched_in| watched_in != group) {
-            // The recorded states are another group's, and could equal this one's by chance.
-            let watched = transaction.watched.iter_mut();
-            watched.for_each(|watched| watched.state = WatchState::CHANGED);
-        }
         if let Some(busy) = self.busy_group(group) {
             return Err(busy.aborting_exec());
         }
         self.database_before_exec = self.session.database;
-        // A changed key stays changed: such a transaction will not run, so its node commands must
-        // not either. It is still proposed, which gives the reply.
-        if self.may_be_unchanged(group, &transaction.watched) {
+        // States that were recorded in another group could equal this one's by chance.
+        let is_same_group = watched_in.is_none_or(|watched_in| watched_in == group);
+        if is_same_group && self.may_be_unchanged(group, &transaction.watched) {
             self.show_queued(&queued.steps, &transaction.arguments);
             self.remember_steps(group, &queued.steps, &transaction.arguments);
             self.session.runs_transaction = true;
             transaction.steps = self.resolve_steps(&queued.steps, &transaction.arguments);
             self.session.runs_transaction = false;
+        } else {
+            // Its node commands must not run. It is still proposed, which gives the reply, and has
+            // to fail there in any case: this node's copy may be older than what WATCH saw, and the
+            // group would then commit a transaction without steps.
+            let watched = transaction.watched.iter_mut();
+            watched.for_each(|watched| watched.state = WatchState::CHANGED);
         }
         Ok(Flow::Propose(group, Item::Transaction(transaction)))
     }
@@ -208,7 +209,7 @@ impl Connection {
         Ok(group.or_else(here).unwrap_or(ROOT_GROUP))
     }
 
-    /// False if a watched key has certainly changed.
+    /// False if a watched key has changed, as far as this node can tell.
     fn may_be_unchanged(&self, group: GroupId, watched: &[Watched]) -> bool {
         if watched.is_empty() {
             return true;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_harness::client::Value;
+use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
@@ -64,6 +64,39 @@ fn a_follower_without_a_link_to_the_leader_is_served_through_another_member() {
         .unwrap();
     assert_eq!(client.run("INCR counter").unwrap(), Value::Integer(31));
     cluster.wait_for_agreement().unwrap();
+}
+
+/// WATCH is answered by another member, and EXEC finds the follower's own, older copy.
+#[test]
+fn a_transaction_runs_or_fails_on_a_follower_that_is_older_than_its_watch() {
+    let cluster = Cluster::start(&Options::relayed(3)).unwrap();
+    let (follower, between) = cut_a_follower_off(&cluster);
+    let filler = format!("SET filler {}", "x".repeat(500_000));
+    for line in [filler.as_str(); 20].into_iter().chain(["SET watched 1"]) {
+        expect(&cluster, between, line, &Value::ok());
+    }
+    let mut clients: Vec<_> = (0..400).map(|_| connect(&cluster, follower)).collect();
+    for client in &mut clients {
+        assert_eq!(client.run("WATCH watched").unwrap(), Value::ok());
+        client.run("MULTI").unwrap();
+        client.run("INCR committed").unwrap();
+    }
+    let (last, clients) = clients.split_last_mut().unwrap();
+    let exec = request(["EXEC"]);
+    // Some of them arrive while the follower catches up.
+    cluster.relay().heal();
+    for client in &mut *clients {
+        client.send(&exec).unwrap();
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let replies = clients.iter_mut().map(|client| client.read().unwrap());
+    let committed: Vec<_> = replies.filter(|reply| *reply != Value::Null).collect();
+    for reply in &committed {
+        assert_eq!(reply.list().len(), 1, "{reply:?}");
+    }
+    cluster.wait_for_agreement().unwrap();
+    let count = Value::Integer(committed.len() as i64 + 1);
+    assert_eq!(last.run("EXEC").unwrap().list(), [count]);
 }
 
 #[test]
