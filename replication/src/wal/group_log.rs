@@ -95,6 +95,12 @@ impl Wal {
         self.space.would_admit(bytes)
     }
 
+    /// Checks whether there is room for any ordinary append, of a few megabytes; `Full` if not.
+    pub fn has_margin(&self) -> Result<(), WalError> {
+        self.check_failure()?;
+        self.space.has_margin()
+    }
+
     /// Reads entries of a group from the first of the range on: as many as take `max_bytes` in the
     /// log, but at least one. `Missing` unless the whole range is there.
     pub(super) fn read_range(

@@ -4,7 +4,7 @@
 //! survivable, but checkpoints, compaction and the rest of the machine need room as well. So
 //! appends stop earlier, at a known point, and continue as soon as there is room again. A check
 //! costs a system call, so it is done once per `CHECK_BYTES` or `CHECK_MS`, and at every append
-//! while the disk is full. If the check fails, the append goes on: the write itself will show
+//! while room is scarce. If the check fails, the append goes on: the write itself will show
 //! whether there is room.
 
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::{WalError, sys};
 
-/// Number of appended bytes after which the disk is checked again, or a sixteenth of the reserve if
-/// that is less.
+/// The *margin*: number of appended bytes after which the disk is checked again, or a sixteenth of
+/// the reserve if that is less.
 const CHECK_BYTES: u64 = 4 << 20;
 /// Time after which the disk is checked again.
 const CHECK_MS: u64 = 100;
@@ -32,7 +32,8 @@ pub(crate) struct Space {
 struct SpaceState {
     unchecked_bytes: u64,
     checked_at: Option<Instant>,
-    full: bool,
+    /// True if the last check was refused, or has found less than the margin above the reserve.
+    is_scarce: bool,
 }
 
 impl Space {
@@ -44,7 +45,7 @@ impl Space {
             state: Mutex::new(SpaceState {
                 unchecked_bytes: 0,
                 checked_at: None,
-                full: false,
+                is_scarce: false,
             }),
         }
     }
@@ -64,8 +65,20 @@ impl Space {
         self.check(&mut state, unchecked, bytes)
     }
 
-    /// Checks the disk if the time or `unchecked` bytes, of which the last `bytes` are yet to come,
-    /// make it necessary.
+    /// Checks whether the margin is free above the reserve. It is not if an append of that size, or
+    /// a smaller one, has just been refused.
+    pub(crate) fn has_margin(&self) -> Result<(), WalError> {
+        let mut state = self.state.lock();
+        let unchecked = state.unchecked_bytes;
+        self.check(&mut state, unchecked, self.margin())
+    }
+
+    fn margin(&self) -> u64 {
+        CHECK_BYTES.min(self.reserve_bytes / 16)
+    }
+
+    /// Checks the disk if the time or `unchecked` bytes make it necessary. `bytes` are needed above
+    /// the reserve.
     fn check(&self, state: &mut SpaceState, unchecked: u64, bytes: u64) -> Result<(), WalError> {
         if self.reserve_bytes == 0 {
             return Ok(());
@@ -73,16 +86,16 @@ impl Space {
         let fresh = state
             .checked_at
             .is_some_and(|at| at.elapsed() < Duration::from_millis(CHECK_MS));
-        if fresh && !state.full && unchecked < CHECK_BYTES.min(self.reserve_bytes / 16) {
+        if fresh && !state.is_scarce && unchecked < self.margin() {
             return Ok(());
         }
         let Ok(free) = sys::free_bytes(&self.dir) else {
             return Ok(());
         };
-        state.full = free < self.reserve_bytes.saturating_add(bytes);
+        state.is_scarce = free < self.reserve_bytes.saturating_add(bytes.max(self.margin()));
         state.checked_at = Some(Instant::now());
         state.unchecked_bytes = 0;
-        if state.full {
+        if free < self.reserve_bytes.saturating_add(bytes) {
             let reason = format!(
                 "{free} bytes are free in {}, {bytes} are needed above the reserve of {}",
                 self.dir.display(),

@@ -5,7 +5,7 @@
 //! Mounting needs root: without it there is no disk, and the test has to do without.
 
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
@@ -62,6 +62,23 @@ impl Disk {
         let mut filler = File::create(self.filler())?;
         let zeros = vec![0; 64 * 1024];
         while filler.write_all(&zeros).is_ok() {}
+        Ok(())
+    }
+
+    /// Takes up the free space except for this many bytes.
+    ///
+    /// # Errors
+    /// The disk is gone.
+    pub fn fill_except(&self, bytes: u64) -> Result<()> {
+        let free = Command::new("stat")
+            .args(["--file-system", "--format=%a %S"])
+            .arg(self.seen_from_here(&self.mount))
+            .output()?;
+        let free = String::from_utf8(free.stdout)?;
+        let (blocks, size) = free.trim().split_once(' ').context("the disk is gone")?;
+        let free = blocks.parse::<u64>()? * size.parse::<u64>()?;
+        let mut zeros = std::io::repeat(0).take(free.saturating_sub(bytes));
+        std::io::copy(&mut zeros, &mut File::create(self.filler())?)?;
         Ok(())
     }
 

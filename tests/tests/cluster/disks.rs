@@ -74,6 +74,24 @@ fn a_leader_whose_disk_is_full_hands_over_and_writes_go_on() {
     cluster.wait_for_agreement().unwrap();
 }
 
+#[test]
+fn a_leader_with_too_little_room_for_a_write_hands_over_and_does_not_refuse_it() {
+    let Some(cluster) = cluster() else { return };
+    let (leader, others) = leader_and_others(&cluster);
+    let (reserve, value) = (64 << 20, 2 << 20);
+    let disk = cluster.disk(leader).unwrap();
+    disk.fill_except(reserve + value as u64 / 2).unwrap();
+    // The leader relies on its last look at the disk for 100 ms.
+    std::thread::sleep(std::time::Duration::from_millis(200));
+    let write = format!("SET large {}", "x".repeat(value));
+    for _ in 0..3 {
+        expect(&cluster, others[0], &write, &Value::ok());
+    }
+    assert_ne!(cluster.wait_for_leader().unwrap(), leader);
+    empty(&cluster, leader);
+    cluster.wait_for_agreement().unwrap();
+}
+
 /// Fills the leader's disk and waits until another node leads and has logged an entry, which the
 /// first one cannot write. Returns the new leader and the follower that has room.
 fn fill_first(cluster: &Cluster) -> (u32, u32) {

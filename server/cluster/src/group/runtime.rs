@@ -289,7 +289,6 @@ impl Runtime {
             Err(error) => stop_process(&error.to_string()),
         }
         if !write.entries.is_empty() {
-            self.note_full(None);
             self.checkpoints.note_log_growth(
                 &self.shared,
                 write.entries.len() as u64,
@@ -336,13 +335,15 @@ impl Runtime {
         if self.stuck.is_some() {
             return;
         }
-        match self.wal.has_room(0) {
-            Err(error @ WalError::Full { .. }) => self.note_full(Some(&error)),
-            _ => self.note_full(None),
-        }
         let fits = self.wal.has_room(self.member.waiting_bytes());
         self.member
             .set_fits(!matches!(fits, Err(WalError::Full { .. })));
+        // With a margin, and second: a leader that cannot take ordinary requests has to know that it
+        // is full, so that it hands over instead of refusing them.
+        match self.wal.has_margin() {
+            Err(error @ WalError::Full { .. }) => self.note_full(Some(&error)),
+            _ => self.note_full(None),
+        }
     }
 
     fn note_full(&mut self, error: Option<&WalError>) {

@@ -20,7 +20,7 @@ use super::Member;
 use crate::group::proposal::Proposal;
 
 impl Member {
-    /// Sets whether this node's disk is completely full.
+    /// Sets whether this node's disk is too full for ordinary requests.
     pub fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
     }
