@@ -223,3 +223,23 @@ impl Memory {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_training_for_optimised_builds_consists_of_valid_commands() {
+        let lines = include_str!("../training.txt").lines();
+        let lines: Vec<_> = lines
+            .filter(|it| !it.is_empty() && !it.starts_with('#'))
+            .collect();
+        assert!(!lines.is_empty());
+        for line in lines {
+            let line = format!("bailiwick-bench {line} --bailiwick node");
+            if let Err(error) = Cli::try_parse_from(line.split(' ')) {
+                panic!("{line}: {error}");
+            }
+        }
+    }
+}

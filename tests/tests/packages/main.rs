@@ -10,6 +10,7 @@ mod debian;
 mod health;
 mod manuals;
 mod notify;
+mod pgo;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
