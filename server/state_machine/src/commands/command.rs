@@ -10,8 +10,8 @@ use super::{Keys, NodeCommand, Outcome, ReadContext, WriteContext};
 pub type ReadHandler = fn(&ReadContext<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
 /// Runs a command that may change the keyspace. Deterministic in (state, entry, arguments).
 pub type WriteHandler = fn(&mut WriteContext<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
-/// Runs a streak: calls of one command with the same key and number of arguments, which then need
-/// only one lookup. Returns how many of the first calls have run; these have the effects and the
+/// Runs a streak: calls of one command with the same key and number of arguments, which then share
+/// their lookups. Returns how many of the first calls have run; these have the effects and the
 /// replies that the [`WriteHandler`] would give them. A call that would fail or create the key is
 /// left to that.
 pub type StreakHandler = fn(&mut WriteContext<'_>, &[Args<'_>], &mut Encoder<'_>) -> usize;

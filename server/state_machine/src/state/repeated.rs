@@ -2,7 +2,7 @@
 //!
 //! Most of what [`Applier::command`] checks and sets up is the same for all of them, and costs as
 //! much as a small command. Calls that also have the same key, such as pushes to a queue, form a
-//! *streak*, which some commands [run with one lookup](crate::commands::StreakHandler).
+//! *streak*, which some commands [run together](crate::commands::StreakHandler).
 //!
 //! Invariant: each call has the effects and the reply that [`Applier::command`] would give it.
 
