@@ -14,10 +14,15 @@ use std::fmt;
 pub struct Level(pub u8);
 
 impl Level {
-    /// The level of builds that do not report one.
-    pub const RELEASED: Level = Level(5);
-    /// The level of this build.
-    pub const CURRENT: Level = Level(6);
+    /// The first released level; builds that report no level have it.
+    pub const V5: Level = Level(5);
+    /// The second released level.
+    pub const V6: Level = Level(6);
+    /// The third level.
+    pub const V7: Level = Level(7);
+    /// The level of this build. A rule names the level that introduced it, never this one, or it
+    /// would change for old logs and old nodes with the next level.
+    pub const CURRENT: Level = Level::V7;
 }
 
 impl fmt::Display for Level {

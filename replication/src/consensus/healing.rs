@@ -66,7 +66,7 @@ impl Replica {
 
     /// Tells a member what this node knows of its log, in case it has forgotten it.
     pub(super) fn remind(&mut self, node: NodeId) {
-        if self.level_of(node) < Level::CURRENT || self.number_of(node).is_none() {
+        if self.level_of(node) < Level::V6 || self.number_of(node).is_none() {
             return;
         }
         let Some(peer) = self.peers.get(&node) else {
@@ -124,7 +124,7 @@ impl Replica {
         let (source, decided) = (healing.source, self.log.lock().decided());
         // Members of the released build do not know the question.
         let others = self.others().into_iter();
-        let askable = others.filter(|node| self.level_of(*node) >= Level::CURRENT);
+        let askable = others.filter(|node| self.level_of(*node) >= Level::V6);
         for node in askable.collect::<Vec<_>>() {
             // Only one member has to send entries.
             let behind = if source == Some(node) {

@@ -126,7 +126,7 @@ impl Replica {
 
     /// The marks to send with a promise to another member.
     pub(super) fn marks_for(&self, to: NodeId, promise: &Promise<LogSlot>) -> Marks {
-        if self.level_of(to) < crate::Level::CURRENT {
+        if self.level_of(to) < crate::Level::V6 {
             return Marks::default();
         }
         let (index, _) = self
@@ -296,7 +296,7 @@ impl Replica {
 
     /// Tells a member that the log that counts does not contain its decided entries.
     fn reject(&mut self, node: NodeId, index: u64, mark: Mark, round: Ballot) {
-        if self.level_of(node) >= crate::Level::CURRENT {
+        if self.level_of(node) >= crate::Level::V6 {
             let index = LogIndex(index);
             let message = Message::Contradicted { round, index, mark };
             self.push(node, Class::Ordered, &message);
@@ -325,7 +325,7 @@ impl Replica {
     /// The origin of this log, for a node that fetches behind an entry.
     pub(super) fn origin(&self, to: NodeId, index: u64) -> Option<Origin> {
         let log = self.log.lock();
-        (self.level_of(to) >= crate::Level::CURRENT).then(|| Origin {
+        (self.level_of(to) >= crate::Level::V6).then(|| Origin {
             round: log.lineage(),
             mark: log.mark_at(index),
         })

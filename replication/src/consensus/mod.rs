@@ -352,7 +352,7 @@ impl Replica {
         if self.doubted_at.is_some() {
             self.choose_log();
         }
-        if self.lowest_level() >= Level::CURRENT {
+        if self.lowest_level() >= Level::V6 {
             self.log.lock().meta.has_marks = true;
         }
         self.urge_leader(now);

@@ -149,7 +149,7 @@ impl Replica {
             CrateMessage::SequencePaxos(PaxosMessage {
                 msg: PaxosMsg::Prepare(prepare),
                 ..
-            }) if self.level_of(to) >= Level::CURRENT => Marks {
+            }) if self.level_of(to) >= Level::V6 => Marks {
                 own: self.log.lock().mark_at(prepare.decided_idx as u64),
                 ..Marks::default()
             },

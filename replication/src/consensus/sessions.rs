@@ -101,7 +101,7 @@ impl Replica {
     /// The level that a node had when it was last linked.
     #[must_use]
     pub fn level_of(&self, node: NodeId) -> Level {
-        self.levels.get(&node).copied().unwrap_or(Level::RELEASED)
+        self.levels.get(&node).copied().unwrap_or(Level::V5)
     }
 
     /// Begins a new session with another member.

@@ -168,7 +168,7 @@ impl Answer {
             // Later versions may add words.
             let mut words = text.strip_prefix(LEVEL).unwrap_or_default().split(' ');
             let level = words.next().unwrap_or_default().parse();
-            identity.hello.level = level.map_or(Level::RELEASED, Level);
+            identity.hello.level = level.map_or(Level::V5, Level);
             let offers = words.map(|word| match word {
                 ENCRYPTS => Protection::NodeKey,
                 HAS_CERTIFICATE => Protection::Certificate,
@@ -228,7 +228,7 @@ fn identity(bytes: &[u8]) -> StampedNode {
             node: NodeId(number(16)),
             disk: number(24),
             incarnation: number(32),
-            level: Level::RELEASED,
+            level: Level::V5,
             protection: Protection::Plain,
             session: 0,
         },
@@ -271,7 +271,7 @@ mod tests {
             node: NodeId(1),
             disk: 2,
             incarnation: 3,
-            level: Level::RELEASED,
+            level: Level::V5,
             protection: Protection::Plain,
             session: 0,
         };
@@ -324,7 +324,7 @@ mod tests {
         let mut body = vec![0];
         put_identity(&mut body, &identity);
         let answer = Answer::decode(&seal(&body)).unwrap();
-        assert_eq!(answer.identity.hello.level, Level::RELEASED);
+        assert_eq!(answer.identity.hello.level, Level::V5);
     }
 
     #[test]

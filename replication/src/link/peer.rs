@@ -120,7 +120,7 @@ impl PeerLink {
         self.state
             .lock()
             .hello
-            .is_some_and(|hello| hello.level < Level::CURRENT)
+            .is_some_and(|hello| hello.level < Level::V6)
     }
 
     /// Changes the reasons for the link, and tells its tasks if that makes a difference.

@@ -290,7 +290,7 @@ impl Connection {
         let worker = self.guard.worker.clone();
         // Older nodes do not know this command, and refuse everything sent along with it.
         let host = worker.node.core.host();
-        if host.is_some_and(|host| host.lowest_level() < Level::CURRENT) {
+        if host.is_some_and(|host| host.lowest_level() < Level::V6) {
             // Do not wait for what cannot be known.
             seen.total = 0;
             return;

@@ -54,7 +54,7 @@ async fn migrate(
     let options = MigrateOptions::parse(args)?;
     MigrateOptions::timeout(args)?;
     let host = worker.node.core.host();
-    if host.is_some_and(|host| host.lowest_level() < Level::CURRENT) {
+    if host.is_some_and(|host| host.lowest_level() < Level::V6) {
         return Err(OLD_NODES);
     }
     let keys: BTreeSet<&[u8]> = options.keys.clone().map(|at| args.arg(at)).collect();

@@ -70,7 +70,7 @@ impl GroupClient {
             .host
             .core()
             .host()
-            .is_some_and(|it| it.lowest_level() < Level::CURRENT)
+            .is_some_and(|it| it.lowest_level() < Level::V6)
         {
             self.pause("a node runs a version that cannot follow Redis; upgrade it first")?;
         }

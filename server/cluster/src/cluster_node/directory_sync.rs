@@ -225,7 +225,7 @@ impl SyncWorker<'_> {
     fn send(&mut self) {
         for (to, payload) in self.publisher.take_messages() {
             let payload = match self.directory_sync.host.linked(to) {
-                Some(hello) if hello.level >= Level::CURRENT => payload,
+                Some(hello) if hello.level >= Level::V6 => payload,
                 _ => flood::for_released(payload),
             };
             self.send_as(DIRECTORY_SERVICE, to, payload);

@@ -224,15 +224,14 @@ impl Group {
         (state.keyspace.databases() > 0).then_some(state)
     }
 
-    /// Whether the group's log may contain features of the current level. Once true, this stays
-    /// true.
+    /// Whether the group's log may contain features of level 6. Once true, this stays true.
     #[must_use]
-    pub fn is_current(&self) -> bool {
-        let known = &self.shared.is_current;
+    pub fn has_level_6(&self) -> bool {
+        let known = &self.shared.has_level_6;
         if !known.load(Ordering::Relaxed)
             && let Some(state) = self.state_unless_held()
         {
-            known.store(state.level >= Level::CURRENT, Ordering::Relaxed);
+            known.store(state.level >= Level::V6, Ordering::Relaxed);
         }
         known.load(Ordering::Relaxed)
     }

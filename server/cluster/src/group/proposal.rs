@@ -70,7 +70,7 @@ pub struct Proposal {
     pub may_be_stale: bool,
     /// The answers that this node has given to its scripts, and whether a script may ask for more;
     /// in that case it is the only item. Requires that the group's log supports such answers
-    /// ([`Level::CURRENT`](bailiwick_replication::Level::CURRENT)).
+    /// ([`Level::V6`](bailiwick_replication::Level::V6)).
     pub given: Option<(Arc<Answers>, bool)>,
     /// The calls that its scripts were denied, if this node ran it.
     pub denied: DeniedCalls,

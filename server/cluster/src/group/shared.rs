@@ -42,8 +42,8 @@ pub struct Shared {
     pub(super) script_monitor: ScriptMonitor,
     /// Runs read-only scripts.
     pub(super) read_scripts: ReadScriptWorker,
-    /// True once the group's log is known to support the current level.
-    pub(super) is_current: AtomicBool,
+    /// True once the group's log is known to support level 6.
+    pub(super) has_level_6: AtomicBool,
     /// Number of databases; 0 until it has been read.
     pub(super) databases: AtomicUsize,
     /// The group's name for people; empty until it is known.
@@ -70,7 +70,7 @@ impl Shared {
             clock: GroupClock::default(),
             script_monitor: ScriptMonitor::new(hooks.on_script.clone()),
             read_scripts: ReadScriptWorker::default(),
-            is_current: AtomicBool::new(false),
+            has_level_6: AtomicBool::new(false),
             databases: AtomicUsize::new(0),
             name: RwLock::default(),
             published: AtomicU64::new(u64::MAX),

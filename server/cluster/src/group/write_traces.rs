@@ -175,7 +175,7 @@ fn is_applied(shared: &Shared, notice: &TraceNotice) -> bool {
 impl Host {
     /// Sends a notice ahead of the requests that it concerns, unless the node is too old for it.
     pub(crate) fn send_trace_notice(&self, to: NodeId, notice: &TraceNotice) {
-        if let Some(hello) = self.linked(to).filter(|it| it.level > Level::RELEASED) {
+        if let Some(hello) = self.linked(to).filter(|it| it.level > Level::V5) {
             let frame = Frame {
                 class: Class::Ordered,
                 group: NODE_SERVICES,

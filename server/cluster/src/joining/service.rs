@@ -295,7 +295,7 @@ impl NodeServices for RosterService {
     }
 
     fn up(&self, hello: &Hello) {
-        if hello.level >= Level::CURRENT {
+        if hello.level >= Level::V6 {
             let _ = self.events.send(RosterEvent::Up(hello.node));
         }
     }

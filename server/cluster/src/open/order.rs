@@ -145,7 +145,7 @@ fn begin_opening(
 
 fn first_settings(node: &NodeCore, options: &OpenOptions) -> Result<OpenSettings, CommandError> {
     let cluster_node = cluster_node(node)?;
-    if cluster_node.host().lowest_level() < Level::CURRENT {
+    if cluster_node.host().lowest_level() < Level::V6 {
         return Err(CommandError::text(
             "ERR a node runs a version without open prefixes; upgrade all nodes first",
         ));

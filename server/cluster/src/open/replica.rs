@@ -248,7 +248,7 @@ impl OpenReplica {
         let understands = self
             .host
             .linked(to)
-            .is_some_and(|hello| hello.level >= Level::CURRENT);
+            .is_some_and(|hello| hello.level >= Level::V6);
         understands && self.host.links().send(to, frame)
     }
 }

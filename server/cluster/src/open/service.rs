@@ -148,7 +148,7 @@ impl NodeServices for OpenService {
     }
 
     fn up(&self, hello: &Hello) {
-        self.set_linked(hello.node, hello.level >= Level::CURRENT);
+        self.set_linked(hello.node, hello.level >= Level::V6);
     }
 
     fn down(&self, node: NodeId) {

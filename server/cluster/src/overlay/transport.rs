@@ -91,7 +91,7 @@ impl Transport {
         for message in self.unsent.remove(&node).unwrap_or_default().messages {
             self.send(node, RING_SERVICE, message);
         }
-        if hello.level < Level::CURRENT {
+        if hello.level < Level::V6 {
             self.ring.fail(id);
         } else if self.ring.is_lost(id) || self.ring.awaited().any(|(it, _)| it == id) {
             // A probe that is still open may have gone over an earlier link.
@@ -123,9 +123,7 @@ impl Transport {
 
     /// Whether a linked node knows nothing of the ring.
     pub(super) fn has_outdated_peer(&self) -> bool {
-        self.sessions
-            .values()
-            .any(|hello| hello.level < Level::CURRENT)
+        self.sessions.values().any(|hello| hello.level < Level::V6)
     }
 
     /// Sends a note to a node, if it is linked.
@@ -176,7 +174,7 @@ impl Transport {
         let session = self
             .sessions
             .get(&to)
-            .filter(|hello| hello.level >= Level::CURRENT);
+            .filter(|hello| hello.level >= Level::V6);
         session.is_some_and(|hello| self.links.send_in(hello.session, to, frame))
     }
 }

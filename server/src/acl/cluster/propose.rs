@@ -158,7 +158,7 @@ impl ClusterUsers {
 
     fn compare_and_set(&self, base: u64, users: &Definitions) -> Result<CasOutcome, CommandError> {
         let host = self.core.host().ok_or(CommandError::Loading)?;
-        if base == 0 && host.lowest_level() < Level::CURRENT {
+        if base == 0 && host.lowest_level() < Level::V6 {
             return Ok(CasOutcome::Unsupported);
         }
         let users = definitions::encode(users);

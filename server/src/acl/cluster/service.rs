@@ -123,9 +123,7 @@ impl ClusterUsers {
 
     fn handle(&self, state: &mut UsersState, event: UserEvent) {
         match event {
-            UserEvent::Up(hello) if hello.level >= Level::CURRENT => {
-                state.exchange.link_up(hello.node)
-            }
+            UserEvent::Up(hello) if hello.level >= Level::V6 => state.exchange.link_up(hello.node),
             // No table is made while such a node is linked, and it will never confirm that.
             UserEvent::Up(_) => set_ready(state),
             UserEvent::Table(table, _installed) => self.install(state, table),

@@ -218,7 +218,7 @@ impl Selector {
         if !self.allows_command(command, args) {
             return Some(Denied::Command);
         }
-        if level >= Level::CURRENT
+        if level >= Level::V6
             && changes_prefix(command)
             && args
                 .get(PREFIX_AT)
@@ -226,7 +226,7 @@ impl Selector {
         {
             return Some(Denied::Key(PREFIX_AT));
         }
-        let names_keys = level < Level::CURRENT || !names_shard_channels(command);
+        let names_keys = level < Level::V6 || !names_shard_channels(command);
         if names_keys && !self.has_all_keys && !command.keys.are_hidden_at(level, args) {
             let uses = match command.name {
                 // The key uses of these commands depend on their options.

@@ -246,7 +246,7 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         let payload = if is_lost { b"" } else { args.arg(5) };
         // Members whose build does not support thresholds only accept values within the defaults.
         let layout = match ctx.level {
-            Level::RELEASED => Layout::new(ctx.keyspace.seed()),
+            Level::V5 => Layout::new(ctx.keyspace.seed()),
             _ => Layout::of_anything(ctx.keyspace.seed()),
         };
         let imported = import_chunk(ctx.keyspace, prefix, payload, (access, &layout));

@@ -58,7 +58,7 @@ impl BitOperation {
 fn bitop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let operation = operation(args)?;
     let is_new = operation.sets_first_apart() || operation == BitOperation::One;
-    if is_new && ctx.level < Level::CURRENT {
+    if is_new && ctx.level < Level::V6 {
         return Err(CommandError::Syntax);
     }
     if operation.sets_first_apart() && args.len() < 5 {

@@ -2,6 +2,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
+use bailiwick_replication::Level;
 
 use super::key_uses::KeyUses;
 use super::{Keys, NodeCommand, Outcome, ReadContext, WriteContext};
@@ -55,10 +56,12 @@ pub enum Flag {
     Movablekeys = 1 << 16,
     NoAsyncLoading = 1 << 17,
     NoMandatoryKeys = 1 << 18,
-    /// Does not occur in log entries below [`Level::CURRENT`](bailiwick_replication::Level::CURRENT),
+    /// Does not occur in log entries below [`Level::V6`],
     /// because earlier builds do not know it. A group with such members refuses it, and scripts do
     /// not find it.
     Level6 = 1 << 30,
+    /// The same for [`Level::V7`].
+    Level7 = 1 << 29,
     /// Only occurs in logs: nodes submit it by themselves, and for clients it does not exist.
     Internal = 1 << 31,
 }
@@ -295,6 +298,16 @@ impl Command {
     #[must_use]
     pub fn has(&self, flag: Flag) -> bool {
         self.flags & flag as u32 != 0
+    }
+
+    /// The lowest level whose log entries may contain the command.
+    #[must_use]
+    pub fn since(&self) -> Level {
+        match () {
+            () if self.has(Flag::Level7) => Level::V7,
+            () if self.has(Flag::Level6) => Level::V6,
+            () => Level::V5,
+        }
     }
 
     /// Whether the command may need more memory. The writes of a script are not known before it

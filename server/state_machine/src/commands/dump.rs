@@ -113,7 +113,7 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     }
     let ttl = u64::try_from(parse::integer(args.arg(2))?).map_err(|_| NEGATIVE_TTL)?;
     // By the rules of the released level, dumps of Redis versions after 7.2 are refused.
-    let restored = match ctx.level >= Level::CURRENT {
+    let restored = match ctx.level >= Level::V6 {
         true => rdb::restore(args.arg(3), &ctx.layout()),
         false => rdb::restore_as_7_2(args.arg(3), &ctx.layout()),
     };

@@ -87,7 +87,7 @@ fn swapdb(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     if first != second {
         ctx.note(first, b"", ChangeKind::Cleared);
         match ctx.level {
-            Level::RELEASED => ctx.keyspace.forget_absences(),
+            Level::V5 => ctx.keyspace.forget_absences(),
             _ => ctx.keyspace.note_exchange(first, second, ctx.now_ms),
         }
         ctx.keyspace.swap(first, second);

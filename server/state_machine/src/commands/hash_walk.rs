@@ -126,7 +126,7 @@ fn hscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         scan::write_head(0, 0, out);
         return Ok(());
     };
-    let walk = if ctx.level >= Level::CURRENT {
+    let walk = if ctx.level >= Level::V6 {
         Walk::Fields
     } else {
         Walk::Elements

@@ -64,7 +64,7 @@ impl Keys {
     #[must_use]
     #[inline]
     pub fn are_hidden_at(self, level: Level, args: Args<'_>) -> bool {
-        level < Level::CURRENT
+        level < Level::V6
             && matches!(self, Self::Streams { .. })
             && stream_keys(args, level).is_empty()
     }
@@ -225,7 +225,7 @@ fn stream_keys(args: Args<'_>, level: Level) -> Range<usize> {
     while at < args.len() {
         at += match () {
             () if is_option(args, at, "block") || is_option(args, at, "count") => 2,
-            () if is_option(args, at, "claim") && level >= Level::CURRENT => 2,
+            () if is_option(args, at, "claim") && level >= Level::V6 => 2,
             () if is_option(args, at, "group") => 3,
             () if is_option(args, at, "noack") => 1,
             () if is_option(args, at, "streams") => {

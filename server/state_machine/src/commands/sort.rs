@@ -121,7 +121,7 @@ fn output<'a>(
     let range = options.range(source.len());
     // A stored result must not depend on the internal order of a set, nor must the result seen by a
     // script.
-    let is_ordered = options.store.is_some() || ctx.level >= Level::CURRENT && runs_script_here();
+    let is_ordered = options.store.is_some() || ctx.level >= Level::V6 && runs_script_here();
     let order = match options.order {
         SortOrder::Kept if is_ordered && matches!(source, SortSource::Set(_)) => {
             SortOrder::Elements { alpha: true }

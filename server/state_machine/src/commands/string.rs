@@ -161,7 +161,7 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     // The released level only knows IFEQ.
     if let Some(Condition::Compared(comparison, _)) = options.condition
         && comparison != Comparison::Equal
-        && ctx.level < Level::CURRENT
+        && ctx.level < Level::V6
     {
         return Err(CommandError::Syntax);
     }

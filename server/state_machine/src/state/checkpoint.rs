@@ -172,7 +172,7 @@ impl FrozenState {
             }
             out.extend_from_slice(bytes);
         }
-        if self.level > Level::RELEASED && self.last_entry != Mark::Unknown {
+        if self.level > Level::V5 && self.last_entry != Mark::Unknown {
             out.push(LAST_ENTRY);
             out.extend_from_slice(&self.last_entry.to_number().to_le_bytes());
         }
@@ -400,7 +400,7 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
         applied,
         last_entry: Mark::Unknown,
         time_ms,
-        level: Level(version as u8).max(Level::RELEASED),
+        level: Level(version as u8).max(Level::V5),
         origins,
         configuration,
         waiters,

@@ -272,8 +272,8 @@ mod tests {
         };
         let (mut clean, mut littered) = (state(0), state(0));
         put(&mut littered, 5, b"expires at 5 ms", 0);
-        assert_eq!(apply(&mut clean, 1, Level::RELEASED), None);
-        assert_eq!(apply(&mut littered, 1, Level::RELEASED), None);
+        assert_eq!(apply(&mut clean, 1, Level::V5), None);
+        assert_eq!(apply(&mut littered, 1, Level::V5), None);
         assert_eq!(littered.keyspace.len(), 1);
         let expected = apply(&mut clean, 2, Level::CURRENT).unwrap();
         assert_eq!(apply(&mut littered, 2, Level::CURRENT), Some(expected));

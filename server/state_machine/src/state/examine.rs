@@ -66,7 +66,7 @@ impl Examiner {
             self.refuse("it holds a command without a name");
         } else {
             match commands::lookup_logged(args) {
-                Ok(command) if command.has(Flag::Level6) && self.level < Level::CURRENT => {
+                Ok(command) if self.level < command.since() => {
                     self.refuse("a member of the group runs a version that does not know it");
                 }
                 Ok(command) => self.is_internal |= command.has(Flag::Internal),

@@ -165,7 +165,7 @@ impl State {
             applied: LogIndex(0),
             last_entry: Mark::Unknown,
             time_ms: 0,
-            level: Level::RELEASED,
+            level: Level::V5,
             origins: Origins::default(),
             configuration: None,
             waiters: Waiters::default(),
@@ -215,14 +215,14 @@ impl State {
         self.not_served_by(Level::CURRENT, command, args)
     }
 
-    /// Like [`State::not_served`], by the rules of this level. Below [`Level::CURRENT`] a command
+    /// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command
     /// about all keys runs on those that the group has, and waits only while some are frozen.
     #[inline]
     fn not_served_by(&self, level: Level, command: &Command, args: Args<'_>) -> Option<NotServed> {
         if self.authority.is_open() || command.keys.are_hidden_at(level, args) {
             return None;
         }
-        if level >= Level::CURRENT && command.concerns_all_keys() {
+        if level >= Level::V6 && command.concerns_all_keys() {
             return Some(NotServed::Gone {
                 prefix: Vec::new(),
                 group: None,
@@ -501,11 +501,11 @@ impl Applier<'_> {
     }
 
     /// Whether a command of a member's client is refused for lack of memory. Below
-    /// [`Level::CURRENT`] only proxied ones are.
+    /// [`Level::V6`] only proxied ones are.
     #[must_use]
     #[inline]
     pub fn refuses_to_grow(&self, command: &Command) -> bool {
-        self.lacks_memory_for(command) && self.rules() >= Level::CURRENT
+        self.lacks_memory_for(command) && self.rules() >= Level::V6
     }
 
     /// Whether a proxied command is refused for lack of memory.
@@ -603,8 +603,7 @@ impl Applier<'_> {
             self.state.outlet.end_entry(&self.state.authority, &effects);
         }
         let index = self.state.applied;
-        if self.logged && index.0.is_multiple_of(DIGEST_EVERY) && self.state.level > Level::RELEASED
-        {
+        if self.logged && index.0.is_multiple_of(DIGEST_EVERY) && self.state.level > Level::V5 {
             let digest = digest::digest(self.state);
             self.state.digests.remember(index, digest);
         }

@@ -55,7 +55,7 @@ impl Member {
         self.note_busy(own, length_ns, now);
         for member in self.replica.configuration().members {
             let node = member.node;
-            if self.peers.contains_key(&node) && self.replica.level_of(node) >= Level::CURRENT {
+            if self.peers.contains_key(&node) && self.replica.level_of(node) >= Level::V6 {
                 self.send(node, Class::Urgent, &Message::Busy { length_ns });
             }
         }

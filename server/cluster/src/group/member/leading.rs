@@ -260,7 +260,7 @@ impl Member {
         let mut refusals = Refusals::default();
         let tuning = self.shared.tuning.load_full();
         let state = self.shared.state.read();
-        let judges = self.replica.is_leader() || state.level < Level::CURRENT;
+        let judges = self.replica.is_leader() || state.level < Level::V6;
         if tuning.max_memory_bytes > 0 && judges {
             let seed = self.leading.next_random();
             let clock = AccessClock::new(tuning.access, state.time_ms, seed);

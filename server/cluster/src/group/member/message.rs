@@ -44,11 +44,11 @@ pub(crate) enum Message {
     Ask { request: u64, change: Change },
     /// The outcome of a change: an empty text if it is done.
     Answered { request: u64, error: String },
-    /// A member's report on itself. Only sent to members of [`Level::CURRENT`].
+    /// A member's report on itself. Only sent to members of [`Level::V6`].
     Report(Report),
-    /// An operator wants the receiver to lead. Only sent to members of [`Level::CURRENT`].
+    /// An operator wants the receiver to lead. Only sent to members of [`Level::V6`].
     Chosen,
-    /// The leader may be silent for this long. Only sent to members of [`Level::CURRENT`].
+    /// The leader may be silent for this long. Only sent to members of [`Level::V6`].
     Busy { length_ns: u64 },
 }
 

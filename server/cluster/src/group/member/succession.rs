@@ -153,7 +153,7 @@ impl Member {
     pub(super) fn choose(&mut self, node: NodeId) {
         if node == self.replica.member().node {
             self.reports.is_chosen = true;
-        } else if self.replica.level_of(node) >= Level::CURRENT {
+        } else if self.replica.level_of(node) >= Level::V6 {
             self.send(node, Class::Ordered, &Message::Chosen);
         }
     }

@@ -122,7 +122,7 @@ impl Member {
     fn has_older_leader(&self) -> bool {
         let leader = self.replica.leader();
         let leader = leader.filter(|leader| self.peers.contains_key(leader));
-        leader.is_some_and(|leader| self.replica.level_of(leader) < Level::CURRENT)
+        leader.is_some_and(|leader| self.replica.level_of(leader) < Level::V6)
     }
 
     /// The median of the members' clocks, as far as they are known, in microseconds since 1970.
@@ -178,7 +178,7 @@ impl Member {
     }
 
     fn tell(&mut self, node: NodeId, report: Report) {
-        let understands = self.replica.level_of(node) >= Level::CURRENT;
+        let understands = self.replica.level_of(node) >= Level::V6;
         if understands && self.peers.contains_key(&node) {
             self.send(node, Class::Ordered, &Message::Report(report));
         }

@@ -35,7 +35,7 @@ fn replies_and_events_are_those_recorded_from_redis() {
 #[test]
 fn entries_of_the_released_level_know_none_of_it() {
     let mut fixture = Fixture {
-        level: Level::RELEASED,
+        level: Level::V5,
         ..Fixture::default()
     };
     check(

@@ -96,7 +96,7 @@ fn redis(lua: &Lua, level: Level, functions: &[&[(&str, ApiFunction)]]) -> mlua:
     ] {
         table.raw_set(name, bits)?;
     }
-    let (text, number) = if level >= Level::CURRENT {
+    let (text, number) = if level >= Level::V6 {
         VERSION
     } else {
         RELEASED_VERSION

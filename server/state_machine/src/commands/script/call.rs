@@ -56,7 +56,7 @@ pub(super) const TOO_LONG: CommandError =
 pub(super) const READ_ONLY: CommandError =
     CommandError::text("ERR Write commands are not allowed from read-only scripts.");
 
-/// Commands that scripts may call only since [`Level::CURRENT`], as container and name.
+/// Commands that scripts may call only since [`Level::V6`], as container and name.
 static REFUSED_BEFORE: &[(&str, &str)] = &[
     ("object", "freq"),
     ("object", "idletime"),
@@ -289,10 +289,10 @@ fn admitted(
         return Err(UNKNOWN);
     }
     let command = known(args)?;
-    if command.has(Flag::Level6) && running.level < Level::CURRENT {
+    if running.level < command.since() {
         return Err(UNKNOWN);
     }
-    let is_released = running.level < Level::CURRENT;
+    let is_released = running.level < Level::V6;
     if is_released && !released::takes(&command, args.len()) {
         return Err(WRONG_ARITY);
     }
@@ -330,7 +330,7 @@ fn check_allowed(
     command: &Command,
     args: Args<'_>,
 ) -> Result<(), CommandError> {
-    let is_released = running.level < Level::CURRENT;
+    let is_released = running.level < Level::V6;
     let name = (command.parent, command.name);
     let is_refused = match is_released {
         true => command.has(Flag::Noscript) || REFUSED_BEFORE.contains(&name),
@@ -371,7 +371,7 @@ fn known(args: Args<'_>) -> Result<CommandRef, CommandError> {
 
 /// Whether builds of this level do not know the command, and so would not check its arity either.
 fn is_too_new(args: Args<'_>, level: Level) -> bool {
-    level < Level::CURRENT && released::lacks(args)
+    level < Level::V6 && released::lacks(args)
 }
 
 fn is_unknown(error: &CommandError) -> bool {

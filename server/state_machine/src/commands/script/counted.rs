@@ -5,7 +5,7 @@
 //! that comparison. Work that has no other bound is charged in advance, the rest afterwards: a
 //! string cannot exceed a script's memory.
 //!
-//! This applies since [`Level::CURRENT`]. Log entries of lower levels ran without these charges,
+//! This applies since [`Level::V6`]. Log entries of lower levels ran without these charges,
 //! and are replayed without them.
 //!
 //! The rule of `raw.rs` applies: no value here has a destructor. Upvalue 1 is the function
@@ -39,7 +39,7 @@ const PORTION: usize = 1000;
 
 /// Whether these charges apply to the running script.
 pub(super) fn is_counted() -> bool {
-    current::with(|running| running.level >= Level::CURRENT)
+    current::with(|running| running.level >= Level::V6)
 }
 
 /// Charges steps, and aborts the script if it must end.
@@ -48,7 +48,7 @@ pub(super) fn is_counted() -> bool {
 /// The caller owns nothing that has to be dropped.
 pub(super) unsafe fn count(state: *mut lua_State, steps: usize) {
     let goes_on =
-        current::with(|running| running.level < Level::CURRENT || running.goes_on(steps as u64));
+        current::with(|running| running.level < Level::V6 || running.goes_on(steps as u64));
     if !goes_on {
         // SAFETY: as above.
         unsafe { stop(state) };

@@ -131,7 +131,7 @@ impl Engine {
         api::add_base(&lua, &base)?;
         let libraries = api::libraries(&lua, level)?;
         let stock = stock::libraries(&lua, &real)?;
-        if level >= Level::CURRENT {
+        if level >= Level::V6 {
             hidden::add(&lua, &base)?;
         }
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");

@@ -79,7 +79,7 @@ pub(super) fn of_script(text: &[u8], level: Level) -> Result<(&[u8], Option<u32>
             let text = format!("ERR Unknown lua shebang option: {}", lossy(option));
             return Err(CommandError::composed(text));
         };
-        if names.is_empty() && level >= Level::CURRENT {
+        if names.is_empty() && level >= Level::V6 {
             continue;
         }
         for name in names.split(|byte| *byte == b',') {

@@ -105,7 +105,7 @@ const FUNCTIONS: &[(&str, JsonFunction)] = &[
 /// `cjson`.
 pub(super) fn library(lua: &Lua, level: Level) -> mlua::Result<Table> {
     let table = module(lua, 0)?;
-    if level >= Level::CURRENT {
+    if level >= Level::V6 {
         table.raw_set("new", function(lua, |lua, _| new(lua))?)?;
     }
     Ok(table)

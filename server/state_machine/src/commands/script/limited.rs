@@ -14,7 +14,7 @@ use bailiwick_replication::Level;
 use crate::acl::{self, Reason, Rules};
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::{
-    Command, CommandError, CommandRef, DEFAULT, Flag, Group, Handler, Keys, Outcome, WriteContext,
+    Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteContext,
     effects, find, lookup_logged,
 };
 
@@ -102,8 +102,8 @@ pub(super) fn present() -> Option<Arc<Limits>> {
 }
 
 fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    // Members of the released level cannot parse rules about commands that they do not know.
-    if ctx.level < Level::CURRENT && names_new_command(args.arg(2)) {
+    // Members of a lower level cannot parse rules about commands that they do not know.
+    if ctx.level < Level::CURRENT && names_new_command(args.arg(2), ctx.level) {
         return Err(MALFORMED);
     }
     let limits = limits_of(args.arg(1), args.arg(2))?;
@@ -119,13 +119,13 @@ fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     outcome
 }
 
-fn names_new_command(rules: &[u8]) -> bool {
+fn names_new_command(rules: &[u8], level: Level) -> bool {
     let names = rules
         .split(|byte| b" ()|".contains(byte))
         .filter_map(|rule| rule.strip_prefix(b"+").or(rule.strip_prefix(b"-")));
     names
         .filter_map(find)
-        .any(|command| command.has(Flag::Level6))
+        .any(|command| level < command.since())
 }
 
 fn limits_of(name: &[u8], rules: &[u8]) -> Result<Arc<Limits>, CommandError> {

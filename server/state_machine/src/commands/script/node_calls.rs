@@ -56,7 +56,7 @@ pub(super) fn end_by_question(
     args: Args<'_>,
 ) -> Result<Option<Ended>, CommandError> {
     let is_refused = is_publishing(command) && !running.may_write;
-    if is_refused || running.level < Level::CURRENT {
+    if is_refused || running.level < Level::V6 {
         return Ok(None);
     }
     let Some(question) = question_of(running, command, args) else {
@@ -112,7 +112,7 @@ pub(super) fn run_node_command(
         Access::Read(context) => context.keyspace.databases(),
         Access::Nothing => return Err(NOT_ALLOWED),
     };
-    let is_released = running.level < Level::CURRENT;
+    let is_released = running.level < Level::V6;
     let now_us = match which {
         NodeCommand::Time => running.now_us(),
         _ => 0,
@@ -150,7 +150,7 @@ impl Running<'_, '_> {
             return told_us;
         }
         let told_us = match &mut self.access {
-            Access::Write(context) if context.level < Level::CURRENT => context.now_ms * 1000,
+            Access::Write(context) if context.level < Level::V6 => context.now_ms * 1000,
             Access::Write(context) => {
                 // The entry's time is in milliseconds, so any microsecond within it is valid.
                 let moment_us = (self.chance.get() % 1000) as i64;

@@ -42,8 +42,7 @@ pub(super) fn read(payload: &[u8], level: Level) -> Result<Vec<Vec<u8>>, Command
     let (checked, crc) = payload.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(DAMAGED)?;
     let version = u16::from_le_bytes(*version);
-    let is_known =
-        version <= rdb::VALUE_VERSION || level >= Level::CURRENT && rdb::is_readable(version);
+    let is_known = version <= rdb::VALUE_VERSION || level >= Level::V6 && rdb::is_readable(version);
     if !is_known || crc64(checked) != u64::from_le_bytes(*crc) {
         return Err(DAMAGED);
     }
@@ -166,7 +165,7 @@ mod tests {
     use super::*;
 
     fn read(payload: &[u8]) -> Result<Vec<Vec<u8>>, CommandError> {
-        super::read(payload, Level::RELEASED)
+        super::read(payload, Level::V5)
     }
     use proptest::prelude::*;
 

@@ -4,11 +4,12 @@
 //! scripts may not call has to fail exactly as in the released build, or the replicas diverge.
 
 use bailiwick_frame::Args;
+use bailiwick_replication::Level;
 
 use crate::commands::registry::find;
 use crate::commands::{Command, DEFAULT, Flag, Keys, is_option};
 
-/// Later commands that are never logged, and therefore lack [`Flag::Level6`].
+/// Later commands that are never logged, and therefore lack the flag of a level.
 static ADDED: &[&[&str]] = &[
     &["cluster", "found"],
     &["cluster", "ring"],
@@ -45,7 +46,7 @@ pub(super) fn lacks(args: Args<'_>) -> bool {
         words.len() <= args.len() && (0..words.len()).all(|at| is_option(args, at, words[at]))
     };
     let command = args.get(0).and_then(find);
-    command.is_some_and(|command| command.has(Flag::Level6)) || ADDED.iter().any(is_named)
+    command.is_some_and(|command| command.since() > Level::V5) || ADDED.iter().any(is_named)
 }
 
 /// Whether the released build also accepts this number of words for a command.

@@ -35,7 +35,7 @@ thread_local! {
 
 /// Index of the state for a level.
 fn place_of(level: Level) -> usize {
-    usize::from(level >= Level::CURRENT)
+    usize::from(level >= Level::V6)
 }
 
 /// The outcome of an attempt.

@@ -2,7 +2,7 @@
 //!
 //! * `find`, `match`, `gmatch` and `gsub` refuse patterns with more than [`MAX_QUANTIFIERS`]: Lua
 //!   5.1 recurses in C once for each, without a bound, and a thread's stack has one. Since
-//!   [`Level::CURRENT`](bailiwick_replication::Level::CURRENT) those of `matching.rs` take their
+//!   [`Level::V6`](bailiwick_replication::Level::V6) those of `matching.rs` take their
 //!   place, which could do with more but refuse what was refused.
 //! * Functions whose work grows with their arguments charge steps (`counted.rs`).
 //! * `insert` refuses read-only tables.

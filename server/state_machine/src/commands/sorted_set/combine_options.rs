@@ -28,7 +28,7 @@ impl Aggregate {
             () if is_option(args, at, "sum") => Ok(Self::Sum),
             () if is_option(args, at, "min") => Ok(Self::Min),
             () if is_option(args, at, "max") => Ok(Self::Max),
-            () if is_option(args, at, "count") && level > Level::RELEASED => Ok(Self::Count),
+            () if is_option(args, at, "count") && level > Level::V5 => Ok(Self::Count),
             () => Err(CommandError::Syntax),
         }
     }

@@ -118,7 +118,7 @@ impl AddOptions {
             } else if is_add && is_option(args, at, "nomkstream") {
                 options.create = false;
             } else if let (None, Some(given)) = (options.references, references_at(args, at))
-                && ctx.level >= Level::CURRENT
+                && ctx.level >= Level::V6
             {
                 options.references = Some(given);
             } else if is_add {

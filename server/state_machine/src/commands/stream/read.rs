@@ -112,7 +112,7 @@ impl<'a> ReadRequest<'a> {
                     request.group = Some((args.arg(at + 1), args.arg(at + 2)));
                     3
                 }
-                () if behind > 0 && is_option(args, at, "claim") && level >= Level::CURRENT => {
+                () if behind > 0 && is_option(args, at, "claim") && level >= Level::V6 => {
                     request.min_idle_ms = Some(min_idle_ms(args.arg(at + 1), is_group)?);
                     2
                 }
@@ -232,7 +232,7 @@ fn xread(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         let stream = ctx.object::<Stream>(key)?;
         let behind = match word {
             b"$" => stream.map_or(StreamId::MIN, Stream::last_id),
-            b"+" if ctx.level >= Level::CURRENT => stream
+            b"+" if ctx.level >= Level::V6 => stream
                 .and_then(|it| it.top_id().previous())
                 .unwrap_or(StreamId::MIN),
             b">" => return Err(NEW_ONLY),

@@ -288,7 +288,7 @@ fn content_of_unknown_versions_is_refused() {
 
 #[test]
 fn a_state_is_written_as_its_members_read_it() {
-    for level in [Level::RELEASED, Level::CURRENT] {
+    for level in [Level::V5, Level::V6, Level::CURRENT] {
         let mut state = state(3);
         state.level = level;
         let version = FrozenState::of(&state).content_version();
@@ -296,7 +296,7 @@ fn a_state_is_written_as_its_members_read_it() {
         restorer.block(&content(&state)).expect("well formed");
         let restored = restorer.finish().expect("complete");
         assert_eq!(restored.level, level);
-        assert_eq!(restored.next_level(Level::RELEASED), level);
+        assert_eq!(restored.next_level(Level::V5), level);
         assert_eq!(restored.next_level(Level::CURRENT), Level::CURRENT);
     }
 }

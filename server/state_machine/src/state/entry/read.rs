@@ -257,7 +257,7 @@ fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), DecodeError> {
     let time_ms = i64::from_le_bytes(reader.array()?);
     let seed = u64::from_le_bytes(reader.array()?);
     let head = EntryHead {
-        level: Level(version).max(Level::RELEASED),
+        level: Level(version).max(Level::V5),
         time_ms,
         seed,
     };

@@ -257,7 +257,7 @@ fn an_entry_reads_back_as_it_was_written() {
 fn an_entry_of_version_1_counts_its_sequence_from_one() {
     let entry = unhex(VERSION_1);
     let head = EntryHead {
-        level: Level::RELEASED,
+        level: Level::V5,
         ..head()
     };
     assert_eq!(decode_head(&entry), Ok(head));

@@ -15,7 +15,7 @@ const ENDED: &str = "the script was ended after 600000000 steps";
 
 fn released() -> Fixture {
     Fixture {
-        level: Level::RELEASED,
+        level: Level::V5,
         ..Fixture::default()
     }
 }

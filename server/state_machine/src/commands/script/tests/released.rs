@@ -13,7 +13,7 @@ use crate::commands::{CommandError, Published};
 
 fn released() -> Fixture {
     Fixture {
-        level: Level::RELEASED,
+        level: Level::V5,
         ..Fixture::default()
     }
 }

@@ -71,7 +71,7 @@ fn a_script_is_ended_at_the_same_instruction_every_time() {
 fn depths_and_lines_are_those_of_the_released_build() {
     fresh(|| {
         let fixture = &mut Fixture {
-            level: Level::RELEASED,
+            level: Level::V5,
             ..Fixture::default()
         };
         for (script, of_script, of_function) in [
