@@ -93,8 +93,18 @@ pub(super) fn apply(text: &str, file: &Path, settings: &mut Settings) -> Result<
 /// at `path`.
 ///
 /// # Errors
-/// The file cannot be read or written, or is no longer valid TOML; it is unchanged.
+/// The file cannot be read or written, is no longer valid TOML, or cannot hold a value; it is
+/// unchanged.
 pub(super) fn rewrite(path: &Path, settings: &Settings, is_elsewhere: &[&str]) -> io::Result<()> {
+    let mut copy = settings.clone();
+    if let Some(row) = all().find(|row| str::from_utf8(&row.value_bytes(&mut copy)).is_err()) {
+        let text = format!(
+            "{} is not UTF-8, as a file in TOML has to be; change it, or start the node with a \
+             redis.conf, which can hold any bytes",
+            row.name
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+    }
     let before = match text_file::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
         read => read?.map_err(|error| {

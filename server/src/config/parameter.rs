@@ -1,6 +1,7 @@
 //! The description of a parameter: one row drives its flag, its key in the file, `CONFIG GET` and
 //! `CONFIG SET`, and its lines in `--help`.
 
+use std::os::unix::ffi::OsStrExt as _;
 use std::sync::LazyLock;
 
 use super::value::{Invalid, Kind};
@@ -142,6 +143,8 @@ impl Parameter {
     pub fn value_bytes(&self, settings: &mut Settings) -> Vec<u8> {
         match self.bytes {
             Some(place) => place(settings).clone(),
+            // A path may have any bytes, too.
+            None if self.subject() == "data" => settings.data.as_os_str().as_bytes().to_vec(),
             None => self.value(settings).into_bytes(),
         }
     }

@@ -275,8 +275,10 @@ impl Store {
         let mut origin = self.origin.lock();
         let mut settings = Settings::clone(&self.load());
         for row in all().filter(|row| row.view_of.is_none()) {
-            let wanted = row.value(&read);
-            if wanted == row.value(&origin.read) || wanted == row.value(&settings) {
+            let wanted = row.value_bytes(&mut read);
+            if wanted == row.value_bytes(&mut origin.read)
+                || wanted == row.value_bytes(&mut settings)
+            {
                 continue;
             }
             let list = if origin.flags.contains(&row.name) {
@@ -284,7 +286,7 @@ impl Store {
             } else if row.changes == Changes::AtStart || self.is_fixed_by_cluster(row) {
                 &mut reloaded.at_start
             } else {
-                row.apply_bytes(&mut settings, &row.value_bytes(&mut read))
+                row.apply_bytes(&mut settings, &wanted)
                     .expect("a parameter takes what it shows, as the tests check");
                 &mut reloaded.changed
             };
@@ -360,12 +362,6 @@ impl Store {
         let _writer = self.writer.lock();
         let settings = self.load();
         let is_toml = !settings.directives.is_redis_conf;
-        if is_toml && std::str::from_utf8(&settings.requirepass).is_err() {
-            return Err(CommandError::text(
-                "ERR Rewriting config file: requirepass is not UTF-8, as the file has to be; give the \
-                 default user its password in the file of users (aclfile) instead",
-            ));
-        }
         // A node of a cluster listens where the cluster's file says, also when that changes.
         let is_elsewhere: &[&str] = match self.cluster_file() {
             Some(_) => &["port", "bind", "cluster-port"],

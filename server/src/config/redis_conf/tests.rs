@@ -218,3 +218,29 @@ fn the_file_can_be_read_again() {
     assert_eq!(values(&store, "timeout maxmemory"), "2|5");
     assert_eq!(reloaded.at_start, ["user"]);
 }
+
+#[test]
+fn a_rewrite_keeps_every_byte_of_a_value_or_refuses() {
+    for row in all().filter(|row| row.bytes.is_some()) {
+        let (folder, name) = (Folder::with(""), row.name);
+        let value_in = |store: &Store| row.value_bytes(&mut Settings::clone(&store.load()));
+        let store = folder.start("").unwrap();
+        set(&store, &format!(r#"{name} "a\xff '\"\\\n""#));
+        rewrite(store.file().unwrap(), &store.load(), None, &[]).unwrap();
+        let store = folder.start("").unwrap();
+        assert_eq!(value_in(&store), b"a\xff '\"\\\n", "{name}");
+
+        folder.write("redis.conf", &folder.text().replace("xff", "xfe"));
+        store.reload(|_| Ok(())).unwrap();
+        assert_eq!(value_in(&store), b"a\xfe '\"\\\n", "{name}");
+
+        folder.write("b.toml", "");
+        let store = start(&format!("bailiwick --config {}/b.toml", folder.path())).unwrap();
+        set(&store, &format!(r#"{name} "a\xff""#));
+        let refused = store.rewrite(&BTreeMap::new()).unwrap_err().to_string();
+        assert!(
+            refused.contains(&format!("{name} is not UTF-8")),
+            "{refused}"
+        );
+    }
+}
