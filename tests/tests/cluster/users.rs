@@ -242,3 +242,14 @@ fn edits_of_the_file_are_imported_but_an_old_file_undoes_nothing() {
     (2..=3).for_each(|node| cluster.restart(node).unwrap());
     expect(&cluster, "a default rescue");
 }
+
+#[test]
+fn without_an_aclfile_the_users_are_saved_in_the_data_directory() {
+    let cluster = Cluster::start(&Options::direct(1)).unwrap();
+    order(&cluster, 1, "ACL SETUSER app on >pw ~eu:* +get");
+    order(&cluster, 1, "ACL SAVE");
+    let reply = cluster.lines(1).call("CONFIG GET dir");
+    let directory = reply.rsplit('|').next().unwrap();
+    let saved = fs::read_to_string(format!("{directory}/saved-users.acl")).unwrap();
+    assert!(saved.contains("user app on "), "{saved}");
+}

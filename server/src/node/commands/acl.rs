@@ -15,6 +15,9 @@ use crate::clock;
 use crate::node::clients::Clients;
 use crate::random::random_bytes;
 
+/// File in the data directory for `ACL SAVE` on a node of a cluster that has no `aclfile`.
+const BACKUP_FILE: &str = "saved-users.acl";
+
 const NO_FILE: CommandError = CommandError::text(
     "ERR This node has no file for its users: start it with --aclfile PATH, or write them into that \
      file by hand",
@@ -240,7 +243,19 @@ fn load(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 fn save(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (node, path) = (context.node.clone(), file_path(context)?);
+    let node = context.node.clone();
+    let path = match file_path(context) {
+        // A cluster keeps its users without a file. This one is a backup, which no start reads.
+        Err(_) if node.cluster_users.get().is_some() => {
+            return context.blocking(move |out| {
+                let path = node.settings.load().data.join(BACKUP_FILE);
+                node.users.save(&path).map_err(unusable)?;
+                out.ok();
+                Ok(())
+            });
+        }
+        path => path?,
+    };
     context.blocking(move |out| {
         if node
             .cluster_users
