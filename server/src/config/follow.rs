@@ -15,6 +15,8 @@ pub struct FollowSettings {
     /// Password on the master; empty for none.
     pub password: Vec<u8>,
     pub uses_tls: bool,
+    /// Name that the master's certificate must have; empty for its host.
+    pub server_name: String,
     /// Certificate that is shown to the master; empty for the one that clients see.
     pub cert_file: String,
     pub key_file: String,
@@ -92,6 +94,8 @@ pub(super) static FOLLOW: &[Parameter] = &[
     },
     row!(uses_tls "tls-replication": Kind::Switch, "no", AtRunTime,
         "Whether that server is reached by TLS"),
+    row!(server_name "tls-replication-server-name": TEXT, "", AtRunTime,
+        "Name that the certificate of that server must have; empty for its host"),
     row!(cert_file "tls-client-cert-file": TEXT, "", AtRunTime,
         "Certificate that is shown to that server; empty for tls-cert-file"),
     row!(key_file "tls-client-key-file": TEXT, "", AtRunTime, "Key of that certificate"),

@@ -203,9 +203,8 @@ fn encrypt(
     let mut session = session.map_err(|error| FollowError(error.to_string()))?;
     while session.is_handshaking() {
         if let Err(error) = session.complete_io(&mut socket) {
-            return fail(format!(
-                "no TLS handshake: {error} (check the master's tls-port, and tls-ca-cert-file)"
-            ));
+            let reason = client::advice_for_master(&error);
+            return fail(format!("no TLS handshake: {reason}"));
         }
     }
     Ok(Box::new(StreamOwned::new(session, socket)))

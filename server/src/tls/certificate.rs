@@ -1,8 +1,17 @@
-//! The fields that the node reads from a certificate itself: the common name of its subject, and
-//! the time for which it is valid. Whether a certificate can be trusted is decided by the library.
+//! The fields that the node reads from a certificate itself. Whether a certificate can be trusted
+//! is decided by the library, with the exceptions in `authorities`.
+
+use std::time::Duration;
+
+use rustls::CertificateError;
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{SignatureVerificationAlgorithm, UnixTime};
 
 /// Tags of the DER encoding.
 mod tag {
+    pub(super) const BOOLEAN: u8 = 0x01;
+    pub(super) const BIT_STRING: u8 = 0x03;
+    pub(super) const OCTET_STRING: u8 = 0x04;
     pub(super) const OBJECT_ID: u8 = 0x06;
     pub(super) const BMP_STRING: u8 = 0x1e;
     pub(super) const UTC_TIME: u8 = 0x17;
@@ -10,23 +19,149 @@ mod tag {
     pub(super) const SET: u8 = 0x31;
     /// The version of a certificate, which may be left out.
     pub(super) const VERSION: u8 = 0xa0;
+    pub(super) const EXTENSIONS: u8 = 0xa3;
 }
 
 /// Object id 2.5.4.3.
 const COMMON_NAME: [u8; 3] = [0x55, 0x04, 0x03];
+/// Object ids 2.5.29.17, 30 and 37.
+const ALTERNATIVE_NAMES: [u8; 3] = [0x55, 0x1d, 17];
+const NAME_CONSTRAINTS: [u8; 3] = [0x55, 0x1d, 30];
+const EXTENDED_KEY_USAGE: [u8; 3] = [0x55, 0x1d, 37];
+/// Object id 1.3.6.1.5.5.7.3, to which a [`Purpose`] is appended.
+const KEY_PURPOSES: [u8; 7] = [0x2b, 6, 1, 5, 5, 7, 3];
 
 const SECONDS_A_DAY: i64 = 24 * 3600;
 
+/// The side of a connection on which a certificate is shown.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    Server = 1,
+    Client = 2,
+}
+
 /// Parts of a certificate.
-struct CertificateFields<'c> {
-    validity: &'c [u8],
-    subject: &'c [u8],
+pub(super) struct CertificateFields<'c> {
+    pub(super) is_version_1: bool,
+    pub(super) issuer: &'c [u8],
+    pub(super) subject: &'c [u8],
+    /// The first and the last second at which it is valid, since 1970.
+    pub(super) validity: (i64, i64),
+    /// The public key with its algorithm, as a whole element.
+    pub(super) key_info: &'c [u8],
+    /// Object id and value of each extension.
+    extensions: Vec<(&'c [u8], &'c [u8])>,
+    /// The bytes that the issuer has signed.
+    signed: &'c [u8],
+    signature_algorithm: &'c [u8],
+    signature: &'c [u8],
+}
+
+impl<'c> CertificateFields<'c> {
+    pub(super) fn of(mut certificate: &'c [u8]) -> Option<Self> {
+        let mut outer = expect(&mut certificate, tag::SEQUENCE)?;
+        let signed = whole(&mut outer)?;
+        let mut rest = expect(&mut &*signed, tag::SEQUENCE)?;
+        let has_version = rest.first() == Some(&tag::VERSION);
+        if has_version {
+            element(&mut rest)?;
+        }
+        let _serial_number = element(&mut rest)?;
+        let signature_algorithm = expect(&mut rest, tag::SEQUENCE)?;
+        let issuer = expect(&mut rest, tag::SEQUENCE)?;
+        let mut times = expect(&mut rest, tag::SEQUENCE)?;
+        let subject = expect(&mut rest, tag::SEQUENCE)?;
+        let key_info = whole(&mut rest)?;
+        // The algorithm is repeated outside of what is signed.
+        element(&mut outer)?;
+        Some(Self {
+            is_version_1: !has_version && rest.is_empty(),
+            issuer,
+            subject,
+            validity: (
+                seconds(element(&mut times)?)?,
+                seconds(element(&mut times)?)?,
+            ),
+            key_info,
+            extensions: extensions(rest)?,
+            signed,
+            signature_algorithm,
+            signature: bits(&mut outer)?,
+        })
+    }
+
+    pub(super) fn is_self_issued(&self) -> bool {
+        self.issuer == self.subject
+    }
+
+    pub(super) fn has_alternative_names(&self) -> bool {
+        self.extension(ALTERNATIVE_NAMES).is_some()
+    }
+
+    pub(super) fn constrains_names(&self) -> bool {
+        self.extension(NAME_CONSTRAINTS).is_some()
+    }
+
+    /// Checks the dates, and the extended key usage if there is one.
+    pub(super) fn check_use(
+        &self,
+        purpose: Purpose,
+        time: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let [not_before, not_after] = [self.validity.0, self.validity.1]
+            .map(|it| UnixTime::since_unix_epoch(Duration::from_secs(it.max(0).unsigned_abs())));
+        if time < not_before {
+            return Err(CertificateError::NotValidYetContext { time, not_before });
+        }
+        if time > not_after {
+            return Err(CertificateError::ExpiredContext { time, not_after });
+        }
+        let Some(mut usage) = self.extension(EXTENDED_KEY_USAGE) else {
+            return Ok(());
+        };
+        let mut listed = expect(&mut usage, tag::SEQUENCE).unwrap_or_default();
+        let mut purposes = std::iter::from_fn(|| expect(&mut listed, tag::OBJECT_ID));
+        match purposes.any(|it| it.split_last() == Some((&(purpose as u8), &KEY_PURPOSES[..]))) {
+            true => Ok(()),
+            false => Err(CertificateError::InvalidPurpose),
+        }
+    }
+
+    /// Whether the key of this certificate has signed another one.
+    pub(super) fn has_signed(
+        &self,
+        other: &CertificateFields<'_>,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> bool {
+        algorithms.all.iter().any(|algorithm| {
+            *algorithm.signature_alg_id() == *other.signature_algorithm
+                && self.key_verifies(*algorithm, other.signed, other.signature)
+        })
+    }
+
+    /// Whether the key of this certificate is one for the algorithm, and has made the signature.
+    pub(super) fn key_verifies(
+        &self,
+        algorithm: &dyn SignatureVerificationAlgorithm,
+        message: &[u8],
+        signature: &[u8],
+    ) -> bool {
+        let mut info = expect(&mut &*self.key_info, tag::SEQUENCE).unwrap_or_default();
+        expect(&mut info, tag::SEQUENCE) == Some(&*algorithm.public_key_alg_id())
+            && bits(&mut info)
+                .is_some_and(|key| algorithm.verify_signature(key, message, signature).is_ok())
+    }
+
+    fn extension(&self, id: [u8; 3]) -> Option<&'c [u8]> {
+        let found = self.extensions.iter().find(|(other, _)| *other == id);
+        found.map(|(_, value)| *value)
+    }
 }
 
 /// Returns the first common name of the certificate's subject.
 #[must_use]
 pub fn common_name(certificate: &[u8]) -> Option<String> {
-    let mut names = fields(certificate)?.subject;
+    let mut names = CertificateFields::of(certificate)?.subject;
     while !names.is_empty() {
         let mut set = expect(&mut names, tag::SET)?;
         while !set.is_empty() {
@@ -41,25 +176,39 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
 
 /// Returns the first and the last second at which a certificate is valid, since 1970.
 pub(super) fn validity(certificate: &[u8]) -> Option<(i64, i64)> {
-    let mut times = fields(certificate)?.validity;
-    let first = seconds(element(&mut times)?)?;
-    Some((first, seconds(element(&mut times)?)?))
+    Some(CertificateFields::of(certificate)?.validity)
 }
 
-fn fields(certificate: &[u8]) -> Option<CertificateFields<'_>> {
-    let mut all = certificate;
-    let mut outer = expect(&mut all, tag::SEQUENCE)?;
-    let mut signed = expect(&mut outer, tag::SEQUENCE)?;
-    if signed.first() == Some(&tag::VERSION) {
-        element(&mut signed)?;
+/// Reads what follows the key.
+fn extensions(mut rest: &[u8]) -> Option<Vec<(&[u8], &[u8])>> {
+    let mut found = Vec::new();
+    while !rest.is_empty() {
+        let (tag::EXTENSIONS, mut wrapped) = element(&mut rest)? else {
+            continue;
+        };
+        let mut list = expect(&mut wrapped, tag::SEQUENCE)?;
+        while !list.is_empty() {
+            let mut extension = expect(&mut list, tag::SEQUENCE)?;
+            let id = expect(&mut extension, tag::OBJECT_ID)?;
+            if extension.first() == Some(&tag::BOOLEAN) {
+                element(&mut extension)?;
+            }
+            found.push((id, expect(&mut extension, tag::OCTET_STRING)?));
+        }
     }
-    let _serial_number = element(&mut signed)?;
-    let _signature_algorithm = element(&mut signed)?;
-    let _issuer = element(&mut signed)?;
-    Some(CertificateFields {
-        validity: expect(&mut signed, tag::SEQUENCE)?,
-        subject: expect(&mut signed, tag::SEQUENCE)?,
-    })
+    Some(found)
+}
+
+/// Splits the first element off, and returns it with its tag and its length.
+fn whole<'c>(bytes: &mut &'c [u8]) -> Option<&'c [u8]> {
+    let before = *bytes;
+    element(bytes)?;
+    Some(&before[..before.len() - bytes.len()])
+}
+
+/// Splits off a string of bits that are whole bytes.
+fn bits<'c>(bytes: &mut &'c [u8]) -> Option<&'c [u8]> {
+    expect(bytes, tag::BIT_STRING)?.strip_prefix(&[0])
 }
 
 /// Splits the first element off, and returns its tag and its contents.

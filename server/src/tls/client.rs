@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{env, io};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::ServerName;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct,
-    Error, RootCertStore, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, ClientConnection, ConfigBuilder, Error,
+    WantsVerifier,
 };
 
-use super::{TlsError, ciphers, fault, files};
+use super::authorities::Authorities;
+use super::verifier::ServerVerifier;
+use super::{TlsError, ciphers, fault, files, refusal};
 use crate::config::{Settings, TlsArgs};
 
 /// Environment variable with the password of an encrypted key.
@@ -31,16 +32,33 @@ const SYSTEM_FILES: [&str; 4] = [
 
 /// Prepares a session with a server on `host`.
 pub(crate) fn session(args: &TlsArgs, host: &str) -> Result<ClientConnection, TlsError> {
-    let name = args.server_name.as_deref().unwrap_or(host);
-    let invalid = |_| {
-        fault(
-            "--sni",
-            format!("expected a host name or IP address, not {name:?}"),
-        )
+    let of = |flag| move |reason| fault(flag, reason);
+    let mut suites = ciphers::for_tls13(&args.ciphersuites).map_err(of("--tls-ciphersuites"))?;
+    suites.extend(ciphers::for_tls12(&args.ciphers).map_err(of("--tls-ciphers"))?);
+    let provider = CryptoProvider {
+        cipher_suites: suites,
+        ..aws_lc_rs::default_provider()
     };
-    let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
-    ClientConnection::new(Arc::new(config(args)?), name)
-        .map_err(|error| fault("--tls", error.to_string()))
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| fault("--tls", error.to_string()))?;
+    let name = args.server_name.as_deref().unwrap_or(host);
+    let verifier = ServerVerifier {
+        authorities: match args.is_insecure {
+            true => authorities(args).unwrap_or_default(),
+            false => authorities(args)?,
+        },
+        name: (!args.is_insecure).then(|| name.to_owned()),
+    };
+    let password = env::var(PASSWORD_VARIABLE).unwrap_or_default();
+    let key = args.identity.as_ref().map(|(cert, key)| {
+        files::certified_key(
+            ("--cert", cert),
+            ("--key", key),
+            (PASSWORD_VARIABLE, &password),
+        )
+    });
+    connection(builder, verifier, key.transpose()?, [name, host]).map_err(of("--tls"))
 }
 
 /// Prepares a session with a master on `host`, by the node's settings.
@@ -49,14 +67,8 @@ pub(crate) fn session_with_master(
     host: &str,
 ) -> Result<ClientConnection, TlsError> {
     let unusable = |reason: String| fault("tls-replication", reason);
-    let (tls, mut roots) = (&settings.tls, RootCertStore::empty());
-    if !tls.ca_cert_file.is_empty() {
-        files::add_authorities(&mut roots, "tls-ca-cert-file", Path::new(&tls.ca_cert_file))?;
-    }
-    if !tls.ca_cert_dir.is_empty() {
-        files::add_directory(&mut roots, "tls-ca-cert-dir", Path::new(&tls.ca_cert_dir))?;
-    }
-    if roots.is_empty() {
+    let (tls, authorities) = (&settings.tls, files::authorities(&settings.tls)?);
+    if authorities.is_empty() {
         return Err(unusable(
             "it needs tls-ca-cert-file or tls-ca-cert-dir".to_owned(),
         ));
@@ -69,15 +81,37 @@ pub(crate) fn session_with_master(
     };
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&ciphers::protocols(&tls.protocols).map_err(unusable)?)
-        .map_err(|error| unusable(error.to_string()))?
-        .with_root_certificates(roots);
-    let config = match key_for_master(settings).transpose()? {
+        .map_err(|error| unusable(error.to_string()))?;
+    let name = Some(settings.follow.server_name.as_str()).filter(|it| !it.is_empty());
+    let name = name.unwrap_or(host);
+    let verifier = ServerVerifier {
+        authorities,
+        name: Some(name.to_owned()),
+    };
+    let key = key_for_master(settings).transpose()?;
+    connection(builder, verifier, key, [name, host]).map_err(unusable)
+}
+
+/// The server is told the first of `names` that is one of a host; a common name need not be.
+fn connection(
+    builder: ConfigBuilder<ClientConfig, WantsVerifier>,
+    verifier: ServerVerifier,
+    mut key: Option<CertifiedKey>,
+    names: [&str; 2],
+) -> Result<ClientConnection, String> {
+    if let Some(key) = &mut key {
+        verifier.authorities.complete(&mut key.cert);
+    }
+    let builder = builder
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let config = match key {
         Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
-    let name =
-        ServerName::try_from(host.to_owned()).map_err(|error| unusable(error.to_string()))?;
-    ClientConnection::new(Arc::new(config), name).map_err(|error| unusable(error.to_string()))
+    let name = names.iter().find_map(|it| ServerName::try_from(*it).ok());
+    let name = name.ok_or_else(|| format!("expected a host name or IP address: {names:?}"))?;
+    ClientConnection::new(Arc::new(config), name.to_owned()).map_err(|error| error.to_string())
 }
 
 fn key_for_master(settings: &Settings) -> Option<Result<CertifiedKey, TlsError>> {
@@ -107,6 +141,10 @@ pub(crate) fn with_advice(error: io::Error) -> io::Error {
         Some(Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })) => {
             "give one of its names with --sni"
         }
+        Some(Error::InvalidCertificate(fault @ CertificateError::Other(_))) => {
+            let text = format!("its certificate {}", refusal::fault(fault));
+            return io::Error::new(error.kind(), text);
+        }
         Some(Error::AlertReceived(AlertDescription::CertificateRequired)) => {
             "show a certificate with --cert and --key"
         }
@@ -116,36 +154,48 @@ pub(crate) fn with_advice(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
 
-fn config(args: &TlsArgs) -> Result<ClientConfig, TlsError> {
-    let of = |flag| move |reason| fault(flag, reason);
-    let mut suites = ciphers::for_tls13(&args.ciphersuites).map_err(of("--tls-ciphersuites"))?;
-    suites.extend(ciphers::for_tls12(&args.ciphers).map_err(of("--tls-ciphers"))?);
-    let provider = CryptoProvider {
-        cipher_suites: suites,
-        ..aws_lc_rs::default_provider()
+/// Describes a failed handshake with a master, with the command that would help.
+pub(crate) fn advice_for_master(error: &io::Error) -> String {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    let Some(Error::InvalidCertificate(fault)) = cause else {
+        return format!("{error} (check the master's tls-port, and tls-ca-cert-file)");
     };
-    let any = Arc::new(AnyServer(provider.signature_verification_algorithms));
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| fault("--tls", error.to_string()))?;
-    let builder = match args.is_insecure {
-        true => builder.dangerous().with_custom_certificate_verifier(any),
-        false => builder.with_root_certificates(authorities(args)?),
-    };
-    let Some((cert, key)) = &args.identity else {
-        return Ok(builder.with_no_client_auth());
-    };
-    let password = env::var(PASSWORD_VARIABLE).unwrap_or_default();
-    let key = files::certified_key(
-        ("--cert", cert),
-        ("--key", key),
-        (PASSWORD_VARIABLE, &password),
-    )?;
-    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))))
+    match fault {
+        CertificateError::NotValidForNameContext { presented, .. } => {
+            match presented.first().and_then(|it| bare_name(it)) {
+                Some(name) => format!(
+                    "the master's certificate is made for another name; if that is the right \
+                     server, run: CONFIG SET tls-replication-server-name {name:?}"
+                ),
+                None => "the master's certificate has no name that counts; make one with -addext \
+                         subjectAltName=DNS:HOST"
+                    .to_owned(),
+            }
+        }
+        CertificateError::NotValidForName => {
+            "the master's certificate has host names, and tls-replication-server-name is none"
+                .to_owned()
+        }
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
+            "the master's certificate lacks serverAuth in its extended key usage".to_owned()
+        }
+        CertificateError::UnknownIssuer => format!(
+            "the master's certificate {}; run: CONFIG SET tls-ca-cert-file FILE, with the master's \
+             file of that setting",
+            refusal::fault(fault)
+        ),
+        other => format!("the master's certificate {}", refusal::fault(other)),
+    }
 }
 
-fn authorities(args: &TlsArgs) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
+/// Takes the name out of a text such as `DnsName("a.example.com")`.
+fn bare_name(shown: &str) -> Option<String> {
+    let name = shown.split_once('(')?.1.strip_suffix(')')?;
+    Some(name.trim_matches('"').replacen("*.", "any.", 1))
+}
+
+fn authorities(args: &TlsArgs) -> Result<Authorities, TlsError> {
+    let mut roots = Authorities::default();
     if let Some(file) = &args.ca_cert_file {
         files::add_authorities(&mut roots, "--cacert", file)?;
     }
@@ -169,43 +219,4 @@ fn authorities(args: &TlsArgs) -> Result<RootCertStore, TlsError> {
         files::add_authorities(&mut roots, "the system's authorities in", &file)?;
     }
     Ok(roots)
-}
-
-/// Accepts any certificate from its owner, for `--insecure`.
-#[derive(Debug)]
-struct AnyServer(WebPkiSupportedAlgorithms);
-
-impl ServerCertVerifier for AnyServer {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
-    }
 }

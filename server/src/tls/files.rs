@@ -5,9 +5,11 @@ use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
-use rustls::{Error, InconsistentKeys, RootCertStore};
+use rustls::{Error, InconsistentKeys};
 
+use super::authorities::Authorities;
 use super::{TlsError, faulty, key, pem};
+use crate::config::TlsSettings;
 
 /// Reads a chain of at least one certificate, and its key.
 pub(super) fn certified_key(
@@ -33,15 +35,34 @@ pub(super) fn certified_key(
     Ok(certified)
 }
 
+/// Reads the authorities that the node's settings name, which may be none.
+pub(super) fn authorities(settings: &TlsSettings) -> Result<Authorities, TlsError> {
+    let mut roots = Authorities::default();
+    if !settings.ca_cert_file.is_empty() {
+        add_authorities(
+            &mut roots,
+            "tls-ca-cert-file",
+            Path::new(&settings.ca_cert_file),
+        )?;
+    }
+    if !settings.ca_cert_dir.is_empty() {
+        add_directory(
+            &mut roots,
+            "tls-ca-cert-dir",
+            Path::new(&settings.ca_cert_dir),
+        )?;
+    }
+    Ok(roots)
+}
+
 /// Adds the authorities in a file.
 pub(super) fn add_authorities(
-    roots: &mut RootCertStore,
+    roots: &mut Authorities,
     setting: &'static str,
     file: &Path,
 ) -> Result<(), TlsError> {
     let found = certificates(file).map_err(|reason| faulty(setting, file, reason))?;
-    let (added, _) = roots.add_parsable_certificates(found);
-    if added == 0 {
+    if roots.add(found) == 0 {
         let reason = "there is no certificate in it that can be used".to_owned();
         return Err(faulty(setting, file, reason));
     }
@@ -50,14 +71,14 @@ pub(super) fn add_authorities(
 
 /// Adds the authorities in a directory. Files without certificates are skipped.
 pub(super) fn add_directory(
-    roots: &mut RootCertStore,
+    roots: &mut Authorities,
     setting: &'static str,
     directory: &Path,
 ) -> Result<(), TlsError> {
     let entries = std::fs::read_dir(directory)
         .map_err(|error| faulty(setting, directory, format!("cannot read it: {error}")))?;
     for entry in entries.flatten().filter(|entry| entry.path().is_file()) {
-        roots.add_parsable_certificates(certificates(&entry.path()).unwrap_or_default());
+        roots.add(certificates(&entry.path()).unwrap_or_default());
     }
     if roots.is_empty() {
         let reason = "there is no certificate in its files".to_owned();

@@ -1,5 +1,7 @@
 //! The private key of a certificate.
 
+mod traditional;
+
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,6 +11,9 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, P
 use rustls::sign::SigningKey;
 
 use super::pem::{self, Block};
+
+const UNSUPPORTED: &str = "it is encrypted in a way that is not supported; convert it with: openssl \
+    pkcs8 -topk8 -v2 aes-256-cbc -in THIS.key -out NEW.key";
 
 /// Reads the first key of a file. `setting` is where the password comes from.
 ///
@@ -32,12 +37,20 @@ pub(super) fn read(
     })
 }
 
-fn decoded(key: Block, password: &str, setting: &str) -> Result<PrivateKeyDer<'static>, String> {
-    if key.is_sealed {
-        return Err(
-            "it is encrypted in an old form; convert it with openssl pkcs8 -topk8 -in OLD -out NEW"
-                .to_owned(),
-        );
+fn decoded(
+    mut key: Block,
+    password: &str,
+    setting: &str,
+) -> Result<PrivateKeyDer<'static>, String> {
+    if password.is_empty() && (key.dek_info.is_some() || key.label.starts_with("ENCRYPTED")) {
+        return Err(format!("it is encrypted; set {setting}"));
+    }
+    if let Some(dek_info) = &key.dek_info {
+        key.der = traditional::decrypt(dek_info, &key.der, password).ok_or(UNSUPPORTED)?;
+        // The padding lets one wrong password in 256 pass.
+        if PrivateKeyDer::try_from(&key.der[..]).is_err() {
+            return Err(format!("{setting} is not its password"));
+        }
     }
     Ok(match &*key.label {
         "RSA PRIVATE KEY" => PrivatePkcs1KeyDer::from(key.der).into(),
@@ -53,11 +66,7 @@ fn decrypted(
     password: &str,
     setting: &str,
 ) -> Result<PrivatePkcs8KeyDer<'static>, String> {
-    if password.is_empty() {
-        return Err(format!("it is encrypted; set {setting}"));
-    }
-    let sealed = EncryptedPrivateKeyInfoRef::try_from(der)
-        .map_err(|_| "it is encrypted in a way that is not supported".to_owned())?;
+    let sealed = EncryptedPrivateKeyInfoRef::try_from(der).map_err(|_| UNSUPPORTED)?;
     match sealed.decrypt(password) {
         Ok(key) => Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec())),
         Err(_) => Err(format!("{setting} is not its password")),

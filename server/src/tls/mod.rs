@@ -5,6 +5,7 @@
 //! `peers` reads the files for links between nodes, and `client` those for import and export.
 //! Not here: the connections themselves (`connection::tls_stream`).
 
+mod authorities;
 mod certificate;
 mod ciphers;
 pub(crate) mod client;
@@ -14,21 +15,23 @@ pub(crate) mod peers;
 mod pem;
 pub(crate) mod refusal;
 mod sessions;
+mod verifier;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use rustls::ServerConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{RootCertStore, ServerConfig};
 
 pub use certificate::common_name;
 pub use refusal::PlainText;
 use sessions::Sessions;
+use verifier::ClientVerifier;
 
 use crate::clock;
 use crate::config::{ClientAuth, TlsSettings};
@@ -85,7 +88,11 @@ fn server_config(settings: &TlsSettings, is_renewal: bool) -> Result<ServerConfi
         cipher_suites: suites,
         ..aws_lc_rs::default_provider()
     });
-    let key = certified_key(settings, is_renewal)?;
+    let mut key = certified_key(settings, is_renewal)?;
+    // A node that asks clients for no certificates can do without these files.
+    if let Ok(authorities) = files::authorities(settings) {
+        authorities.complete(&mut key.cert);
+    }
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions)
         .map_err(|error| fault("tls-protocols", error.to_string()))?;
@@ -136,34 +143,20 @@ fn verifier(
     if settings.auth_clients == ClientAuth::No {
         return Ok(None);
     }
-    let roots = Arc::new(authorities(settings)?);
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
-    if settings.auth_clients == ClientAuth::Optional {
-        builder = builder.allow_unauthenticated();
-    }
-    let verifier = builder.build();
-    Ok(Some(verifier.map_err(|error| {
-        fault("tls-auth-clients", error.to_string())
-    })?))
-}
-
-/// Reads the authorities that sign certificates of clients.
-fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    if !settings.ca_cert_file.is_empty() {
-        let path = Path::new(&settings.ca_cert_file);
-        files::add_authorities(&mut roots, "tls-ca-cert-file", path)?;
-    }
-    if !settings.ca_cert_dir.is_empty() {
-        let path = Path::new(&settings.ca_cert_dir);
-        files::add_directory(&mut roots, "tls-ca-cert-dir", path)?;
-    }
-    if roots.is_empty() {
+    let authorities = files::authorities(settings)?;
+    if authorities.is_empty() {
         let reason = "clients need certificates (yes is the default), so tls-ca-cert-file or \
                       tls-ca-cert-dir has to say who signs them; or set tls-auth-clients to no";
         return Err(fault("tls-auth-clients", reason.to_owned()));
     }
-    Ok(roots)
+    let roots = Arc::new(authorities.roots.clone());
+    let mut builder = WebPkiClientVerifier::builder_with_provider(roots, provider.clone());
+    if settings.auth_clients == ClientAuth::Optional {
+        builder = builder.allow_unauthenticated();
+    }
+    let usual = builder.build();
+    let usual = usual.map_err(|error| fault("tls-auth-clients", error.to_string()))?;
+    Ok(Some(Arc::new(ClientVerifier { authorities, usual })))
 }
 
 /// Returns the reason if clients would refuse a certificate because of its dates.

@@ -12,10 +12,10 @@ use bailiwick_cluster::cluster_file::{
 };
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Certificates;
-use rustls::RootCertStore;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 
+use super::authorities::Authorities;
 use super::{TlsError, fault, faulty, files};
 use crate::config::{PeerEncryption, SECRET_VARIABLE, Settings};
 
@@ -100,9 +100,9 @@ pub(crate) fn certificates(
         let reason = format!("expected version 3 of X.509, with a subjectAltName ({error})");
         return Err(faulty("[peer-tls] cert-file", &own.cert_file, reason));
     }
-    let mut roots = RootCertStore::empty();
-    files::add_authorities(&mut roots, "[peer-tls] ca-cert-file", &tls.ca_cert_file)?;
-    let certificates = Certificates::new(key, roots, names(cluster, tls)?, tls.is_required);
+    let mut trusted = Authorities::default();
+    files::add_authorities(&mut trusted, "[peer-tls] ca-cert-file", &tls.ca_cert_file)?;
+    let certificates = Certificates::new(key, trusted.roots, names(cluster, tls)?, tls.is_required);
     let certificates = certificates.map_err(|error| fault("[peer-tls]", error.to_string()))?;
     Ok(Some(Arc::new(certificates)))
 }

@@ -14,8 +14,8 @@ pub(super) struct Block {
     pub(super) label: String,
     /// Its contents.
     pub(super) der: Vec<u8>,
-    /// True if it is a key in the old encrypted form, whose contents are of no use here.
-    pub(super) is_sealed: bool,
+    /// Cipher and initialisation vector, if it is a key that is encrypted in the traditional form.
+    pub(super) dek_info: Option<String>,
 }
 
 /// Reads the blocks of a file.
@@ -32,7 +32,7 @@ struct Open<'t> {
     label: &'t str,
     line: usize,
     body: String,
-    is_sealed: bool,
+    dek_info: Option<String>,
 }
 
 fn parse(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
@@ -47,7 +47,7 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
                 label,
                 line,
                 body: String::new(),
-                is_sealed: false,
+                dek_info: None,
             });
         } else if let Some(label) = between(content, "-----END ") {
             let begun = open.take().filter(|open| open.label == label);
@@ -68,24 +68,20 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
 impl Open<'_> {
     fn read(&mut self, content: &str) {
         // Old keys have a header; it says whether they are encrypted.
-        if content.contains(':') {
-            self.is_sealed |= content.starts_with("Proc-Type:") && content.ends_with("ENCRYPTED");
-        } else {
+        if let Some(value) = content.strip_prefix("DEK-Info:") {
+            self.dek_info = Some(value.trim().to_owned());
+        } else if !content.contains(':') {
             self.body.push_str(content);
         }
     }
 
     fn close(self) -> Result<Block, String> {
-        let der = if self.is_sealed {
-            Vec::new()
-        } else {
-            let damaged = || format!("line {}: the {} is damaged", self.line, self.label);
-            decode(&self.body).ok_or_else(damaged)?
-        };
+        let damaged = || format!("line {}: the {} is damaged", self.line, self.label);
+        let der = decode(&self.body).ok_or_else(damaged)?;
         Ok(Block {
             label: self.label.to_owned(),
             der,
-            is_sealed: self.is_sealed,
+            dek_info: self.dek_info,
         })
     }
 }
@@ -155,6 +151,7 @@ mod tests {
     fn the_old_encrypted_form_is_recognised() {
         let text = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\
                     DEK-Info: AES-128-CBC,00\n\nAAEC\n-----END RSA PRIVATE KEY-----\n";
-        assert!(parse(text.into()).unwrap()[0].is_sealed);
+        let dek_info = &parse(text.into()).unwrap()[0].dek_info;
+        assert_eq!(dek_info.as_deref(), Some("AES-128-CBC,00"));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
+use super::authorities::OldVersion;
 use crate::clock;
 
 /// Time over which lines are counted.
@@ -79,8 +80,8 @@ fn reason(error: &io::Error) -> Option<String> {
     })
 }
 
-/// Says what is wrong with a client's certificate.
-fn fault(error: &CertificateError) -> String {
+/// Says what is wrong with a certificate.
+pub(super) fn fault(error: &CertificateError) -> String {
     use CertificateError as E;
     match error {
         E::Expired => "has expired".to_owned(),
@@ -109,9 +110,11 @@ fn fault(error: &CertificateError) -> String {
                 .to_owned()
         }
         E::Other(error) if error.to_string().contains("CaUsedAsEndEntity") => {
-            "is that of an authority; make one with -addext basicConstraints=critical,CA:FALSE"
+            "is that of an authority; make one with -addext basicConstraints=critical,CA:FALSE, or \
+             if it is self-signed, append it to the file of trusted authorities"
                 .to_owned()
         }
+        E::Other(error) if error.0.is::<OldVersion>() => OldVersion.to_string(),
         other => format!("is refused: {other}"),
     }
 }

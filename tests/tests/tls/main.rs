@@ -7,6 +7,7 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod as_redis;
 mod follow;
 mod links;
 mod node;

@@ -18,7 +18,7 @@ fn keys_are_read_in_every_form() {
     for text in [SEC1, PKCS8] {
         assert_eq!(check(text, ""), Ok(SignatureAlgorithm::ECDSA));
     }
-    for text in [AES, DES3] {
+    for text in [AES, DES3, OLD, OLD_AES256, OLD_DES3] {
         assert_eq!(check(text, "secret"), Ok(SignatureAlgorithm::ECDSA));
     }
     assert_eq!(check(PKCS1, ""), Ok(SignatureAlgorithm::RSA));
@@ -29,10 +29,12 @@ fn a_key_that_cannot_be_used_is_refused_with_the_way_out() {
     for (text, password, expected) in [
         (AES, "", "it is encrypted; set tls-key-file-pass"),
         (AES, "wrong", "tls-key-file-pass is not its password"),
+        (OLD, "", "it is encrypted; set tls-key-file-pass"),
+        (OLD, "wrong", "tls-key-file-pass is not its password"),
         (
-            OLD,
+            &OLD.replace("AES-128", "ARIA-128"),
             "secret",
-            "it is encrypted in an old form; convert it with openssl pkcs8 ",
+            "it is encrypted in a way that is not supported; convert it with: openssl pkcs8 ",
         ),
         ("nothing", "", "there is no private key in it"),
     ] {
@@ -93,6 +95,30 @@ DEK-Info: AES-128-CBC,F343245CDAA38EBE2B41C8968C35560D
 SumVvKtM6AJmRNOCj/H7kgJ1BcctANatDwDUWlxGzPUwcsHng1es4NDiuuWaKATj
 0+KKk9ZhE6hIaexNALWkHELgmaczcDY1MW2hdlCZs9CheSeNl1M8QcribRoUc0CT
 Vp6o4IOJaCZwA8LTT1bVDKxKxiEc6EtlaVYZbKNIFio=
+-----END EC PRIVATE KEY-----
+";
+
+/// The same with a cipher whose key takes two rounds of MD5.
+const OLD_AES256: &str = "\
+-----BEGIN EC PRIVATE KEY-----
+Proc-Type: 4,ENCRYPTED
+DEK-Info: AES-256-CBC,9803000C7C4DB09646915003EBB407E9
+
+uwWAKtSBwC41Ika5anJ86BuwT/RfNuqtwfKPlu9O+YgGCRKot38y226IxezIjqCc
+0DgUsQELvTnYRPaXCGG8gLaU+E2/pXDHHHuz6BExbxb01CCNpV7UvfMGIFW/L8ez
++sku3pvvKv1s0hPIKMNHirVdQirZojx0VZ60WUY3nMo=
+-----END EC PRIVATE KEY-----
+";
+
+/// The same with triple DES.
+const OLD_DES3: &str = "\
+-----BEGIN EC PRIVATE KEY-----
+Proc-Type: 4,ENCRYPTED
+DEK-Info: DES-EDE3-CBC,5E139FCCFC580371
+
+M/myFjuWnNew0WBmUzkBUpT85tSGUdDjsNoNTkb8dArh6JGeigPBoQAvnI4L2lQJ
+2oqdt2iIoRqUJ5ucUNvrpBnnb/r3TkYYND3E+mou63G+FY6TqlcqeFA0cna5mDrc
+7hlU9oqyF5jWYjhALmJ35tyHWDMs6ihNbgKDt7muBIc=
 -----END EC PRIVATE KEY-----
 ";
 
