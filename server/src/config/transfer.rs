@@ -41,7 +41,7 @@ Their data replaces all data that is there. The command ends when everything has
 node goes on following until it gets REPLICAOF NO ONE.
 
 The node connects to the masters itself, with its settings masterauth, masteruser and
-tls-replication. The password and the flags for TLS here are for the connection to the node.";
+tls-replication. User, password and the flags for TLS here are for the connection to the node.";
 
 const EPILOGUE: &str = "\
 A password is taken from the environment variable REDISCLI_AUTH.
@@ -58,6 +58,8 @@ pub struct ImportArgs {
     pub file: PathBuf,
     /// Host and port of the node.
     pub to: String,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
     /// TLS for the connection; `None` for a plain one.
     pub tls: Option<TlsArgs>,
     /// Databases to import; all if empty.
@@ -73,6 +75,8 @@ pub struct ExportArgs {
     pub file: PathBuf,
     /// Host and port of the node.
     pub from: String,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
     /// TLS for the connection; `None` for a plain one.
     pub tls: Option<TlsArgs>,
     /// Data directory of a stopped node, to read instead.
@@ -92,6 +96,10 @@ pub struct FollowArgs {
     pub from: String,
     /// Host and port of the node.
     pub to: String,
+    /// True if writes since an earlier switch from Redis may be erased.
+    pub is_forced: bool,
+    /// User on the node; `None` for the default one.
+    pub user: Option<String>,
     /// TLS for the connection to the node; `None` for a plain one.
     pub tls: Option<TlsArgs>,
 }
@@ -131,8 +139,13 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Sta
         let missing =
             || ConfigError::Usage(format!("expected a Redis server and --to (see {help})"));
         let (from, to) = text("REDIS").zip(text("to")).ok_or_else(missing)?;
-        let tls = TlsArgs::given(&given)?;
-        return Ok(Startup::Follow(FollowArgs { from, to, tls }));
+        return Ok(Startup::Follow(FollowArgs {
+            from,
+            to,
+            is_forced: given.get_flag("force"),
+            user: text("user"),
+            tls: TlsArgs::given(&given)?,
+        }));
     }
     let file = given.get_one::<PathBuf>("FILE").cloned();
     let file = file.ok_or_else(|| ConfigError::Usage(format!("expected a FILE (see {help})")))?;
@@ -141,6 +154,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Sta
         Startup::Import(ImportArgs {
             file,
             to: text("to").unwrap_or_else(|| HERE.to_owned()),
+            user: text("user"),
             tls: TlsArgs::given(&given)?,
             databases,
             replace: given.get_flag("replace"),
@@ -149,6 +163,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Sta
         Startup::Export(ExportArgs {
             file,
             from: text("from").unwrap_or_else(|| HERE.to_owned()),
+            user: text("user"),
             tls: TlsArgs::given(&given)?,
             from_data: given.get_one::<PathBuf>("from-data").cloned(),
             pattern: text("match"),
@@ -188,7 +203,15 @@ fn base(name: &'static str, about: &'static str) -> Command {
                 .action(ArgAction::Append)
                 .help("Only the keys of these databases [default: all]"),
         )
+        .arg(user())
         .args(transfer_tls::flags())
+}
+
+fn user() -> Arg {
+    Arg::new("user")
+        .long("user")
+        .value_name("NAME")
+        .help("User on the node, whose password is in REDISCLI_AUTH [default: default]")
 }
 
 fn import() -> Command {
@@ -229,6 +252,13 @@ fn follow() -> Command {
                 .value_name("HOST:PORT")
                 .help("Where the node listens for clients"),
         )
+        .arg(
+            Arg::new("force")
+                .long("force")
+                .action(ArgAction::SetTrue)
+                .help("Also erases what was written since an earlier switch from Redis"),
+        )
+        .arg(user())
         .args(transfer_tls::flags())
 }
 
@@ -262,7 +292,7 @@ fn export() -> Command {
                 .long("from-data")
                 .value_name("DIR")
                 .value_parser(clap::value_parser!(PathBuf))
-                .conflicts_with_all(["from", "tls"])
+                .conflicts_with_all(["from", "user", "tls"])
                 .help("Data directory of a stopped node, to be read instead"),
         )
         .arg(
@@ -289,6 +319,7 @@ mod tests {
         let mut expected = ImportArgs {
             file: "dump.rdb".into(),
             to: HERE.to_owned(),
+            user: None,
             tls: None,
             databases: Vec::new(),
             replace: false,

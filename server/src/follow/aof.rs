@@ -10,6 +10,7 @@ use bailiwick_frame::{Limits, Parser, Requests};
 use super::decoder::{Shard, StreamDecoder};
 use super::snapshot::{self, BatchSink};
 use super::{BATCH_BYTES, FollowError, Result, fail};
+use crate::config::Renames;
 
 /// Returns the files that a manifest names, in the order in which they are loaded.
 pub(super) fn files_of(manifest: &Path) -> Result<Vec<PathBuf>> {
@@ -56,7 +57,12 @@ fn name_and_type(line: &str) -> Option<(String, u8)> {
 
 /// Loads a file of commands, which may begin with a snapshot, and returns the number of skipped
 /// values. If it `may_be_torn`, an incomplete command or transaction at its end is left out.
-pub(super) fn load(path: &Path, may_be_torn: bool, sink: BatchSink<'_>) -> Result<u64> {
+pub(super) fn load(
+    path: &Path,
+    may_be_torn: bool,
+    renames: &Renames,
+    sink: BatchSink<'_>,
+) -> Result<u64> {
     let (mut file, mut input) = (File::open(path)?, Vec::new());
     (&file).take(5).read_to_end(&mut input)?;
     let preamble = match &std::mem::take(&mut input)[..] {
@@ -65,12 +71,14 @@ pub(super) fn load(path: &Path, may_be_torn: bool, sink: BatchSink<'_>) -> Resul
     };
     file.seek(SeekFrom::Start(preamble.end))?;
     let mut decoder = StreamDecoder::new(Shard::default(), preamble.end, 0);
+    decoder.renames = renames.clone();
     while (&file).take(BATCH_BYTES as u64).read_to_end(&mut input)? > 0 {
         if let Err(error) = decoder.decode(&mut input) {
             return fail(format!(
                 "{error}; redis-check-aof --fix cuts the file there"
             ));
         }
+        decoder.excess(&input).map_or(Ok(()), fail)?;
         sink(std::mem::take(&mut decoder.ready).batch, decoder.offset)?;
     }
     let (offset, torn_bytes) = (decoder.offset, file.stream_position()? - decoder.offset);

@@ -1,10 +1,11 @@
 //! [`StreamDecoder`]: turns the bytes of a replication stream or an append-only file into batches.
 
-use bailiwick_frame::{Args, Limits, Parser, Requests};
+use bailiwick_frame::{Args, Limits, Parser, RequestBuf, Requests};
 use bailiwick_state_machine::commands::Published;
 use bailiwick_state_machine::upstream::put_command;
 
-use super::{FollowError, Result, UNIT_MAX_BYTES, fail};
+use super::{FollowError, Result, UNIT_MAX_BYTES};
+use crate::config::{Renamed, Renames};
 
 /// Length of the longest name that gets special treatment.
 const NAME_MAX_BYTES: usize = "restore-asking".len();
@@ -36,6 +37,8 @@ pub(super) struct StreamDecoder {
     pub(super) offset: u64,
     /// The database that is selected at `offset`.
     pub(super) database: usize,
+    /// Redis logs a command under the name that its client has used.
+    pub(super) renames: Renames,
     shard: Shard,
     parser: Parser,
     transaction: Option<Decoded>,
@@ -89,7 +92,7 @@ impl StreamDecoder {
                 break;
             }
             if !requests.is_empty() {
-                self.take(requests.args(0, rest))?;
+                self.take_renamed(requests.args(0, rest))?;
             }
             taken += used;
             self.read_offset += used as u64;
@@ -98,13 +101,28 @@ impl StreamDecoder {
             }
         }
         input.drain(..taken);
-        if self.read_offset - self.offset + input.len() as u64 > UNIT_MAX_BYTES as u64 {
-            return fail(format!(
-                "the command or transaction at offset {} is too large for the log",
-                self.offset
-            ));
-        }
         Ok(())
+    }
+
+    /// Returns a complaint if what is incomplete, with the rest of the `input`, is too much to keep.
+    pub(super) fn excess(&self, input: &[u8]) -> Option<String> {
+        let (offset, len) = (
+            self.offset,
+            self.read_offset - self.offset + input.len() as u64,
+        );
+        (len > UNIT_MAX_BYTES as u64).then(|| {
+            format!("the command or transaction at offset {offset} is too large for the log")
+        })
+    }
+
+    /// Old names stay valid: Redis uses them for commands of its own, such as DEL at an expiry.
+    fn take_renamed(&mut self, args: Args<'_>) -> Result<()> {
+        let Some(Renamed::To(name)) = self.renames.meaning(args.arg(0)) else {
+            return self.take(args);
+        };
+        let mut words: Vec<&[u8]> = args.iter().collect();
+        words[0] = name.as_bytes();
+        self.take(RequestBuf::of(words).get(0))
     }
 
     fn take(&mut self, args: Args<'_>) -> Result<()> {

@@ -1,4 +1,4 @@
-//! Questions to a server before it is followed.
+//! Questions to a server besides its stream: who it is, and which slots it has.
 
 use bailiwick_cluster::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
@@ -7,6 +7,9 @@ use bailiwick_keyspace::hash_slot::SLOTS;
 use super::link::MasterLink;
 use super::{FollowError, Master, fail};
 use crate::config::{Settings, master_address};
+
+/// Longest silence of a master that is asked about its slots. It may be paused, or gone.
+const SLOTS_TIMEOUT_S: u32 = 3;
 
 /// Asks a server for all masters of its cluster. One without a cluster is its only master.
 ///
@@ -57,6 +60,52 @@ pub fn check_reachable(address: &Address, settings: &Settings) -> Result<(), Fol
     }
 }
 
+/// Whether a master of a Redis Cluster has other slots than those that are followed, or is moving
+/// one. False if neither it nor any of its replicas answers.
+pub(super) fn has_other_slots(master: &Master, settings: &Settings) -> bool {
+    let mut settings = settings.clone();
+    settings.repl_timeout_s = SLOTS_TIMEOUT_S;
+    let ask = |address: &Address| {
+        let mut link = MasterLink::open(address, &settings, &|| false).ok()?;
+        match link.call(&[b"CLUSTER", b"NODES"]).ok()? {
+            Resp2Frame::BulkString(nodes) => {
+                differs_in_nodes(&String::from_utf8_lossy(&nodes), &master.slots)
+            }
+            // The user may lack the right. CLUSTER SLOTS shows a move only when it is complete.
+            _ => {
+                let all = masters_of(address, &settings).ok()?;
+                Some(all.iter().all(|it| it.slots != master.slots))
+            }
+        }
+    };
+    master.addresses.iter().find_map(ask).unwrap_or(false)
+}
+
+/// Compares the slots of the server that has sent this reply to CLUSTER NODES, or those of its
+/// master, with a bitmap. A line has id, address, flags, master and four more words before them.
+fn differs_in_nodes(nodes: &str, followed: &[u8]) -> Option<bool> {
+    let lines = nodes.lines().map(|it| it.split(' ').collect::<Vec<_>>());
+    let mut lines = lines.filter(|words| words.len() >= 8);
+    let own = lines.clone().find(|words| words[2].contains("myself"))?;
+    let master = lines.find(|words| words[0] == own[3]).unwrap_or(own);
+    let mut slots = vec![0; usize::from(SLOTS / 8)];
+    for range in &master[8..] {
+        if range.starts_with('[') {
+            return Some(true);
+        }
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        add_slots(&mut slots, first.parse().ok()?, last.parse().ok()?)?;
+    }
+    Some(slots != followed)
+}
+
+fn add_slots(bitmap: &mut [u8], first: i64, last: i64) -> Option<()> {
+    for slot in usize::try_from(first).ok()?..=usize::try_from(last).ok()? {
+        *bitmap.get_mut(slot / 8)? |= 1 << (slot % 8);
+    }
+    Some(())
+}
+
 fn add_range(masters: &mut Vec<Master>, range: &Resp2Frame, seed: &Address) -> Option<()> {
     let Resp2Frame::Array(range) = range else {
         return None;
@@ -81,10 +130,7 @@ fn add_range(masters: &mut Vec<Master>, range: &Resp2Frame, seed: &Address) -> O
         master.slots = vec![0; usize::from(SLOTS / 8)];
         masters.push(master);
     }
-    for slot in usize::try_from(*first).ok()?..=usize::try_from(*last).ok()? {
-        *masters[at].slots.get_mut(slot / 8)? |= 1 << (slot % 8);
-    }
-    Some(())
+    add_slots(&mut masters[at].slots, *first, *last)
 }
 
 fn address_of(node: &Resp2Frame, seed: &Address) -> Option<Address> {
@@ -99,4 +145,25 @@ fn address_of(node: &Resp2Frame, seed: &Address) -> Option<Address> {
         _ => seed.host(),
     };
     master_address(host, &port.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moved_and_moving_slots_are_noticed_but_a_failover_is_no_move() {
+        let mut followed = vec![0; usize::from(SLOTS / 8)];
+        add_slots(&mut followed, 0, 9).unwrap();
+        for (own, other, expected) in [
+            ("master - 0 0 1 connected 0-8 9", " 10-16383", false),
+            ("slave b 0 0 1 connected", " 0-9", false),
+            ("master - 0 0 1 connected 0-8", " 9", true),
+            ("master - 0 0 1 connected 0-9 [9->-b]", "", true),
+            ("slave b 0 0 1 connected", " 0-16383", true),
+        ] {
+            let nodes = format!("b :2@3 master - 0 0 2 connected{other}\na :1@4 myself,{own}\n");
+            assert_eq!(differs_in_nodes(&nodes, &followed), Some(expected), "{own}");
+        }
+    }
 }

@@ -11,6 +11,7 @@ use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::upstream::{BatchReader, FollowMode, Receipt};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::groups::{GroupClient, take_other_groups};
 use super::progress::{FollowProgress, Master};
@@ -76,6 +77,18 @@ impl Feeder {
     pub(super) fn set_masters(&mut self, masters: Vec<Master>) -> Result<()> {
         self.progress.set_masters(masters);
         self.drain()
+    }
+
+    /// Returns a number that changes with the data of any group; `None` if a group cannot tell.
+    pub(super) fn fingerprint(&self) -> Result<Option<u64>> {
+        let mut all = Vec::new();
+        for group in [&ROOT_GROUP].into_iter().chain(&self.others) {
+            match self.client.fingerprint(*group)? {
+                Some(part) => all.extend(part),
+                None => return Ok(None),
+            }
+        }
+        Ok(Some(xxh3_64(&all)))
     }
 
     pub(super) fn is_broken(&self) -> bool {

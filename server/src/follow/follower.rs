@@ -16,9 +16,9 @@ use parking_lot::{Mutex, RwLock};
 use super::feeder::Feeder;
 use super::groups::GroupClient;
 use super::progress::FollowProgress;
-use super::session::SPOOL_PREFIX;
+use super::session::{OWN_ADDRESS, SPOOL_PREFIX};
 use super::task::FollowTask;
-use super::{FollowError, FollowHost, Master, MasterStatus, fail};
+use super::{Consent, FollowError, FollowHost, Master, MasterStatus, fail, switch};
 use crate::config::replace_file;
 
 const MARKER: &str = "FOLLOWING";
@@ -73,34 +73,51 @@ impl Follower {
     /// Follows these masters from now on, or none. Blocks until all groups know.
     ///
     /// # Errors
-    /// A group cannot be reached, or following has ended with data that is no copy of the masters'.
+    /// A group cannot be reached; the order would lose data without `consent`, and nothing has
+    /// changed; or following has ended with data that is no copy of the masters'.
     pub fn order(
         &self,
         host: &Arc<dyn FollowHost>,
         masters: Vec<Master>,
+        consent: Consent,
     ) -> Result<(), FollowError> {
+        let patience = Duration::from_millis(host.settings().request_timeout_ms);
+        let is_end = masters.is_empty();
+        let has_master = !self.masters().iter().any(|it| it.error == OWN_ADDRESS);
+        if is_end && has_master && consent != Consent::Forced {
+            // While the sessions run, so that a refusal does not interrupt a snapshot.
+            let logged = logged_progress(&client_for(host, patience))?;
+            switch::check_complete(&logged.masters, &host.settings())?;
+        }
         // The task may hold the lock while it waits for a group.
         let is_drained = self.task().stop();
         let _ordering = self.ordering.lock();
         self.task().stop();
-        let (task, is_end) = (Arc::<FollowTask>::default(), masters.is_empty());
-        let patience = Duration::from_millis(host.settings().request_timeout_ms);
-        let outcome = Feeder::claim(client_for(host, patience)).and_then(|mut feeder| {
-            let defect = feeder.progress.masters.iter().find_map(Master::defect);
-            assign(&**host, &mut feeder, masters)?;
+        let task = Arc::<FollowTask>::default();
+        let outcome = claim(client_for(host, patience)).and_then(|mut feeder| {
+            let old = &feeder.progress.masters;
+            let is_behind = !is_drained || has_master && old.iter().any(Master::awaits_snapshot);
+            let defect = old.iter().find_map(Master::defect);
+            if !assign(&**host, &mut feeder, masters, consent)? {
+                return fail(switch::WOULD_ERASE);
+            }
             task.show(&**host, &feeder.progress.masters);
-            Ok(defect.or((!is_drained).then(|| "the master was still ahead".to_owned())))
+            Ok(defect.or(is_behind.then(|| "the master was still ahead".to_owned())))
         });
         if outcome.is_err() {
             *task.masters.lock() = self.masters();
         }
         // Whatever is in the log now is carried on.
         self.spawn(host, task, None)?;
-        match outcome? {
-            Some(defect) if is_end => fail(format!(
+        match outcome?.filter(|_| is_end) {
+            Some(defect) if consent != Consent::Forced => fail(format!(
                 "following has ended and writes are accepted, but data is missing: {defect}"
             )),
-            _ => Ok(()),
+            Some(defect) => {
+                tracing::warn!(defect, "following has ended by FORCE, and data is missing");
+                Ok(())
+            }
+            None => Ok(()),
         }
     }
 
@@ -203,7 +220,7 @@ fn resume(
     wanted: &mut Option<Address>,
 ) -> Result<Option<Feeder>, FollowError> {
     let host = &*client().host;
-    let logged = FollowProgress::decode(&client().upstream(b"SHOW")?.0.progress)?;
+    let logged = logged_progress(&client())?;
     if let Some(master) = wanted.take_if(|it| logged.knows(it))
         && logged.masters.is_empty()
     {
@@ -214,9 +231,12 @@ fn resume(
     let is_me = |node| node == node_id(host) || node == 0 && marker.exists();
     let is_own = |progress: &FollowProgress| is_me(progress.node) && !progress.masters.is_empty();
     if wanted.is_some() || is_own(&logged) || is_me(logged.node) && !logged.parts.is_empty() {
-        let mut feeder = Feeder::claim(client())?;
+        let mut feeder = claim(client())?;
         if let Some(master) = wanted {
-            assign(host, &mut feeder, vec![Master::at(master.clone())])?;
+            let masters = vec![Master::at(master.clone())];
+            if !assign(host, &mut feeder, masters, Consent::Usual)? {
+                tracing::warn!(%master, "the setting replicaof is ignored, because following would erase what was written since the switch from Redis; remove it, or send REPLICAOF with FORCE");
+            }
         }
         *wanted = None;
         if is_own(&feeder.progress) {
@@ -230,14 +250,33 @@ fn resume(
     Ok(None)
 }
 
+fn logged_progress(client: &GroupClient) -> Result<FollowProgress, FollowError> {
+    let (upstream, _) = client.upstream(b"SHOW")?;
+    Ok(FollowProgress::decode(&upstream.progress)?)
+}
+
+/// Takes over from the last feeder, which may have ended in the middle of an order.
+fn claim(client: GroupClient) -> Result<Feeder, FollowError> {
+    let mut feeder = Feeder::claim(client)?;
+    if !switch::confirm(&mut feeder)? {
+        tracing::warn!(reason = switch::WOULD_ERASE, "following does not begin");
+    }
+    Ok(feeder)
+}
+
+/// Makes this node the one that follows these masters, or none. False if that is refused.
 fn assign(
     host: &dyn FollowHost,
     feeder: &mut Feeder,
     masters: Vec<Master>,
-) -> Result<(), FollowError> {
+    consent: Consent,
+) -> Result<bool, FollowError> {
     replace_file(&host.settings().data.join(MARKER), b"")?;
     feeder.progress.node = node_id(host);
-    feeder.set_masters(masters)
+    match masters.is_empty() {
+        true => switch::end(feeder).map(|()| true),
+        false => switch::begin(feeder, masters, consent),
+    }
 }
 
 fn node_id(host: &dyn FollowHost) -> u64 {

@@ -95,6 +95,23 @@ impl GroupClient {
         }
     }
 
+    /// Runs `_FINGERPRINT`. `None` if the group is too old for that, or was given up.
+    pub(super) fn fingerprint(&self, group: GroupId) -> Result<Option<Vec<u8>>> {
+        let host = self.host.core().host();
+        if host.is_some_and(|it| it.lowest_level() < Level::V7) {
+            return Ok(None);
+        }
+        loop {
+            match bulk(self.send(group, &[b"_FINGERPRINT"])?) {
+                Ok(fingerprint) => return Ok(Some(fingerprint)),
+                Err(failure) if failure.is_unsupported() || self.serves_nothing(group) => {
+                    return Ok(None);
+                }
+                Err(failure) => self.pause(&failure.to_string())?,
+            }
+        }
+    }
+
     /// Waits before another attempt, or fails with `reason` if there shall be none.
     pub(super) fn pause(&self, reason: &str) -> Result<()> {
         if !(self.retries)(reason) {

@@ -3,7 +3,7 @@
 //! A `session` speaks PSYNC over a `link`. `snapshot` and `decoder` turn what arrives into batches
 //! of commands; `takeover` and `aof` do the same for files. The `feeder` applies each batch exactly
 //! once, in the groups that `plan` chooses, and logs the `progress` with it. [`Follower`] starts and
-//! stops all this.
+//! stops all this, by the rules of `switch`.
 //!
 //! Not done here: serving other servers as their master.
 
@@ -16,9 +16,12 @@ mod groups;
 mod link;
 mod plan;
 mod progress;
+mod redis_files;
 mod session;
 mod snapshot;
 mod status;
+mod switch;
+mod synced;
 pub mod takeover;
 mod task;
 
@@ -34,6 +37,7 @@ pub use discover::{check_reachable, masters_of};
 pub use follower::Follower;
 pub use progress::Master;
 pub use status::{LinkPhase, MasterStatus};
+pub use switch::Consent;
 
 use crate::config::Settings;
 use crate::transfer;
@@ -43,6 +47,10 @@ const BATCH_BYTES: usize = 256 << 10;
 
 /// Maximum size of a value, command or transaction, which has to fit into a log entry.
 const UNIT_MAX_BYTES: usize = 768 << 20;
+
+/// What a Redis Cluster has done if keys of it are missing here, and what helps.
+const RESHARDING: &str =
+    "slots have moved between masters, or are moving; run 'bailiwick follow' again after the move";
 
 /// What following needs from its node.
 pub trait FollowHost: Send + Sync {

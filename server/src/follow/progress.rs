@@ -29,6 +29,20 @@ pub(super) struct FollowProgress {
     pub(super) queue: Vec<u8>,
     /// The last sequence that each of these groups has confirmed.
     pub(super) confirmed: BTreeMap<GroupId, u64>,
+    /// Encoded last, where builds of level 6 do not look.
+    pub(super) switch: Switch,
+}
+
+/// What is known of the data since following, or a takeover, last ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Switch {
+    /// It has never ended, or has begun again with unchanged data.
+    #[default]
+    None,
+    /// It ended with data of this fingerprint.
+    At(u64),
+    /// The data has changed since, or may have.
+    Changed,
 }
 
 /// A server that is followed.
@@ -113,6 +127,14 @@ impl FollowProgress {
             put_varint(out, group.0.into());
             put_varint(out, *sequence);
         });
+        match self.switch {
+            Switch::None => out.push(0),
+            Switch::Changed => out.push(1),
+            Switch::At(fingerprint) => {
+                out.push(2);
+                out.extend_from_slice(&fingerprint.to_le_bytes());
+            }
+        }
         out
     }
 
@@ -122,7 +144,7 @@ impl FollowProgress {
             [VERSION, rest @ ..] => Reader::new(rest),
             [other, ..] => return Err(DecodeError::Version(*other)),
         };
-        Ok(Self {
+        let mut progress = Self {
             node: reader.varint()?,
             masters: take_list(reader, Master::take)?,
             former: take_list(reader, take_address)?,
@@ -130,7 +152,20 @@ impl FollowProgress {
             parts: take_list(reader, |it| Ok((take_group(it)?, it.string()?.to_vec())))?,
             queue: reader.string()?.to_vec(),
             confirmed: take_list(reader, |it| Ok((take_group(it)?, it.varint()?)))?,
-        })
+            switch: Switch::None,
+        };
+        if !reader.is_done() {
+            progress.switch = match reader.array()? {
+                [0] => Switch::None,
+                [1] => Switch::Changed,
+                [2] => Switch::At(u64::from_le_bytes(reader.array()?)),
+                _ => return Err(DecodeError::Malformed(reader.at())),
+            };
+        } else if progress.masters.is_empty() && !progress.former.is_empty() {
+            // A build of level 6 has made the switch, and took no fingerprint.
+            progress.switch = Switch::Changed;
+        }
+        Ok(progress)
     }
 }
 
@@ -158,6 +193,11 @@ impl Master {
                 "a command of Redis failed here; the data differs"
             );
         }
+    }
+
+    /// Whether the master's data is still to come, and the earlier data is untouched.
+    pub(super) fn awaits_snapshot(&self) -> bool {
+        self.position.is_none() && !self.is_partial
     }
 
     /// Returns the reason why the data here is no copy of the master's at any time.
@@ -269,11 +309,25 @@ mod tests {
             parts: [(GroupId(2), vec![1, 2])].into(),
             queue: vec![9],
             confirmed: [(GroupId(2), 300)].into(),
+            switch: Switch::At(u64::MAX),
         };
         let bytes = progress.encode();
         assert_eq!(FollowProgress::decode(&bytes), Ok(progress));
-        for len in 1..bytes.len() {
+        let len_of_level_6 = bytes.len() - 9;
+        for len in (1..bytes.len()).filter(|len| *len != len_of_level_6) {
             assert!(FollowProgress::decode(&bytes[..len]).is_err(), "{len}");
+        }
+    }
+
+    #[test]
+    fn after_a_switch_by_a_build_of_level_6_the_data_counts_as_changed() {
+        let mut progress = FollowProgress::default();
+        let following = vec![Master::at("old:1".parse().unwrap())];
+        for (masters, expected) in [(following, Switch::None), (Vec::new(), Switch::Changed)] {
+            progress.set_masters(masters);
+            let mut bytes = progress.encode();
+            bytes.pop();
+            assert_eq!(FollowProgress::decode(&bytes).unwrap().switch, expected);
         }
     }
 }

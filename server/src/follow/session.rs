@@ -2,6 +2,8 @@
 //!
 //! Invariant: an offset is acknowledged only after everything before it has been applied, so it is
 //! as durable as a write that a client was told about.
+//!
+//! Invariant: data is replaced only by a snapshot that has been read to its end without a fault.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -15,12 +17,15 @@ use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::decoder::{Shard, StreamDecoder};
+use super::discover::has_other_slots;
 use super::feeder::Feeder;
 use super::link::MasterLink;
 use super::progress::StreamPosition;
+use super::synced::SyncedOffset;
 use super::task::FollowTask;
 use super::{
-    BATCH_BYTES, FollowError, FollowHost, LinkPhase, Master, MasterStatus, Result, fail, snapshot,
+    BATCH_BYTES, FollowError, FollowHost, LinkPhase, Master, MasterStatus, RESHARDING, Result,
+    fail, snapshot,
 };
 
 /// Start of the names of snapshots that are being received, in the data directory.
@@ -32,16 +37,27 @@ const ACK_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 /// Longest pause after failed snapshots, each of which costs the master a fork.
 const RESYNC_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Pause between two questions to a master of a Redis Cluster about its slots.
+const SLOTS_INTERVAL: Duration = Duration::from_secs(1);
 
-const RESHARDING: &str =
-    "RESTORE-ASKING: slots have moved between masters; run 'bailiwick follow' again";
+/// The obstacle of a node that was told to follow itself.
+pub(super) const OWN_ADDRESS: &str = "this is the node's own address; use REPLICAOF NO ONE";
 
+#[derive(Clone, Copy)]
 pub(super) struct MasterSession<'a> {
     pub(super) host: &'a dyn FollowHost,
     pub(super) task: &'a FollowTask,
     pub(super) feeder: &'a Mutex<Feeder>,
     /// Index of the master.
     pub(super) index: usize,
+}
+
+/// Why a connection has ended, unless it was an error that another attempt may not meet.
+enum SessionEnd {
+    /// The task is stopping.
+    Stopped,
+    /// The master has sent something that cannot be taken, and would send it again.
+    Unusable(String),
 }
 
 /// A file that is removed when this is dropped.
@@ -65,6 +81,7 @@ impl MasterSession<'_> {
             let reached = std::mem::replace(&mut self.status().phase, LinkPhase::Connecting);
             match outcome {
                 Err(error) if !self.task.is_stopping() => self.status().note_obstacle(&error.0),
+                Ok(SessionEnd::Unusable(reason)) => return self.await_order(&reason),
                 _ => return,
             }
             match reached {
@@ -78,7 +95,31 @@ impl MasterSession<'_> {
         }
     }
 
-    fn connect(&self, address: &Address) -> Result<()> {
+    /// Logs it as a failure when slots move. Keys that go to a master that is not followed show in
+    /// the stream only as DEL, and the cluster may be gone by the time of `REPLICAOF NO ONE`.
+    pub(super) fn watch_slots(&self) {
+        while self.task.sleep(SLOTS_INTERVAL) && !self.feeder.lock().is_broken() {
+            let master = self.master();
+            if master.failed == 0 && has_other_slots(&master, &self.host.settings()) {
+                // If the feeder is broken, the next one asks again.
+                let _ = self.apply(Vec::new(), &|master| master.note_failures(1, RESHARDING));
+            }
+        }
+    }
+
+    /// Leaves the master alone until the next order or start.
+    fn await_order(&self, reason: &str) {
+        let error = format!("{reason}. Change that on the master, then repeat REPLICAOF");
+        tracing::error!(error, "following cannot go on");
+        loop {
+            self.status().error.clone_from(&error);
+            if !self.task.sleep(ACK_INTERVAL) || self.idle_step().is_err() {
+                return;
+            }
+        }
+    }
+
+    fn connect(&self, address: &Address) -> Result<SessionEnd> {
         let is_cancelled = || self.task.is_cancelled();
         let link = &mut MasterLink::open(address, &self.host.settings(), &is_cancelled)?;
         self.introduce(link)?;
@@ -100,11 +141,17 @@ impl MasterSession<'_> {
                 replication_id: (*id).to_owned(),
                 ..known
             },
-            (["+FULLRESYNC", id, _], _, Some(offset @ 0..)) => StreamPosition {
-                replication_id: (*id).to_owned(),
-                offset: offset.unsigned_abs(),
-                database: self.full_sync(link)?,
-            },
+            (["+FULLRESYNC", id, _], _, Some(offset @ 0..)) => {
+                let spool = self.download(link)?;
+                if let Some(reason) = self.examine(link, &spool.0)? {
+                    return Ok(SessionEnd::Unusable(reason));
+                }
+                StreamPosition {
+                    replication_id: (*id).to_owned(),
+                    offset: offset.unsigned_abs(),
+                    database: self.replace_data(link, &spool.0)?,
+                }
+            }
             _ => return fail(format!("PSYNC was answered with {line:.300}")),
         };
         self.apply(Vec::new(), &|master| {
@@ -121,7 +168,7 @@ impl MasterSession<'_> {
         if let Resp2Frame::BulkString(info) = link.call(&[b"INFO", b"server"])?
             && String::from_utf8_lossy(&info).contains(self.host.run_id())
         {
-            return fail("this is the node's own address; use REPLICAOF NO ONE");
+            return fail(OWN_ADDRESS);
         }
         link.call(&[
             b"REPLCONF",
@@ -133,27 +180,28 @@ impl MasterSession<'_> {
         link.call(&[b"REPLCONF", b"version", b"9.0.0"]).map(drop)
     }
 
-    /// Replaces the data by a snapshot, once that has arrived completely. Returns the database in
-    /// which the stream begins.
-    fn full_sync(&self, link: &mut MasterLink<'_>) -> Result<usize> {
-        self.status().phase = LinkPhase::Sync;
-        let name = format!("{SPOOL_PREFIX}{:016x}.tmp", fastrand::u64(..));
-        let spool = Spool(self.host.settings().data.join(name));
-        self.download(link, &spool.0)?;
+    /// Reads a snapshot without loading it. Returns the reason if it can never be loaded.
+    fn examine(&self, link: &mut MasterLink<'_>, path: &Path) -> Result<Option<String>> {
+        let fault = snapshot::examine(path, &mut || {
+            link.keep_alive();
+            !self.task.is_cancelled()
+        })?;
+        Ok(fault.map(|it| format!("the snapshot is not loaded, and the data here is kept: {it}")))
+    }
+
+    /// Replaces the data by a snapshot. Returns the database in which the stream begins.
+    fn replace_data(&self, link: &mut MasterLink<'_>, path: &Path) -> Result<usize> {
         let _loading = self.host.follower().refuse_clients(self.host.core());
         let (shard, mut flush) = (self.shard(), Vec::new());
         shard.put_flush(&mut flush);
         if !shard.skips_functions {
             put_command(&mut flush, 0, [&b"FUNCTION"[..], b"FLUSH"]);
         }
-        let summary = snapshot::load(&spool.0, &shard, &mut |batch, _| {
-            // Not earlier, so that a file in an unknown format removes nothing.
-            if !flush.is_empty() {
-                self.apply(std::mem::take(&mut flush), &|master| {
-                    (master.position, master.is_partial, master.failed) = (None, true, 0);
-                    master.first_failure.clear();
-                })?;
-            }
+        self.apply(flush, &|master| {
+            (master.position, master.is_partial, master.failed) = (None, true, 0);
+            master.first_failure.clear();
+        })?;
+        let summary = snapshot::load(path, &shard, &mut |batch, _| {
             link.keep_alive();
             self.apply(batch, &|_| {})
         })?;
@@ -166,25 +214,39 @@ impl MasterSession<'_> {
         Ok(summary.stream_database)
     }
 
-    fn download(&self, link: &mut MasterLink<'_>, path: &Path) -> Result<()> {
+    fn download(&self, link: &mut MasterLink<'_>) -> Result<Spool> {
+        self.status().phase = LinkPhase::Sync;
+        if self.master().position.is_some() {
+            // From here on it is known that the data is behind, which prevents a switch.
+            self.apply(Vec::new(), &|master| master.position = None)?;
+        }
+        let name = format!("{SPOOL_PREFIX}{:016x}.tmp", fastrand::u64(..));
+        let spool = Spool(self.host.settings().data.join(name));
         let unwritable = |error| {
             FollowError(format!(
                 "no room for the snapshot in the data directory: {error}"
             ))
         };
-        let (mut file, mut read_bytes) = (File::create_new(path).map_err(unwritable)?, 0);
+        let (mut file, mut read_bytes) = (File::create_new(&spool.0).map_err(unwritable)?, 0);
         link.snapshot(|piece, total_bytes| {
             file.write_all(piece).map_err(unwritable)?;
             read_bytes += piece.len() as u64;
             let mut status = self.status();
             (status.sync_read_bytes, status.sync_total_bytes) = (read_bytes, total_bytes);
             Ok(())
-        })
+        })?;
+        Ok(spool)
     }
 
-    fn stream(&self, link: &mut MasterLink<'_>, mut position: StreamPosition) -> Result<()> {
+    fn stream(
+        &self,
+        link: &mut MasterLink<'_>,
+        mut position: StreamPosition,
+    ) -> Result<SessionEnd> {
         let mut decoder = StreamDecoder::new(self.shard(), position.offset, position.database);
-        let mut acknowledged_at = acknowledge(link, &position)?;
+        decoder.renames = self.host.settings().directives.renames.clone();
+        let mut synced = SyncedOffset::default();
+        let mut acknowledged_at = acknowledge(link, &position, &synced)?;
         let first_offset = position.offset;
         loop {
             // What the master sent before the order to stop is still applied.
@@ -199,15 +261,21 @@ impl MasterSession<'_> {
             } else if is_due {
                 self.idle_step()?;
             }
+            if let Some(reason) = decoder.excess(&link.input) {
+                // A failure makes the next order ask for a snapshot, which may fit.
+                self.apply(Vec::new(), &|master| master.note_failures(1, &reason))?;
+                return Ok(SessionEnd::Unusable(reason));
+            }
+            let has_synced = synced.advance(self.host, position.offset);
             // After a diskless snapshot, the master ignores an acknowledgement that comes before
             // it has noticed the end of the transfer, and sends nothing until the next one.
             let may_be_awaited =
                 position.offset == first_offset && link.heard_at.elapsed() < ACK_INTERVAL;
-            if wants_ack || is_due || may_be_awaited {
-                acknowledged_at = acknowledge(link, &position)?;
+            if wants_ack || is_due || may_be_awaited || has_synced {
+                acknowledged_at = acknowledge(link, &position, &synced)?;
             }
             if is_last && received < BATCH_BYTES / 8 {
-                return Ok(());
+                return Ok(SessionEnd::Stopped);
             }
             if (1..BATCH_BYTES / 8).contains(&received) && !wants_ack {
                 thread::sleep(LINGER.saturating_sub(link.heard_at.elapsed()));
@@ -260,7 +328,18 @@ impl MasterSession<'_> {
     }
 }
 
-fn acknowledge(link: &mut MasterLink<'_>, position: &StreamPosition) -> Result<Instant> {
-    link.send(&[b"REPLCONF", b"ACK", position.offset.to_string().as_bytes()])?;
+/// Reports the offset for `WAIT`, and that for `WAITAOF`, which masters before 7.2 ignore.
+fn acknowledge(
+    link: &mut MasterLink<'_>,
+    position: &StreamPosition,
+    synced: &SyncedOffset,
+) -> Result<Instant> {
+    let applied = position.offset.to_string();
+    let synced = synced.offset.map(|offset| offset.to_string());
+    let mut words = vec![&b"REPLCONF"[..], b"ACK", applied.as_bytes()];
+    if let Some(synced) = &synced {
+        words.extend([&b"FACK"[..], synced.as_bytes()]);
+    }
+    link.send(&words)?;
     Ok(Instant::now())
 }

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use bailiwick_keyspace::rdb;
-use bailiwick_keyspace::rdb::file::{CHECKSUM_BYTES, CHECKSUM_VERSION, Item};
+use bailiwick_keyspace::rdb::file::{CHECKSUM_BYTES, CHECKSUM_VERSION, FileError, Item};
 use bailiwick_keyspace::rdb::newer::{Converted, keep};
 use bailiwick_state_machine::commands::put_restore;
 use bailiwick_state_machine::upstream::put_command;
 
 use super::decoder::Shard;
 use super::{BATCH_BYTES, Result, UNIT_MAX_BYTES, fail};
-use crate::transfer::{Source, shown_key};
+use crate::transfer::{self, Source, shown_key};
 
 /// Maximum number of skipped values that are named.
 const NAMED_MAX: u64 = 20;
@@ -39,10 +39,39 @@ struct SnapshotLoader {
     dump: Vec<u8>,
 }
 
+/// Reads a file to its end, for as long as `goes_on` says so. Returns what is in the way if it has
+/// something that cannot be loaded; damage is an error, as another copy may be whole.
+pub(super) fn examine(path: &Path, goes_on: &mut dyn FnMut() -> bool) -> Result<Option<String>> {
+    let mut read = || -> std::result::Result<bool, transfer::Error> {
+        let (mut source, mut asked_at) = (open(path)?, 0);
+        while let Some(offset) = source.next(|_, offset| offset)? {
+            if offset - asked_at >= BATCH_BYTES as u64 {
+                asked_at = offset;
+                if !goes_on() {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
+    };
+    match read() {
+        Ok(true) => Ok(None),
+        Ok(false) => fail("cancelled"),
+        Err(transfer::Error::TooLarge { what, .. }) => Ok(Some(what)),
+        Err(transfer::Error::Content { what, .. }) if !matches!(what, FileError::Malformed) => {
+            Ok(Some(what.to_string()))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn open(path: &Path) -> std::result::Result<Source, transfer::Error> {
+    Ok(Source::open(path)?.with_limit(UNIT_MAX_BYTES))
+}
+
 pub(super) fn load(path: &Path, shard: &Shard, sink: BatchSink<'_>) -> Result<SnapshotSummary> {
-    let (mut source, mut loader) = (Source::open(path)?, SnapshotLoader::default());
-    while let Some(taken) = source.next(|item, _| loader.take(item, shard))? {
-        taken?;
+    let (mut source, mut loader) = (open(path)?, SnapshotLoader::default());
+    while source.next(|item, _| loader.take(item, shard))?.is_some() {
         if loader.batch.len() >= BATCH_BYTES {
             let next = Vec::with_capacity(2 * BATCH_BYTES);
             sink(
@@ -58,13 +87,13 @@ pub(super) fn load(path: &Path, shard: &Shard, sink: BatchSink<'_>) -> Result<Sn
 }
 
 impl SnapshotLoader {
-    fn take(&mut self, item: Item<'_>, shard: &Shard) -> Result<()> {
+    fn take(&mut self, item: Item<'_>, shard: &Shard) {
         match item {
             Item::Select(database) => {
                 self.database = usize::try_from(database).unwrap_or(usize::MAX)
             }
             Item::ExpireAt(at_ms) => self.expires_at_ms = Some(at_ms),
-            Item::Entry { key, kind, value } => self.restore(&key, kind, value)?,
+            Item::Entry { key, kind, value } => self.restore(&key, kind, value),
             Item::Function(code) if !shard.skips_functions => {
                 put_command(
                     &mut self.batch,
@@ -83,20 +112,13 @@ impl SnapshotLoader {
             Item::ModuleData(name) => self.skip("data of a module", &name),
             _ => {}
         }
-        Ok(())
     }
 
-    fn restore(&mut self, key: &[u8], kind: u8, value: &[u8]) -> Result<()> {
+    fn restore(&mut self, key: &[u8], kind: u8, value: &[u8]) {
         let expires_at_ms = self.expires_at_ms.take();
-        if value.len() > UNIT_MAX_BYTES {
-            return fail(format!(
-                "the value of {} is too large for the log",
-                shown_key(key)
-            ));
-        }
         if let Ok(Converted::OfModule(name)) = keep(kind, value, 0) {
             self.skip(&shown_key(key), &name);
-            return Ok(());
+            return;
         }
         self.dump.clear();
         self.dump.push(kind);
@@ -110,7 +132,6 @@ impl SnapshotLoader {
             &self.dump,
         );
         self.summary.keys += 1;
-        Ok(())
     }
 
     fn skip(&mut self, what: &str, kind: &str) {

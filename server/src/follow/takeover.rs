@@ -17,19 +17,20 @@ use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 use super::decoder::Shard;
 use super::feeder::Feeder;
 use super::follower::client_for;
-use super::{FollowError, FollowHost, Master, aof, fail, snapshot};
+use super::redis_files::{RedisFiles, in_file, modified_at};
+use super::{FollowError, FollowHost, Master, aof, fail, snapshot, switch};
 use crate::backup::is_foreign;
 use crate::config::{Settings, replace_file};
 
 const MARKER: &str = "TAKEOVER";
-const REWRITE_ADVICE: &str = "If the command does not exist here, have Redis run BGREWRITEAOF with \
-    aof-use-rdb-preamble yes before it stops";
+const REWRITE_ADVICE: &str = "If Redis has renamed the command, start with its redis.conf. If it \
+    does not exist here, have Redis run BGREWRITEAOF with aof-use-rdb-preamble yes before it \
+    stops";
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Files of Redis that are to be loaded.
 pub struct Takeover {
-    files: Vec<PathBuf>,
-    is_aof: bool,
+    found: RedisFiles,
 }
 
 impl Takeover {
@@ -49,7 +50,10 @@ impl Takeover {
             Self::warn_of_newer_files(data.path(), settings, written_at);
             return Ok(None);
         }
-        let found = Self::find(data.path(), settings)?;
+        let found = RedisFiles::find(data.path(), settings)?;
+        if data.identity().membership().is_none() {
+            found.log_choice();
+        }
         if found.files.is_empty() && !is_repeated {
             return Ok(None);
         }
@@ -59,7 +63,7 @@ impl Takeover {
             return Ok(None);
         }
         replace_file(&marker, b"")?;
-        Ok(Some(found))
+        Ok(Some(Self { found }))
     }
 
     /// Loads the files into the node's group, and makes that durable.
@@ -84,7 +88,7 @@ impl Takeover {
             skipped,
             "took over Redis's files; they are unchanged, and will not be read again"
         );
-        if self.is_aof {
+        if self.found.is_aof || self.found.other.is_some() {
             tracing::warn!(
                 "the append-only files get no further writes; to return to Redis, run SAVE, move them away and start it with appendonly no"
             );
@@ -95,7 +99,8 @@ impl Takeover {
     /// Notices that Redis has run here since the node did. Copying changes the times of files, so
     /// they are no reason to refuse the start.
     fn warn_of_newer_files(directory: &Path, settings: &Settings, written_at: Option<SystemTime>) {
-        let mut files = Self::find(directory, settings).map_or(Vec::new(), |found| found.files);
+        let mut files =
+            RedisFiles::find(directory, settings).map_or(Vec::new(), |found| found.files);
         files.retain(|file| modified_at(file) > written_at && is_foreign(file).unwrap_or(false));
         if !files.is_empty() {
             tracing::warn!(
@@ -105,37 +110,21 @@ impl Takeover {
         }
     }
 
-    fn find(directory: &Path, settings: &Settings) -> Result<Self, FollowError> {
-        let name = &settings.follow.aof_name;
-        let manifest = directory
-            .join(&settings.follow.aof_directory)
-            .join(format!("{name}.manifest"));
-        let single = directory.join(name);
-        // As in Redis, `appendonly no` means that such files are leftovers.
-        let wants_aof = settings.directives.appendonly != Some(false);
-        let (files, is_aof) = if wants_aof && manifest.try_exists().map_err(in_file(&manifest))? {
-            (aof::files_of(&manifest).map_err(in_file(&manifest))?, true)
-        } else if wants_aof && single.is_file() {
-            (vec![single], true)
-        } else {
-            let name = Some(settings.dbfilename.as_str()).filter(|it| !it.is_empty());
-            let dump = directory.join(name.unwrap_or("dump.rdb"));
-            (Vec::from_iter(dump.is_file().then_some(dump)), false)
-        };
-        Ok(Self { files, is_aof })
-    }
-
     /// Returns the number of skipped values.
     fn load(&self, host: &Arc<dyn FollowHost>) -> Result<u64, FollowError> {
         let mut feeder = Feeder::claim(client_for(host, Duration::ZERO))?;
         feeder.set_masters(vec![Master::default()])?;
         let mut skipped = 0;
-        for file in &self.files {
+        for file in &self.found.files {
             skipped += self
                 .load_file(file, &**host, &mut feeder)
                 .map_err(in_file(file))?;
         }
-        feeder.set_masters(Vec::new())?;
+        match host.settings().follow.master {
+            // These are the files of a replica, and the node goes on as one.
+            Some(_) => feeder.set_masters(Vec::new())?,
+            None => switch::end(&mut feeder)?,
+        }
         Ok(skipped)
     }
 
@@ -158,32 +147,16 @@ impl Takeover {
                 tracing::info!(%file, percent = offset * 100 / bytes.max(1), "taking over");
             }
             match feeder.progress.masters[0].defect() {
-                Some(defect) if self.is_aof => fail(format!("{defect}. {REWRITE_ADVICE}")),
+                Some(defect) if self.found.is_aof => fail(format!("{defect}. {REWRITE_ADVICE}")),
                 defect => defect.map_or(Ok(()), fail),
             }
         };
-        if !self.is_aof {
+        if !self.found.is_aof {
             return Ok(snapshot::load(path, &Shard::default(), sink)?.skipped);
         }
-        let is_last = self.files.last() == Some(path);
-        aof::load(
-            path,
-            is_last && host.settings().follow.loads_truncated,
-            sink,
-        )
-    }
-}
-
-fn modified_at(path: &Path) -> Option<SystemTime> {
-    fs::metadata(path).ok()?.modified().ok()
-}
-
-fn in_file<E: ToString>(path: &Path) -> impl Fn(E) -> FollowError {
-    move |error| {
-        FollowError(format!(
-            "cannot take over {}: {}. Redis's files are unchanged; to start without their data, move them away",
-            path.display(),
-            error.to_string()
-        ))
+        let is_last = self.found.files.last() == Some(path);
+        let settings = host.settings();
+        let may_be_torn = is_last && settings.follow.loads_truncated;
+        aof::load(path, may_be_torn, &settings.directives.renames, sink)
     }
 }

@@ -30,6 +30,11 @@ impl FollowTask {
     /// Runs a session for each master, until the task is stopped or the feeder is broken.
     pub(super) fn run_sessions(&self, host: &dyn FollowHost, feeder: Feeder) -> Result<()> {
         let count = feeder.progress.masters.len();
+        let is_sharded = feeder
+            .progress
+            .masters
+            .iter()
+            .any(|it| !it.slots.is_empty());
         let feeder = &Mutex::new(feeder);
         thread::scope(|scope| {
             for index in 0..count {
@@ -39,10 +44,14 @@ impl FollowTask {
                     feeder,
                     index,
                 };
-                let builder = thread::Builder::new().name(format!("master-{index}"));
-                builder
-                    .stack_size(SCRIPT_STACK_BYTES)
-                    .spawn_scoped(scope, move || session.run())?;
+                let builder = |role| {
+                    let builder = thread::Builder::new().name(format!("{role}-{index}"));
+                    builder.stack_size(SCRIPT_STACK_BYTES)
+                };
+                builder("master").spawn_scoped(scope, move || session.run())?;
+                if is_sharded {
+                    builder("slots").spawn_scoped(scope, move || session.watch_slots())?;
+                }
             }
             Ok(())
         })

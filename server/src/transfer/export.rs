@@ -35,7 +35,7 @@ pub(super) fn run(args: &ExportArgs) -> Result<Completion, Error> {
     if let Some(data) = &args.from_data {
         return from_data::run(args, data);
     }
-    let node = NodeClient::connect(&args.from, args.tls.as_ref())?;
+    let node = NodeClient::connect(&args.from, args.user.as_deref(), args.tls.as_ref())?;
     let mut export = Export {
         args,
         node,

@@ -28,12 +28,15 @@ pub fn follow(args: &FollowArgs) -> Result<Completion, Error> {
         (host, port) if host.contains(':') => format!("[{host}]:{port}"),
         (host, port) => format!("{host}:{port}"),
     };
-    let mut node = NodeClient::connect(&args.to, args.tls.as_ref())?;
-    node.expect_ok("REPLICAOF", &[b"REPLICAOF", b"CLUSTER", from.as_bytes()])?;
+    let mut node = NodeClient::connect(&args.to, args.user.as_deref(), args.tls.as_ref())?;
+    let mut order = vec![&b"REPLICAOF"[..], b"CLUSTER", from.as_bytes()];
+    order.extend(args.is_forced.then_some(&b"FORCE"[..]));
+    node.expect_ok("REPLICAOF", &order)?;
     let (mut said, mut failed_polls) = (String::new(), 0);
     loop {
         let info = match node.call(&[b"INFO", b"replication"])? {
             Resp2Frame::BulkString(info) => String::from_utf8_lossy(&info).into_owned(),
+            Resp2Frame::Error(reply) => return Err(node.refused("INFO", reply)),
             other => return Err(node.refused("INFO", format!("{other:?}"))),
         };
         let field = |name: &str| {

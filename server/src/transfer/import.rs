@@ -33,7 +33,7 @@ const ABOUT_THE_KEY: [&str; 2] = ["BUSYKEY", "ERR"];
 /// Imports a file.
 pub(super) fn run(args: &ImportArgs) -> Result<Completion, Error> {
     let mut source = Source::open(&args.file)?;
-    let node = NodeClient::connect(&args.to, args.tls.as_ref())?;
+    let node = NodeClient::connect(&args.to, args.user.as_deref(), args.tls.as_ref())?;
     let mut import = Import {
         args,
         node,

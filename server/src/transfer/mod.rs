@@ -67,6 +67,9 @@ pub enum Error {
         /// Its length.
         offset: u64,
     },
+    /// A file has a value that is larger than its reader permits.
+    #[error("{}: {what}", file.display())]
+    TooLarge { file: PathBuf, what: String },
     /// A file is damaged somewhere.
     #[error("{} is damaged: its checksum is wrong. What it holds was sent all the same", file.display())]
     Checksum { file: PathBuf },

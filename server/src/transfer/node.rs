@@ -84,9 +84,13 @@ impl Requests {
 }
 
 impl NodeClient {
-    /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if a password
-    /// is given in the environment.
-    pub(super) fn connect(address: &str, tls: Option<&TlsArgs>) -> Result<Self, Error> {
+    /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if there is a
+    /// user, or a password in the environment.
+    pub(super) fn connect(
+        address: &str,
+        user: Option<&str>,
+        tls: Option<&TlsArgs>,
+    ) -> Result<Self, Error> {
         let failed = |source| Error::Connection {
             address: address.to_owned(),
             source,
@@ -103,17 +107,31 @@ impl NodeClient {
             read: Vec::new(),
             taken: 0,
         };
-        node.authenticate()?;
+        node.authenticate(user)?;
         Ok(node)
     }
 
-    fn authenticate(&mut self) -> Result<(), Error> {
-        if let Some(password) = std::env::var_os(PASSWORD_VARIABLE) {
-            self.expect_ok("AUTH", &[b"AUTH", password.as_bytes()])?;
-        }
-        // This finds out early whether the other side answers as a node does.
-        match self.call(&[b"PING"])? {
-            Resp2Frame::Error(reply) => Err(self.refused("PING", reply)),
+    fn authenticate(&mut self, user: Option<&str>) -> Result<(), Error> {
+        let password = std::env::var_os(PASSWORD_VARIABLE);
+        let (doing, reply) = match (user, password.as_ref().map(|it| it.as_bytes())) {
+            // This finds out early whether the other side answers as a node does.
+            (None, None) => ("PING", self.call(&[b"PING"])?),
+            (None, Some(password)) => ("AUTH", self.call(&[b"AUTH", password])?),
+            // A user with `nopass` takes any password.
+            (Some(user), password) => {
+                let words = [b"AUTH", user.as_bytes(), password.unwrap_or_default()];
+                ("AUTH", self.call(&words)?)
+            }
+        };
+        match reply {
+            Resp2Frame::Error(reply) if reply.starts_with("NOPERM") => Ok(()),
+            Resp2Frame::Error(reply)
+                if reply.starts_with("NOAUTH") || reply.starts_with("WRONGPASS") =>
+            {
+                let advice = "name the user with --user, and put its password into";
+                Err(self.refused(doing, format!("{reply} ({advice} {PASSWORD_VARIABLE})")))
+            }
+            Resp2Frame::Error(reply) => Err(self.refused(doing, reply)),
             _ => Ok(()),
         }
     }

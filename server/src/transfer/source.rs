@@ -30,6 +30,7 @@ pub(crate) struct Source {
     len: u64,
     version: u16,
     crc: Crc,
+    item_max_bytes: usize,
 }
 
 impl Source {
@@ -46,11 +47,20 @@ impl Source {
             len,
             version: 0,
             crc: Crc::default(),
+            item_max_bytes: usize::MAX,
         };
         while source.buffer.len() < HEAD_BYTES && source.read_more()? {}
         source.version = version(&source.buffer).map_err(|what| source.content(what))?;
         source.take(HEAD_BYTES);
         Ok(source)
+    }
+
+    /// Refuses larger items, before much more than this is in memory.
+    pub(crate) fn with_limit(self, item_max_bytes: usize) -> Self {
+        Self {
+            item_max_bytes,
+            ..self
+        }
     }
 
     /// Calls `visit` with the next item and its position; `None` after the last one.
@@ -61,7 +71,12 @@ impl Source {
         loop {
             let found = take_item(&self.buffer[self.taken..], self.version);
             let found = found.map(|found| found.map(|(item, used)| (item == Item::End, used)));
-            let used = match found.map_err(|what| self.content(what))? {
+            let found = found.map_err(|what| self.content(what))?;
+            let len = found.map_or(self.buffer.len() - self.taken, |(_, used)| used);
+            if len > self.item_max_bytes {
+                return Err(self.too_large());
+            }
+            let used = match found {
                 Some((true, used)) => {
                     self.take(used);
                     self.check_end()?;
@@ -130,7 +145,8 @@ impl Source {
         self.buffer.drain(..self.taken);
         self.taken = 0;
         let len = self.buffer.len();
-        self.buffer.resize(len + len.max(READ_BYTES), 0);
+        let more = len.min(self.item_max_bytes.saturating_sub(len));
+        self.buffer.resize(len + more.max(READ_BYTES), 0);
         let read = loop {
             match self.file.read(&mut self.buffer[len..]) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -143,11 +159,44 @@ impl Source {
         Ok(got > 0)
     }
 
+    fn too_large(&self) -> Error {
+        let limit_mib = self.item_max_bytes >> 20;
+        Error::TooLarge {
+            file: self.path.clone(),
+            what: format!(
+                "a value is too large for the log, which takes {limit_mib} MiB; redis-cli --memkeys finds it"
+            ),
+        }
+    }
+
     fn content(&self, what: FileError) -> Error {
         Error::Content {
             file: self.path.clone(),
             offset: self.offset,
             what,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_keyspace::rdb::file::put;
+
+    use super::*;
+
+    #[test]
+    fn a_value_beyond_the_limit_is_refused_without_being_read_whole() {
+        const LIMIT: usize = 3 << 20;
+        let mut value = vec![0, 0x80];
+        value.extend((3 * LIMIT as u32).to_be_bytes());
+        value.resize(value.len() + 3 * LIMIT, b'x');
+        let (file, mut bytes) = (tempfile::NamedTempFile::new().unwrap(), Vec::new());
+        put::head(&mut bytes);
+        put::entry(b"big", &value, None, &mut bytes);
+        std::fs::write(file.path(), bytes).unwrap();
+        let mut source = Source::open(file.path()).unwrap().with_limit(LIMIT);
+        let error = source.next(|_, _| ()).unwrap_err().to_string();
+        assert!(error.contains("too large for the log"), "{error}");
+        assert!(source.buffer.len() <= LIMIT + READ_BYTES);
     }
 }

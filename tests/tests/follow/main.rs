@@ -1,5 +1,6 @@
 //! The way in from a real Redis: `stream` follows one server, `homes` does so with several groups,
-//! `sharded` follows a Redis Cluster, and `files` takes over a data directory.
+//! `sharded` follows a Redis Cluster, `files` takes over a data directory, and `switch` checks that
+//! none of this loses data.
 
 #![allow(
     clippy::unwrap_used,
@@ -10,6 +11,7 @@ mod files;
 mod homes;
 mod sharded;
 mod stream;
+mod switch;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::ports::free_address;
@@ -57,6 +59,15 @@ fn run(client: &mut Lines, commands: &str) {
         let reply = client.call(command.trim());
         assert!(!reply.starts_with('-'), "{command}: {reply}");
     }
+}
+
+#[track_caller]
+fn assert_refuses(client: &mut Lines, command: &str, text: &str) {
+    let reply = client.call(command);
+    assert!(
+        reply.starts_with('-') && reply.contains(text),
+        "{command}: {reply}"
+    );
 }
 
 /// Waits until a replica has acknowledged everything that the master has done.

@@ -5,7 +5,7 @@ use std::process::Command;
 use bailiwick_harness::ports::free_address;
 use bailiwick_harness::server::{bailiwick_program, wait_until};
 
-use super::{Redis, node, run, settle};
+use super::{Redis, assert_refuses, node, run, settle, wait_for_info};
 
 #[test]
 fn all_masters_are_followed_and_each_flushes_only_its_slots() {
@@ -41,4 +41,46 @@ fn all_masters_are_followed_and_each_flushes_only_its_slots() {
     settle(&mut low);
     run(&mut replica, "REPLICAOF NO ONE");
     assert_eq!(replica.call("MGET a b"), "*2|$1|2|$-1");
+}
+
+#[test]
+fn the_switch_is_refused_when_keys_have_moved_to_a_master_that_is_not_followed() {
+    let buses = [(); 2].map(|()| free_address().unwrap().port());
+    let mut servers =
+        buses.map(|bus| Redis::start(&format!("--cluster-enabled yes --cluster-port {bus}")));
+    let [mut old, mut new] = [0, 1].map(|at| servers[at].server.lines());
+    let ([old_port, new_port], ours) = ([0, 1].map(|at| servers[at].port), node().start().unwrap());
+    let meeting = format!("CLUSTER MEET 127.0.0.1 {new_port} {}", buses[1]);
+    run(
+        &mut old,
+        &format!("CLUSTER ADDSLOTSRANGE 0 16383; {meeting}"),
+    );
+    let [old_id, new_id] = [&mut old, &mut new].map(|it| it.call("CLUSTER MYID")[4..].to_owned());
+    wait_until("the masters know each other", || {
+        old.call("SET a 1") == "+OK"
+            && old.call("CLUSTER NODES").contains(&new_id)
+            && new.call("CLUSTER INFO").contains("cluster_state:ok")
+    })
+    .unwrap();
+    let mut replica = ours.lines();
+    run(
+        &mut replica,
+        &format!("REPLICAOF CLUSTER 127.0.0.1:{old_port}"),
+    );
+    settle(&mut old);
+
+    // The slot of the key stays in the middle of its move, which CLUSTER SLOTS does not show.
+    run(
+        &mut new,
+        &format!("CLUSTER SETSLOT 15495 IMPORTING {old_id}"),
+    );
+    run(
+        &mut old,
+        &format!("CLUSTER SETSLOT 15495 MIGRATING {new_id}"),
+    );
+    run(&mut old, &format!("MIGRATE 127.0.0.1 {new_port} a 0 60000"));
+    assert_refuses(&mut replica, "REPLICAOF NO ONE", "Following goes on");
+    wait_for_info(&mut replica, "master_failed_commands:1");
+    servers[0].server.kill().unwrap();
+    assert_refuses(&mut replica, "REPLICAOF NO ONE", "slots have moved");
 }

@@ -25,7 +25,10 @@ fn random_commands_lead_to_the_same_data_with_either_kind_of_snapshot() {
                 );
             }
             if seed == seeds.start {
-                redis.lead(&mut replica);
+                run(
+                    &mut replica,
+                    &format!("REPLICAOF 127.0.0.1 {} FORCE", redis.port),
+                );
             }
             settle(&mut master);
             assert_eq!(replica.info("replication", "master_last_error"), "");

@@ -1,5 +1,6 @@
 //! `bailiwick import` and `export` over TLS.
 
+use std::ffi::OsStr;
 use std::process::Command;
 
 use bailiwick_harness::client::Value;
@@ -11,10 +12,25 @@ use super::node::{Authority, NOW, TlsNode};
 /// Runs the program in the directory of the node's authority, on a system that trusts `system`, and
 /// checks its exit code and its output.
 #[track_caller]
-fn expect(node: &TlsNode, system: &Authority, line: &str, (code, text): (i32, &str)) {
+fn expect(node: &TlsNode, system: &Authority, line: &str, outcome: (i32, &str)) {
+    expect_with(
+        node,
+        ("SSL_CERT_FILE", system.file().as_ref()),
+        line,
+        outcome,
+    );
+}
+
+#[track_caller]
+fn expect_with(
+    node: &TlsNode,
+    (name, value): (&str, &OsStr),
+    line: &str,
+    (code, text): (i32, &str),
+) {
     let output = Command::new(bailiwick_program().unwrap())
         .current_dir(node.authority.file().parent().unwrap())
-        .env("SSL_CERT_FILE", system.file())
+        .env(name, value)
         .args(line.split_whitespace())
         .output()
         .unwrap();
@@ -76,4 +92,40 @@ fn the_node_is_verified_and_errors_name_the_flag_that_helps() {
     expect(&node, &node.authority, &line("--tls"), done);
     let plain = format!("export x.rdb --from {} --tls", node.server.port());
     expect(&node, &other, &plain, (1, "needs the node's tls-port"));
+}
+
+#[test]
+fn a_user_with_the_documented_rights_exports_and_imports() {
+    let node = TlsNode::start(&OPEN).unwrap();
+    let mut admin = node.server.lines();
+    for line in [
+        "SET k 1",
+        "ACL SETUSER out on >secret %R~* +select +scan +dump +pexpiretime +function|dump",
+        "ACL SETUSER in on >secret %W~* +select +restore +function|load",
+        "ACL SETUSER default off",
+    ] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    for (line, code, text) in [
+        ("export x.rdb --from", 1, "name the user with --user"),
+        ("export x.rdb --user out --from", 0, "1 keys exported"),
+        (
+            "import x.rdb --user in --replace --to",
+            0,
+            "1 keys imported",
+        ),
+        (
+            "follow 1 --user in --to",
+            1,
+            "REPLICAOF with: NOPERM User in",
+        ),
+    ] {
+        let line = format!("{line} {} --tls --cacert ca.crt", node.address);
+        expect_with(
+            &node,
+            ("REDISCLI_AUTH", "secret".as_ref()),
+            &line,
+            (code, text),
+        );
+    }
 }

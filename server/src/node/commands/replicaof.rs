@@ -1,6 +1,7 @@
 //! `REPLICAOF` and `SLAVEOF`: following a Redis server, and the failovers of Redis Sentinel.
 //!
-//! An address outside the cluster is a server to follow, until `NO ONE`.
+//! An address outside the cluster is a server to follow, until `NO ONE`. Either order is refused
+//! where it would lose data, unless it ends with `FORCE`, which Sentinel never sends.
 //!
 //! A group chooses its leader itself, and replaces a dead one without help. Sentinel's commands can
 //! still be followed: the node that it promotes shall lead (`NO ONE`), and so shall the node that
@@ -18,8 +19,11 @@ use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::{NodeContext, NodeOutcome};
 use crate::config::master_address;
-use crate::follow::{FollowHost, Master, check_reachable, masters_of};
+use crate::follow::{Consent, FollowHost, Master, check_reachable, masters_of};
 use crate::node::Node;
+
+/// Start of the names that Sentinel gives its connections.
+const SENTINEL: &str = "sentinel-";
 
 #[derive(Debug)]
 enum ReplicaOf {
@@ -29,12 +33,18 @@ enum ReplicaOf {
     Cluster(Address),
 }
 
-/// `REPLICAOF <NO ONE | host port | CLUSTER host:port>`.
+/// `REPLICAOF <NO ONE | host port | CLUSTER host:port> [FORCE]`.
 pub(super) fn replicaof(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, order) = (context.node.clone(), parse(context.args)?);
     let client = context.session.client.address.clone();
+    let consent = match context.args.len() {
+        3 if context.session.client.name.lock().starts_with(SENTINEL) => Consent::Sentinel,
+        3 => Consent::Usual,
+        4 if is_option(context.args, 3, "force") => Consent::Forced,
+        _ => return Err(CommandError::arity(context.command.name)),
+    };
     context.blocking(move |out| {
-        carry_out(&node, order, &client)?;
+        carry_out(&node, order, consent, &client)?;
         out.ok();
         Ok(())
     })
@@ -59,7 +69,7 @@ fn parse(args: Args<'_>) -> Result<ReplicaOf, CommandError> {
         .ok_or(CommandError::text("ERR Invalid master host"))
 }
 
-fn carry_out(node: &Arc<Node>, order: ReplicaOf, client: &str) -> Outcome {
+fn carry_out(node: &Arc<Node>, order: ReplicaOf, consent: Consent, client: &str) -> Outcome {
     let host: Arc<dyn FollowHost> = node.clone();
     let masters = match &order {
         ReplicaOf::NoOne if node.follower.is_active(&host) => Vec::new(),
@@ -88,11 +98,15 @@ fn carry_out(node: &Arc<Node>, order: ReplicaOf, client: &str) -> Outcome {
     }
     tracing::info!(
         client,
-        masters = masters.len(),
-        "REPLICAOF changes which servers are followed"
+        ?order,
+        ?consent,
+        "REPLICAOF names the servers to follow"
     );
-    let done = node.follower.order(&host, masters);
-    done.map_err(|error| CommandError::composed(format!("ERR {error}")))
+    let done = node.follower.order(&host, masters, consent);
+    done.map_err(|error| {
+        tracing::warn!(client, %error, "REPLICAOF is answered with an error");
+        CommandError::composed(format!("ERR {error}"))
+    })
 }
 
 fn promote(node: &Node, member: NodeId, client: &str) -> Outcome {

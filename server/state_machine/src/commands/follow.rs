@@ -44,6 +44,14 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(follow),
         ..DEFAULT
     },
+    // -> bytes that change with the group's keys and functions.
+    Command {
+        name: "_fingerprint",
+        arity: 1,
+        flags: Flag::Internal as u32 | Flag::Level7 as u32 | Flag::Write as u32,
+        handler: Handler::Write(fingerprint),
+        ..DEFAULT
+    },
     // bitmap DB | ALL. Removes the keys of these hash slots; only within a batch.
     Command {
         name: "_flushslots",
@@ -117,6 +125,18 @@ fn follow(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let mut reply = Vec::new();
     ctx.upstream.receipt.put(&mut reply);
     reply_with_groups(ctx, reply, out);
+    Ok(())
+}
+
+fn fingerprint(ctx: &mut WriteContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let mut reply = Vec::new();
+    // Every write raises this counter, except one that only removes keys.
+    put_varint(&mut reply, ctx.keyspace.watch_counters().0.into());
+    for database in 0..ctx.keyspace.databases() {
+        put_varint(&mut reply, ctx.keyspace.len_of(database) as u64);
+    }
+    put_varint(&mut reply, ctx.scripts.digest());
+    out.bulk(&reply);
     Ok(())
 }
 

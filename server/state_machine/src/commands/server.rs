@@ -7,14 +7,14 @@ use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
 
 /// Common fields of this command's two names.
 const REPLICAOF: Command = Command {
-    arity: 3,
+    arity: -3,
     flags: Flag::Admin as u32
         | Flag::Noscript as u32
         | Flag::Stale as u32
         | Flag::NoAsyncLoading as u32,
     group: Group::Server,
     summary: "Follows a Redis server, or ends that. A member of the node's group is made its leader.",
-    syntax: "<host port | CLUSTER address | NO ONE>",
+    syntax: "<host port | CLUSTER address | NO ONE> [FORCE]",
     handler: Handler::Node(NodeCommand::Replicaof),
     ..DEFAULT
 };
