@@ -9,7 +9,8 @@
 //! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]).
 //!
 //! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
-//! once, because a job waits for remote groups. [`order`] carries out operators' orders, and
+//! once, because a job waits for remote groups. Jobs take turns by the groups that they need
+//! (`turns`), so those that wait for a lost group hold up no others. [`order`] carries out operators' orders, and
 //! [`bootstrap`] the cluster's file.
 //!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
@@ -27,6 +28,7 @@ mod source;
 mod step;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod yielding;
 
 use std::collections::BTreeMap;
@@ -48,11 +50,8 @@ pub use yielding::{Reclaimed, Yield, reclaimed};
 use crate::group::Group;
 use crate::node_core::NodeCore;
 use crate::threads;
+use turns::Lane;
 
-/// Maximum number of prefixes that are copied away from this node at once.
-const MAX_SOURCES: usize = 4;
-/// Maximum number of delegations that are handled at once.
-const MAX_PARENTS: usize = 4;
 /// Interval for looking for work while there is some.
 const BUSY: Duration = Duration::from_millis(20);
 /// Interval for looking for work otherwise. Every decision of a log triggers a look at once, so
@@ -76,7 +75,7 @@ pub struct Handoffs {
 
 #[derive(Default)]
 struct Jobs {
-    running: BTreeMap<Key, Arc<Progress>>,
+    running: BTreeMap<Key, (Lane, Arc<Progress>)>,
     /// Jobs that were tried before, even if they are running again.
     resting: BTreeMap<Key, Backoff>,
     totals: HandoffTotals,
@@ -161,7 +160,7 @@ impl Handoffs {
         let jobs = self.jobs.lock();
         let sources = jobs.running.iter();
         let sources = sources.filter(|(key, _)| key.kind == JobKind::Source);
-        sources.map(|(_, progress)| progress.clone()).collect()
+        sources.map(|(_, (_, progress))| progress.clone()).collect()
     }
 
     /// Statistics so far.
@@ -208,20 +207,23 @@ impl Handoffs {
     }
 
     /// Registers a job, unless it is running or resting, or there are too many.
-    fn take_on(&self, key: &Key) -> Option<Arc<Progress>> {
+    fn take_on(&self, key: &Key, lane: Lane) -> Option<Arc<Progress>> {
         let mut jobs = self.jobs.lock();
         let rests = jobs.resting.get(key);
         let rests = rests.is_some_and(|rest| rest.until > Instant::now());
-        let alike = jobs.running.keys().filter(|other| other.kind == key.kind);
+        let alike = jobs
+            .running
+            .iter()
+            .filter(|(other, _)| other.kind == key.kind);
         if jobs.is_closed
             || rests
-            || alike.count() >= key.kind.limit()
+            || !turns::has_room(alike.map(|(_, (lane, _))| *lane), lane)
             || jobs.running.contains_key(key)
         {
             return None;
         }
         let progress = Arc::new(Progress::new(key.group, &key.prefix));
-        jobs.running.insert(key.clone(), progress.clone());
+        jobs.running.insert(key.clone(), (lane, progress.clone()));
         Some(progress)
     }
 
@@ -251,30 +253,21 @@ impl Handoffs {
         self.changed.notify_all();
     }
 
-    /// Forgets the failures of jobs that no longer exist.
-    fn keep_only(&self, wanted: &[Key]) {
+    /// Puts jobs in the order of their turns: those that were tried before come last, the one whose
+    /// pause has ended first before the others. Forgets the failures of jobs that no longer exist.
+    fn line_up(&self, wanted: BTreeMap<Key, Lane>) -> Vec<(Key, Lane)> {
         let mut jobs = self.jobs.lock();
-        jobs.resting
-            .retain(|key, _| wanted.binary_search(key).is_ok());
-    }
-}
-
-impl JobKind {
-    fn limit(self) -> usize {
-        match self {
-            Self::Bootstrap => 1,
-            Self::Source => MAX_SOURCES,
-            Self::Parent | Self::Yield => MAX_PARENTS,
-        }
+        jobs.resting.retain(|key, _| wanted.contains_key(key));
+        let mut line = Vec::from_iter(wanted);
+        line.sort_by_cached_key(|(key, _)| jobs.resting.get(key).map(|rest| rest.until));
+        line
     }
 }
 
 /// Starts the jobs that are needed and not running.
 fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
-    let wanted = wanted(handoffs, node);
-    handoffs.keep_only(&wanted);
-    for key in wanted {
-        let Some(progress) = handoffs.take_on(&key) else {
+    for (key, lane) in handoffs.line_up(wanted(handoffs, node)) {
+        let Some(progress) = handoffs.take_on(&key, lane) else {
             continue;
         };
         let (spawned, jobs, job_node) = (key.clone(), handoffs.clone(), node.clone());
@@ -289,30 +282,32 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
     }
 }
 
-/// The jobs for the groups that this node leads, in order.
-fn wanted(handoffs: &Handoffs, node: &NodeCore) -> Vec<Key> {
-    let mut wanted = Vec::new();
+/// The jobs for the groups that this node leads.
+fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
+    let mut wanted = BTreeMap::new();
     for (&id, group) in node.group_replicas.all().iter() {
         if !group.standing().leads() {
             continue;
         }
         if bootstrap::is_due(node, group) {
-            wanted.push(Key::new(JobKind::Bootstrap, id, b""));
+            wanted.insert(Key::new(JobKind::Bootstrap, id, b""), Lane::within(id));
         }
         let lost = lost(handoffs, node, group);
-        for (duty, prefix) in duties(&group.state().authority) {
+        let state = group.state();
+        for (duty, prefix) in duties(&state.authority) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,
                 LeaderTask::Parent => JobKind::Parent,
             };
             // Earlier decisions about it are void.
             if !lost.iter().any(|lost| prefix.starts_with(lost)) {
-                wanted.push(Key::new(kind, id, &prefix));
+                let lane = Lane::of(&state.authority, duty, &prefix);
+                wanted.insert(Key::new(kind, id, &prefix), lane);
             }
         }
-        wanted.extend(lost.iter().map(|lost| Key::new(JobKind::Yield, id, lost)));
+        let yields = lost.iter().map(|lost| Key::new(JobKind::Yield, id, lost));
+        wanted.extend(yields.map(|key| (key, Lane::within(id))));
     }
-    wanted.sort_unstable();
     wanted
 }
 
