@@ -115,8 +115,17 @@ impl Routes {
             // Its keys cannot be located, so the command is malformed, and any group will report
             // the error.
             Route::Keyless if command.keys != Keys::None => Route::Group(ROOT_GROUP),
+            Route::Keyless if command.fan_out == FanOut::Refused && self.is_undivided() => {
+                Route::Group(ROOT_GROUP)
+            }
             route => route,
         }
+    }
+
+    /// Whether the root group seems to have all keys. If it has not, it refuses a command that
+    /// concerns them all.
+    fn is_undivided(&self) -> bool {
+        self.view.prefix_count() == 1 && self.view.open().is_empty()
     }
 
     /// Where a request with these keys runs.
@@ -136,7 +145,7 @@ impl Routes {
     /// `None` if it names no key.
     ///
     /// # Errors
-    /// The keys belong to several groups, or one of the commands concerns the whole keyspace.
+    /// The keys belong to several groups, or one of the commands concerns a keyspace that is divided.
     pub fn of_transaction<'t>(
         &self,
         watched: &[Watched],
@@ -151,6 +160,7 @@ impl Routes {
                 continue;
             }
             match self.of(&command, args) {
+                Route::Keyless if self.is_undivided() => routes.push(Route::Group(ROOT_GROUP)),
                 Route::Keyless => return Err(keyless_in_transaction(&command)),
                 route => routes.push(route),
             }

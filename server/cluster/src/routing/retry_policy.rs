@@ -16,7 +16,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
-use super::{Route, Routes};
+use super::{Route, Routes, keyless_in_transaction};
 use crate::directory::is_open_route;
 use crate::group::{Item, Proposal};
 
@@ -85,6 +85,11 @@ impl RetryPolicy {
             // Whatever this node knows of other groups, the group that was asked does not have all
             // keys.
             return Next::FanOut;
+        }
+        if let Item::Transaction(transaction) = &proposal.items[0]
+            && let Some((command, ..)) = transaction.commands().find(|it| it.0.concerns_all_keys())
+        {
+            return Next::Refused(keyless_in_transaction(&command));
         }
         if let (Item::Command { command, .. }, NotServed::Held { prefix }) =
             (&proposal.items[0], not_served)
