@@ -12,6 +12,7 @@
 //! replies until the asking node confirms them.
 
 mod group_queue;
+mod outages;
 mod outcome;
 pub mod proxy_handler;
 mod proxy_server;

@@ -1,11 +1,19 @@
 //! Packs clients' requests for another node.
 
 use bailiwick_frame::{Args, Protocol, put_request};
+use bailiwick_state_machine::commands::Flag;
 use bailiwick_state_machine::state::{Origin, ProposalWriter, ProxiedStep};
 use bytes::Bytes;
 
 use crate::group::proxy_message::Section;
 use crate::group::{Item, Proposal, Transaction, TransactionStep};
+
+/// Whether a proposal has a command that a member of an earlier build would not know.
+pub(super) fn is_new_to_some(proposal: &Proposal) -> bool {
+    let is_new =
+        |item: &Item| matches!(item, Item::Command { command, .. } if command.has(Flag::Level7));
+    proposal.items.iter().any(is_new)
+}
 
 /// Packs the sections of read-only proposals, without the items that are already answered.
 pub(super) fn pack_reads(proposals: &[Box<Proposal>]) -> Bytes {

@@ -12,7 +12,7 @@
 //!
 //! **Failures.** If no member of the group can be reached in time, or none answers, the clients get
 //! an error with group and prefix: `CLUSTERDOWN` if nothing can have been executed, and `UNCERTAIN`
-//! otherwise.
+//! otherwise. After a whole timeout without the group, they get the first at once (`outages`).
 //!
 //! Invariants: a request batch is in `open` from when it is packed until its clients are answered.
 //! No two request batches of a node to the same group have the same number, even in different
@@ -20,7 +20,7 @@
 //! when the clients were already answered through another member, or when the node has been
 //! restarted: it must never be taken for the answer to another request batch.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
@@ -28,8 +28,9 @@ use bailiwick_state_machine::state::Origin;
 use bytes::Bytes;
 
 use super::group_queue::{BatchQueue, GroupQueue, LastSend, LeaderHint, OpenBatch};
+use super::outages::{Outages, is_of_client};
 use super::outcome;
-use super::request_batch::{pack_reads, pack_writes};
+use super::request_batch::{is_new_to_some, pack_reads, pack_writes};
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::group::{Item, Proposal, fail};
 use crate::trace::TraceNotice;
@@ -74,6 +75,7 @@ pub struct RequestSender {
     last_read: u64,
     group_queues: BTreeMap<GroupId, GroupQueue>,
     up: BTreeSet<NodeId>,
+    outages: Outages,
     messages: Vec<(NodeId, ProxyMessage)>,
     notices: Vec<(NodeId, TraceNotice)>,
     answered: Vec<Box<Proposal>>,
@@ -89,6 +91,7 @@ impl RequestSender {
             last_read: origin.incarnation << INCARNATION_SHIFT,
             group_queues: BTreeMap::new(),
             up: BTreeSet::new(),
+            outages: Outages::default(),
             messages: Vec::new(),
             notices: Vec::new(),
             answered: Vec::new(),
@@ -115,11 +118,18 @@ impl RequestSender {
     /// A link is up.
     pub fn link_up(&mut self, node: NodeId) {
         self.up.insert(node);
+        self.outages.link_up(node);
+    }
+
+    /// Sets for how long a link is kept after it was last needed; `None` if all links stand.
+    pub fn set_link_idle(&mut self, idle_ns: Option<u64>) {
+        self.outages.link_idle_ns = idle_ns;
     }
 
     /// A link is down: what was sent over it may be lost.
     pub fn link_down(&mut self, node: NodeId) {
         self.up.remove(&node);
+        self.outages.link_down(node);
         for group_queue in self.group_queues.values_mut() {
             if group_queue.heard.leader == Some(node) {
                 group_queue.heard = LeaderHint::default();
@@ -177,6 +187,7 @@ impl RequestSender {
 
     /// Packs, sends, resends, and gives up on requests.
     pub fn advance(&mut self, groups: &(impl Groups + ?Sized), now: u64) {
+        self.outages.note_time(now);
         let mut group_queues = std::mem::take(&mut self.group_queues);
         group_queues.retain(|&group, group_queue| {
             if !group_queue.is_idle() {
@@ -340,7 +351,14 @@ impl RequestSender {
                 {
                     bytes += proposal.bytes();
                     deadline = deadline.min(until);
+                    // A member refuses a whole request batch for one command that it does not know.
+                    let next = kind.waiting.front().map(|(_, next)| next);
+                    let is_last =
+                        is_new_to_some(&proposal) || next.is_some_and(|it| is_new_to_some(it));
                     proposals.push(proposal);
+                    if is_last {
+                        break;
+                    }
                 }
                 kind.last = if reads {
                     self.last_read += 1;
@@ -429,6 +447,28 @@ impl RequestSender {
         }
     }
 
+    /// If a group is lost, the number of times that a request is turned away before it fails. The
+    /// members that are still linked get their chance: they may reach the others.
+    fn refusals_of_lost(
+        &mut self,
+        group: GroupId,
+        heard: LeaderHint,
+        groups: &(impl Groups + ?Sized),
+        now: u64,
+    ) -> Option<u32> {
+        let leader = self.latest(heard, group, groups);
+        if leader.is_some_and(|leader| self.up.contains(&leader)) {
+            return None;
+        }
+        let members = groups.members(group);
+        let unlinked = members.iter().copied().filter(|it| !self.up.contains(it));
+        let linked = (members.len() - unlinked.clone().count()) as u32;
+        let timeout_ns = self.timeouts.request_ns;
+        let is_lost = (self.outages).is_lost((group, members.len()), unlinked, timeout_ns, now);
+        // Members are not asked strictly in turn.
+        is_lost.then_some((2 * linked).saturating_sub(1))
+    }
+
     fn give_up(
         &mut self,
         group: GroupId,
@@ -437,14 +477,27 @@ impl RequestSender {
         now: u64,
     ) {
         let (mut down, mut unknown) = (Vec::new(), Vec::new());
+        let refusals = self.refusals_of_lost(group, group_queue.heard, groups, now);
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
+            if refusals == Some(0) {
+                let waiting = std::mem::take(&mut kind.waiting).into_iter();
+                let (failed, kept): (VecDeque<_>, _) =
+                    waiting.partition(|(_, it)| is_of_client(it));
+                kind.waiting = kept;
+                down.extend(failed.into_iter().map(|(_, proposal)| proposal));
+            }
+            let is_hopeless = |open: &OpenBatch| {
+                refusals.is_some_and(|refusals| open.bounced >= refusals)
+                    && !open.was_taken()
+                    && open.proposals.iter().all(|it| is_of_client(it))
+            };
             while kind.waiting.front().is_some_and(|(until, _)| now >= *until) {
                 down.extend(kind.waiting.pop_front().map(|(_, proposal)| proposal));
             }
             let open = kind.open.iter();
             let over: Vec<u64> = open
-                .filter(|(_, open)| now >= open.deadline)
+                .filter(|(_, open)| now >= open.deadline || is_hopeless(open))
                 .map(|(id, _)| *id)
                 .collect();
             for open in over.into_iter().filter_map(|id| kind.open.remove(&id)) {

@@ -182,6 +182,13 @@ impl Proxy {
         let mut answered = Vec::new();
         {
             let mut request_sender = self.request_sender.lock();
+            let idle_ns = self
+                .host
+                .config()
+                .ring
+                .link_idle_ms
+                .saturating_mul(1_000_000);
+            request_sender.set_link_idle((!self.host.links().is_mesh()).then_some(idle_ns));
             act(&mut request_sender, now);
             request_sender.advance(&*self.groups, now);
             for (to, notice) in request_sender.take_notices() {

@@ -635,3 +635,64 @@ fn a_leader_that_the_directory_does_not_know_as_a_member_yet_is_asked() {
     let again = step_among(&mut request_sender, &three, 100 * MS);
     assert_eq!(again[0].0, newcomer);
 }
+
+/// A sender whose links to these members were lost at time 0.
+fn request_sender_without(lost: &[u64]) -> RequestSender {
+    let mut request_sender = request_sender();
+    (1..=3).for_each(|node| request_sender.link_up(NodeId(node)));
+    for node in lost {
+        request_sender.link_down(NodeId(*node));
+    }
+    step(&mut request_sender, 0);
+    request_sender
+}
+
+/// Submits a write, and returns the messages that it causes and the number of failed requests.
+fn write_at(request_sender: &mut RequestSender, now: u64) -> (Vec<(NodeId, ProxyMessage)>, usize) {
+    request_sender.submit([proposal(&["SET", "a", "1"])], now);
+    let sent = step(request_sender, now);
+    (sent, take_failed(request_sender))
+}
+
+fn take_failed(request_sender: &mut RequestSender) -> usize {
+    let answered = std::mem::take(request_sender.take_answered());
+    assert!(
+        answered
+            .iter()
+            .all(|it| it.replies.starts_with(b"-CLUSTERDOWN"))
+    );
+    answered.len()
+}
+
+#[test]
+fn requests_fail_at_once_from_a_whole_timeout_without_links_until_one_is_back() {
+    let mut request_sender = request_sender_without(&[1, 2, 3]);
+    assert_eq!(write_at(&mut request_sender, 4_999 * MS).1, 0);
+    assert_eq!(write_at(&mut request_sender, 5_000 * MS).1, 2);
+    (1..=2).for_each(|node| request_sender.link_up(NodeId(node)));
+    let (sent, failed) = write_at(&mut request_sender, 5_001 * MS);
+    assert_eq!((sent.len(), failed), (1, 0));
+}
+
+#[test]
+fn the_last_member_of_a_lost_group_is_asked_once() {
+    let mut request_sender = request_sender_without(&[1, 2]);
+    let (sent, failed) = write_at(&mut request_sender, 5_000 * MS);
+    assert_eq!((sent.len(), failed), (1, 0));
+    let elsewhere = ProxyMessage::Elsewhere {
+        request_batch: request_batch_of(&sent[0].1),
+        leader: None,
+    };
+    request_sender.receive(NodeId(3), elsewhere, 5_001 * MS);
+    step(&mut request_sender, 5_001 * MS);
+    assert_eq!(take_failed(&mut request_sender), 1);
+}
+
+#[test]
+fn links_that_rest_are_no_outage_until_they_have_been_needed_for_a_timeout() {
+    let mut request_sender = request_sender_without(&[1, 2, 3]);
+    request_sender.set_link_idle(Some(10_000 * MS));
+    assert_eq!(write_at(&mut request_sender, 60_000 * MS).1, 0);
+    assert_eq!(write_at(&mut request_sender, 65_000 * MS).1, 2);
+    assert_eq!(write_at(&mut request_sender, 80_000 * MS).1, 0);
+}
