@@ -11,7 +11,8 @@
 //! [`simulation`] runs whole clusters in one thread, on simulated clocks, network and disks. The
 //! tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
-//! [`ring`] simulates the ring of a cluster with thousands of nodes.
+//! [`ring`] simulates the ring of a cluster with thousands of nodes. [`script_fuzz`] runs random
+//! Lua scripts, to find one that ends the process.
 //!
 //! [`libraries`] installs client libraries and frameworks of other languages. No test measures
 //! speed.
@@ -29,4 +30,5 @@ pub mod linearizability;
 pub mod moving;
 pub mod queueing;
 pub mod ring;
+pub mod script_fuzz;
 pub mod simulation;

@@ -11,6 +11,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_tests::script_fuzz::{self, FuzzTally};
 
 /// Scripts that get the same replies from both servers, byte for byte.
 const SCRIPTS: &str = include_str!("scripts.lua");
@@ -480,4 +481,19 @@ fn what_a_script_is_denied_stands_in_the_log_of_such_things() {
         assert!(field("client-info").contains("cmd=eval"));
     }
     assert_eq!(log.list().len(), 2);
+}
+
+#[test]
+fn no_random_script_ends_the_process() {
+    let mut tally = FuzzTally::default();
+    for seed in 0..15 {
+        // A crash leaves no report of the test, so this must bypass its capture of the output.
+        let mut output = std::io::stderr();
+        std::io::Write::write_all(&mut output, format!("[seed {seed}]").as_bytes()).unwrap();
+        script_fuzz::run(seed, &mut tally, &mut |_, _| ());
+    }
+    assert!(
+        tally.returned > tally.failed && tally.ended > 0,
+        "{tally:?}"
+    );
 }

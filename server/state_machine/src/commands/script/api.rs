@@ -3,9 +3,15 @@
 //! `redis.log` writes to the process log of each replica; it is the only effect of a script outside
 //! the state. Redis's functions for effects replication (`set_repl`, `replicate_commands`) are
 //! accepted and ignored, since the scripts themselves are replicated.
+//!
+//! Since [`Level::V7`] the table is also called `server` and has Valkey's constants, and `os.clock`
+//! tells a time that is computed from the script's steps.
+
+use std::ffi::c_int;
 
 use bailiwick_frame::Protocol;
 use bailiwick_replication::Level;
+use mlua::ffi::{self, lua_State};
 use mlua::{Lua, MultiValue, Table, Value};
 use sha1::{Digest as _, Sha1};
 
@@ -25,6 +31,12 @@ const VERSION: (&str, i64) = ("8.4.0", 0x0008_0400);
 /// The one that they see in entries of the released level.
 const RELEASED_VERSION: (&str, i64) = ("7.2.5", 0x0007_0205);
 
+/// The Valkey version whose names scripts find.
+const VALKEY_VERSION: (&str, i64) = ("9.0.0", 0x0009_0000);
+
+/// Steps in a second of `os.clock`, which is about what a processor does.
+const STEPS_PER_SECOND: f64 = 100_000_000.0;
+
 type ApiFunction = fn(&Lua, &Arguments) -> Returns;
 
 /// Adds the replacements of Lua's built-in functions that do not need its C interface.
@@ -40,11 +52,24 @@ pub(super) fn libraries(lua: &Lua, level: Level) -> mlua::Result<Table> {
     plain.raw_set("cmsgpack", pack::library(lua)?)?;
     plain.raw_set("bit", bits::library(lua)?)?;
     plain.raw_set("struct", structs::library(lua)?)?;
+    if level >= Level::V7 {
+        // SAFETY: this is a function as Lua wants it.
+        let clock = unsafe { lua.create_c_function(clock)? };
+        plain.raw_set("os", lua.create_table_from([("clock", clock)])?)?;
+    }
     let all = lua.create_table()?;
     all.raw_set("plain", plain)?;
     all.raw_set("calling", calling(lua, level, &[COMMON])?)?;
     all.raw_set("loading", redis(lua, level, &[LOADING])?)?;
     Ok(all)
+}
+
+/// `os.clock`: the seconds that the script has run, the same on every replica.
+unsafe extern "C-unwind" fn clock(state: *mut lua_State) -> c_int {
+    let steps = current::with(|running| running.steps);
+    // SAFETY: there is room for a value.
+    unsafe { ffi::lua_pushnumber(state, steps as f64 / STEPS_PER_SECOND) };
+    1
 }
 
 /// Puts functions into a table.
@@ -103,6 +128,11 @@ fn redis(lua: &Lua, level: Level, functions: &[&[(&str, ApiFunction)]]) -> mlua:
     };
     table.raw_set("REDIS_VERSION", text)?;
     table.raw_set("REDIS_VERSION_NUM", number)?;
+    if level >= Level::V7 {
+        table.raw_set("SERVER_NAME", "bailiwick")?;
+        table.raw_set("VALKEY_VERSION", VALKEY_VERSION.0)?;
+        table.raw_set("VALKEY_VERSION_NUM", VALKEY_VERSION.1)?;
+    }
     Ok(table)
 }
 

@@ -1,8 +1,8 @@
 //! Limits on resources that Lua does not count in Rust functions: references, bytes, work.
 //!
 //! A script runs on every replica, and again when the log is replayed, so it must never crash the
-//! process. Lua limits its own memory; this module limits the rest. A script exceeds a limit at the
-//! same point on every replica.
+//! process. `memory.rs` limits Lua's memory; this module limits the rest. A script exceeds a limit at
+//! the same point on every replica.
 //!
 //! **References.** A Lua value that Rust holds takes a slot of a stack that ends at 8,000
 //! slots, and mlua panics where there is none. *Invariant: fewer than [`RESERVED_VALUES`] are held
@@ -19,7 +19,7 @@
 
 use mlua::Lua;
 
-use super::{current, engine};
+use super::{current, engine, memory};
 
 /// Maximum number of arguments and results of a Rust function together.
 pub(super) const MAX_VALUES: usize = 7_700;
@@ -69,7 +69,20 @@ pub(super) fn reading(len: usize) -> mlua::Result<()> {
     charge(len as u64)
 }
 
+/// Checks that Lua's memory is not exhausted. A Rust function is lent what it needs beyond the
+/// limit, so it must ask before each value that it makes.
+///
+/// # Errors
+/// It is, which ends the script.
+pub(super) fn check_memory() -> mlua::Result<()> {
+    match memory::is_exhausted() {
+        true => Err(no_memory()),
+        false => Ok(()),
+    }
+}
+
 fn charge(steps: u64) -> mlua::Result<()> {
+    check_memory()?;
     if current::with(|running| running.charge(steps)) {
         Ok(())
     } else {
@@ -77,7 +90,7 @@ fn charge(steps: u64) -> mlua::Result<()> {
     }
 }
 
-/// The error for a string that becomes too long.
-fn no_memory() -> mlua::Error {
+/// The error of a script that needs too much memory.
+pub(super) fn no_memory() -> mlua::Error {
     mlua::Error::MemoryError("not enough memory".to_owned())
 }

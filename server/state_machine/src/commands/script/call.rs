@@ -345,7 +345,7 @@ fn check_allowed(
     if command.has(Flag::Denyoom) && !running.may_grow {
         return Err(CommandError::OUT_OF_MEMORY);
     }
-    if asks_to_wait(command, args) {
+    if running.level < Level::V7 && asks_to_wait(command, args) {
         return Err(no_waiting(args.arg(0)));
     }
     Ok(())

@@ -5,17 +5,17 @@
 //! steps. A [`Snapshot`] restores these values instead (`prelude.lua`), and charges these steps.
 
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::c_int;
+use std::ffi::{CStr, c_int};
 use std::hash::{BuildHasherDefault, Hasher};
 
-use mlua::{ChunkMode, Lua, RegistryKey};
+use mlua::RegistryKey;
 
 /// Compiled texts that a state keeps.
 const MAX_COMPILED: usize = 1000;
 
 /// Chunk name in error messages.
-pub(super) const SCRIPT_NAME: &str = "@user_script";
-pub(super) const LIBRARY_NAME: &str = "@user_function";
+pub(super) const SCRIPT_NAME: &CStr = c"@user_script";
+pub(super) const LIBRARY_NAME: &CStr = c"@user_function";
 
 /// The SHA-1 that identifies a source text.
 pub(super) type Digest = [u8; 20];
@@ -54,31 +54,21 @@ struct CompiledText {
 }
 
 impl CodeCache {
-    /// Whether a source text is compiled.
-    pub(super) fn has(&self, source: ScriptSource<'_>) -> bool {
-        self.0.contains_key(&(source.kind, source.digest))
+    /// The place of a compiled text in the registry.
+    pub(super) fn get(&self, source: ScriptSource<'_>) -> Option<c_int> {
+        let held = self.0.get(&(source.kind, source.digest));
+        held.map(|held| held.chunk.id())
     }
 
-    /// Returns the place of the compiled text in the registry. It must be given its globals before
-    /// it runs.
-    pub(super) fn compile(&mut self, lua: &Lua, source: ScriptSource<'_>) -> mlua::Result<c_int> {
-        let key = (source.kind, source.digest);
-        if let Some(held) = self.0.get(&key) {
-            return Ok(held.chunk.id());
-        }
-        let name = match source.kind {
-            SourceKind::Script => SCRIPT_NAME,
-            SourceKind::Library => LIBRARY_NAME,
-        };
-        let chunk = lua.load(source.body).set_name(name);
-        let function = chunk.set_mode(ChunkMode::Text).into_function()?;
+    /// Keeps a compiled text, and returns its place in the registry.
+    pub(super) fn keep(&mut self, source: ScriptSource<'_>, chunk: RegistryKey) -> c_int {
         if self.0.len() >= MAX_COMPILED {
             self.0.clear();
         }
-        let (chunk, snapshots) = (lua.create_registry_value(function)?, BTreeMap::new());
-        let id = chunk.id();
+        let (id, snapshots) = (chunk.id(), BTreeMap::new());
+        let key = (source.kind, source.digest);
         self.0.insert(key, CompiledText { chunk, snapshots });
-        Ok(id)
+        id
     }
 
     /// What [`CodeCache::keep_snapshot`] was given for a function.

@@ -18,9 +18,9 @@ use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
 
 use super::bounds::MAX_TEXT_BYTES;
-use super::raw::{self, text_at};
+use super::raw::text_at;
 use super::stock::pass_on;
-use super::{current, engine};
+use super::{current, hook};
 
 /// Number of bytes or values that a call processes without charge.
 const FREE: usize = 64;
@@ -55,36 +55,23 @@ pub(super) unsafe fn count(state: *mut lua_State, steps: usize) {
     }
 }
 
-/// Raises an error in a script that must end. If the script catches it, the hook raises an
-/// uncatchable one within a thousand instructions.
+/// Leaves a script that must end.
 ///
 /// # Safety
 /// As [`count`].
 #[cold]
 pub(super) unsafe fn stop(state: *mut lua_State) -> c_int {
-    // SAFETY: `raise` only pushes, and what is said of a function lasts as long as the function.
+    // SAFETY: the caller is a function of Lua's, and level 1 the one that has called it.
     unsafe {
-        let mut called = MaybeUninit::<ffi::lua_Debug>::zeroed();
-        let caller = called.as_mut_ptr();
-        let is_known = ffi::lua_getstack(state, 1, caller) != 0
-            && ffi::lua_getinfo(state, c"Sl".as_ptr(), caller) != 0;
-        current::with(|running| {
-            if running.ended.is_none() {
-                let place = is_known.then(|| {
-                    let source = std::ffi::CStr::from_ptr((*caller).source);
-                    engine::known_place(&source.to_string_lossy(), (*caller).currentline.into())
-                });
-                running.ended = Some(current::Ended::Killed(place.flatten()));
-            }
-        });
-        raw::raise(state, c"the script is ended")
+        hook::note_killed(state, 1);
+        hook::leave(state)
     }
 }
 
 /// Charges work that exceeds the free amount.
-unsafe fn count_many(state: *mut lua_State, many: usize, per_step: usize) {
+pub(super) unsafe fn count_many(state: *mut lua_State, many: usize, per_step: usize) {
     if many > FREE {
-        // SAFETY: the callers are functions of this module.
+        // SAFETY: the callers are functions of Lua's.
         unsafe { count(state, many / per_step) };
     }
 }
@@ -108,8 +95,8 @@ pub(super) unsafe extern "C-unwind" fn sub(state: *mut lua_State) -> c_int {
     }
 }
 
-/// `byte` and `unpack`: return many values.
-pub(super) unsafe extern "C-unwind" fn listed(state: *mut lua_State) -> c_int {
+/// `byte`: returns many values.
+pub(super) unsafe extern "C-unwind" fn byte(state: *mut lua_State) -> c_int {
     // SAFETY: as Lua's own.
     unsafe {
         let results = pass_on(state, 1);
@@ -173,14 +160,26 @@ pub(super) unsafe extern "C-unwind" fn tonumber(state: *mut lua_State) -> c_int 
     }
 }
 
-/// `loadstring`.
+/// `loadstring`. The collector waits for the parser, which holds strings that nothing else refers
+/// to, and then catches up.
 pub(super) unsafe extern "C-unwind" fn loadstring(state: *mut lua_State) -> c_int {
     // SAFETY: as Lua's own.
     unsafe {
         if ffi::lua_type(state, 1) == ffi::LUA_TSTRING {
             count(state, ffi::lua_objlen(state, 1) * COMPILED_STEPS);
         }
-        pass_on(state, 1)
+        if !current::with(|running| running.is_collecting) {
+            return pass_on(state, 1);
+        }
+        // A bad argument must be found while the collector still runs.
+        ffi::luaL_checkstring(state, 1);
+        ffi::luaL_optstring(state, 2, c"".as_ptr());
+        let before = hook::used_bytes(state);
+        ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
+        let results = pass_on(state, 1);
+        let grown_kib = hook::used_bytes(state).saturating_sub(before) >> 10;
+        ffi::lua_gc(state, ffi::LUA_GCSTEP, grown_kib as c_int);
+        results
     }
 }
 

@@ -93,6 +93,8 @@ pub(super) struct Running<'a, 'b> {
     /// Memory has run out. The attempt is discarded even if the script catches the error, because
     /// available memory may differ between replicas.
     pub(super) is_out_of_memory: bool,
+    /// The garbage collector has been started.
+    pub(super) is_collecting: bool,
     /// The group serves a key that the script named or used.
     pub(super) is_at_home: bool,
     /// Answers of its client's node; `None` if no node can be asked.

@@ -7,10 +7,11 @@
 //!
 //! **Memory.** A script first runs in the thread's state, without garbage collection, and may use
 //! [`QUICK_BYTES`]. If that is not enough, it restarts in a dedicated state, where collection
-//! begins at [`COLLECT_FROM_BYTES`] and the limit is [`MAX_BYTES`]. A new state behaves the same on
+//! begins at 128 MiB (`hook.rs`) and the limit is [`MAX_BYTES`]. A new state behaves the same on
 //! every replica. Whether the first attempt succeeds may differ between replicas, but cannot be
 //! observed: such a script is far below the threshold for collection, and a failed attempt is
-//! undone completely (`keyspace/undo.rs`), even if the script has caught the error.
+//! undone completely (`keyspace/undo.rs`), even if the script has caught the error. Compiling has
+//! the same two attempts.
 //!
 //! **Steps** are charged in portions of [`PORTION_STEPS`]. Each coroutine starts a new portion, so
 //! the size is the same in every state, and resuming a coroutine costs one portion.
@@ -25,33 +26,33 @@ use std::ptr;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
-use mlua::{
-    Debug, Function, HookTriggers, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table, VmState,
-};
+use mlua::{Function, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table};
 
-use super::compiled::{CodeCache, LIBRARY_NAME, SCRIPT_NAME, ScriptSource, Snapshot};
+use super::compiled::{CodeCache, LIBRARY_NAME, SCRIPT_NAME, ScriptSource, Snapshot, SourceKind};
 use super::convert::{SPARE_LISTS, push_list, write_reply};
-use super::current::{self, Ended, Running};
+use super::current::{self, Running};
 use super::eval::Call;
 use super::finish::{Finish, finish_of, raised};
-use super::{api, bounds, hidden, raw, stock};
+use super::hook::{self, PORTION_STEPS};
+use super::{api, bounds, hidden, json, memory, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
 const QUICK_BYTES: usize = 32 << 20;
-/// Memory use at which a dedicated state starts to collect garbage.
-const COLLECT_FROM_BYTES: usize = 128 << 20;
 /// Memory limit of any script.
 const MAX_BYTES: usize = 512 << 20;
+/// Memory limit for checking that a text compiles, below [`Level::V7`]. Such entries may have stored
+/// scripts that are too large to run.
+const MAX_CHECKED_BYTES: usize = 2047 << 20;
 /// Garbage is collected between scripts if there is this much, and a third of the live data.
 /// More would not fit the processor's cache.
 const GARBAGE_BYTES: usize = 96 << 10;
 /// A thread's state is replaced if it holds more than this after a collection.
 const KEPT_BYTES: usize = 16 << 20;
-/// Instructions between two calls of the hook, which charges them and checks the memory of a
-/// dedicated state.
-pub(super) const PORTION_STEPS: u32 = 1000;
 /// With fewer steps, a script cannot have overflowed its stack, which takes over 16,000 calls.
 const SHALLOW_STEPS: u64 = 10_000;
+/// Errors that Lua reports for a coroutine while that is not protected. They are kept in memory,
+/// since a failure to allocate them would exit the process.
+const UNPROTECTED_ERRORS: [&str; 2] = ["error in error handling", "C stack overflow"];
 
 // The upvalues of `enter`: the results of the prelude in their order, and what is used again.
 const GLOBALS: c_int = ffi::lua_upvalueindex(1);
@@ -71,15 +72,15 @@ pub(super) struct Engine {
     lua: Lua,
     /// The main thread of `lua`. It runs no user code, and has no hook.
     main: *mut lua_State,
-    /// The hook of the coroutine, which counts steps.
-    hook: Option<ffi::lua_Hook>,
     is_own: bool,
+    /// Its memory was exhausted, so it must not run anything else.
+    is_spent: bool,
     /// The level that determines the globals.
     pub(super) level: Level,
     /// The closure of [`enter`].
     enter: RegistryKey,
-    /// The place through which an error gets from Lua's stack to Rust.
-    problem: RegistryKey,
+    /// The place through which an error or a compiled text gets from Lua's stack to Rust.
+    result: RegistryKey,
     snapshot_of: Function,
     /// There is a coroutine that no script can tell from a new one.
     has_coroutine: bool,
@@ -108,7 +109,7 @@ struct Invocation<'a, 'o> {
     job: &'a Job<'a>,
     /// The place of its code in the registry.
     code: c_int,
-    hook: Option<ffi::lua_Hook>,
+    hook: ffi::lua_Hook,
     has_coroutine: bool,
     out: Option<&'a mut Encoder<'o>>,
     written: mlua::Result<()>,
@@ -124,6 +125,9 @@ impl Engine {
         let lua = unsafe { Lua::unsafe_new_with(libraries, options) };
         lua.gc_stop();
         bounds::reserve(&lua)?;
+        for text in UNPROTECTED_ERRORS {
+            lua.set_named_registry_value(text, true)?;
+        }
         let real = lua.create_table()?;
         let names = lua.create_table()?;
         names.raw_set(0, 0)?;
@@ -134,6 +138,10 @@ impl Engine {
         if level >= Level::V6 {
             hidden::add(&lua, &base)?;
         }
+        if level >= Level::V7 {
+            base.raw_set("has_server", true)?;
+            json::add_base(&lua, &base)?;
+        }
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
         let (snapshot_of, upvalues): (Function, MultiValue) =
             prelude.call((base, libraries, stock, real))?;
@@ -143,13 +151,11 @@ impl Engine {
             // A step is then a whole cycle, which sweeps once. A full collection sweeps twice.
             lua.gc_set_step_multiplier(0);
         }
-        count_steps(&lua, is_own)?;
-        let (mut main, mut hook) = (ptr::null_mut(), None);
+        let mut main = ptr::null_mut();
         // SAFETY: the closure takes all values of the stack as its upvalues.
         let enter = unsafe {
             lua.exec_raw(upvalues, |state| {
-                (main, hook) = (state, ffi::lua_gethook(state));
-                ffi::lua_sethook(state, None, 0, 0);
+                main = state;
                 ffi::lua_pushnil(state);
                 ffi::lua_createtable(state, SPARE_LISTS, 0);
                 ffi::lua_createtable(state, SPARE_LISTS, 0);
@@ -158,11 +164,11 @@ impl Engine {
         };
         Ok(Self {
             main,
-            hook,
             is_own,
+            is_spent: false,
             level,
             enter,
-            problem: lua.create_registry_value(false)?,
+            result: lua.create_registry_value(false)?,
             snapshot_of,
             has_coroutine: false,
             names,
@@ -174,26 +180,71 @@ impl Engine {
         })
     }
 
-    /// Compiles a source text; the error is Lua's message.
-    pub(super) fn compile(&mut self, source: ScriptSource<'_>) -> Result<(), String> {
-        let compiled = self.code.compile(&self.lua, source);
-        compiled.map(drop).map_err(|error| match error {
-            mlua::Error::SyntaxError { message, .. } => message,
-            error => error.to_string(),
-        })
+    /// Checks that a source text compiles.
+    pub(super) fn compile(&mut self, source: ScriptSource<'_>) -> mlua::Result<()> {
+        let limit = match self.is_own && self.level < Level::V7 {
+            true => MAX_CHECKED_BYTES,
+            false => self.limit(),
+        };
+        self.code_of(source, limit).map(drop)
+    }
+
+    /// The memory that the state may use until it has settled.
+    fn limit(&self) -> usize {
+        match self.is_own {
+            true => MAX_BYTES,
+            false => self.used_bytes + QUICK_BYTES,
+        }
+    }
+
+    /// Runs `f`, which calls Lua in protected mode only, under a memory limit.
+    fn limited<R>(&mut self, limit: usize, f: impl FnOnce() -> R) -> mlua::Result<R> {
+        // SAFETY: the state lives as long as `self`.
+        let (result, is_exhausted) = unsafe {
+            let left_bytes = limit as isize - hook::used_bytes(self.main) as isize;
+            memory::limited(self.main, left_bytes, f)
+        };
+        self.is_spent |= is_exhausted;
+        match is_exhausted {
+            true => Err(bounds::no_memory()),
+            false => Ok(result),
+        }
+    }
+
+    /// Returns the place of the compiled text in the registry. It must be given its globals before
+    /// it runs. The collector is not running yet.
+    fn code_of(&mut self, source: ScriptSource<'_>, limit: usize) -> mlua::Result<c_int> {
+        if let Some(code) = self.code.get(source) {
+            return Ok(code);
+        }
+        let name = match source.kind {
+            SourceKind::Script => SCRIPT_NAME,
+            SourceKind::Library => LIBRARY_NAME,
+        };
+        let (main, result, text) = (self.main, self.result.id(), source.body);
+        // SAFETY: as in `call`; the parser is protected. Bytecode is refused, since Lua trusts it.
+        let status = self.limited(limit, || unsafe {
+            let (bytes, mode) = (text.as_ptr().cast(), c"t".as_ptr());
+            let status = ffi::luaL_loadbufferx(main, bytes, text.len(), name.as_ptr(), mode);
+            ffi::lua_rawseti_(main, ffi::LUA_REGISTRYINDEX, result);
+            status
+        })?;
+        if status != 0 {
+            let message: mlua::String = self.lua.registry_value(&self.result)?;
+            return Err(mlua::Error::SyntaxError {
+                message: message.to_string_lossy(),
+                incomplete_input: false,
+            });
+        }
+        let compiled: Function = self.lua.registry_value(&self.result)?;
+        let chunk = self.lua.create_registry_value(compiled)?;
+        Ok(self.code.keep(source, chunk))
     }
 
     /// Runs a job and writes what it returns, if it is asked for a reply. The script must have been
     /// entered.
     pub(super) fn run(&mut self, job: &Job<'_>, out: Option<&mut Encoder<'_>>) -> Finish {
-        let limit = match self.is_own {
-            true => MAX_BYTES,
-            false => self.used_bytes + QUICK_BYTES,
-        };
-        // Cannot fail: the state uses mlua's allocator.
-        let _ = self.lua.set_memory_limit(limit);
         let finish = self.attempt(job, out);
-        let _ = self.lua.set_memory_limit(0);
         let (has_ended, is_out_of_memory) = current::with(|running| {
             self.has_names = running.has_names;
             (running.ended.is_some(), running.is_out_of_memory)
@@ -208,11 +259,11 @@ impl Engine {
     fn attempt(&mut self, job: &Job<'_>, out: Option<&mut Encoder<'_>>) -> mlua::Result<Finish> {
         match *job {
             Job::Script(source, _) => {
-                let code = self.code.compile(&self.lua, source)?;
+                let code = self.code_of(source, self.limit())?;
                 self.call(job, code, out)
             }
             Job::Load(source) => {
-                let code = self.code.compile(&self.lua, source)?;
+                let code = self.code_of(source, self.limit())?;
                 current::with(|running| running.is_loading = true);
                 let finish = self.call(job, code, None);
                 current::with(|running| running.is_loading = false);
@@ -262,33 +313,40 @@ impl Engine {
         let mut invocation = Invocation {
             job,
             code,
-            hook: self.hook,
+            hook: match self.is_own {
+                true => hook::count_and_collect,
+                false => hook::count,
+            },
             has_coroutine: self.has_coroutine,
             out,
             written: Ok(()),
         };
+        let (main, enter, result) = (self.main, self.enter.id(), self.result.id());
         // SAFETY: the main thread is idle, so its stack has room. Only the protected call allocates:
         // the place for the error exists, and no error is nil (see `explain` in the prelude).
-        let has_returned = unsafe {
-            ffi::lua_rawgeti_(self.main, ffi::LUA_REGISTRYINDEX, self.enter.id());
-            ffi::lua_pushlightuserdata(self.main, (&raw mut invocation).cast());
-            let has_returned = ffi::lua_pcall(self.main, 1, 0, 0) == 0;
+        let has_returned = self.limited(self.limit(), || unsafe {
+            ffi::lua_rawgeti_(main, ffi::LUA_REGISTRYINDEX, enter);
+            ffi::lua_pushlightuserdata(main, (&raw mut invocation).cast());
+            let has_returned = ffi::lua_pcall(main, 1, 0, 0) == 0;
             if !has_returned {
-                ffi::lua_rawseti_(self.main, ffi::LUA_REGISTRYINDEX, self.problem.id());
+                ffi::lua_rawseti_(main, ffi::LUA_REGISTRYINDEX, result);
             }
             has_returned
-        };
+        })?;
         let (steps, has_ended) = current::with(|running| (running.steps, running.ended.is_some()));
         self.has_coroutine = has_returned && steps < SHALLOW_STEPS;
         match has_returned {
             _ if has_ended => Ok(Finish::Ended),
             true => invocation.written.map(|()| Finish::Returned),
-            false => raised(&self.lua.registry_value(&self.problem)?),
+            false => raised(&self.lua.registry_value(&self.result)?),
         }
     }
 
     /// Gets ready for the next script; false if that needs a new state.
     pub(super) fn settle(&mut self) -> bool {
+        if self.is_spent {
+            return false;
+        }
         if std::mem::take(&mut self.has_names)
             && (self.names.clear().is_err() || self.names.raw_set(0, 0).is_err())
         {
@@ -326,7 +384,7 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
         // This begins a new portion.
         ffi::lua_sethook(
             coroutine,
-            invocation.hook,
+            Some(invocation.hook),
             ffi::LUA_MASKCOUNT,
             PORTION_STEPS as c_int,
         );
@@ -344,6 +402,8 @@ unsafe extern "C-unwind" fn enter(state: *mut lua_State) -> c_int {
         }
         ffi::lua_xmove(coroutine, state, 2);
         if let Some(out) = &mut invocation.out {
+            // A weak table must not lose pairs after they were counted.
+            ffi::lua_gc(state, ffi::LUA_GCSTOP, 0);
             let wants = current::with(|running| running.protocol);
             invocation.written = write_reply(state, wants, out);
         }
@@ -392,41 +452,6 @@ unsafe fn push_body(state: *mut lua_State, job: &Job<'_>, code: c_int) {
             }
         }
     }
-}
-
-/// Counts instructions by portions, and ends the script when it is to end.
-fn count_steps(lua: &Lua, is_own: bool) -> mlua::Result<()> {
-    let triggers = HookTriggers::new().every_nth_instruction(PORTION_STEPS);
-    lua.set_global_hook(triggers, move |lua, debug| {
-        if is_own && lua.used_memory() > COLLECT_FROM_BYTES {
-            lua.gc_restart();
-        }
-        let goes_on = current::with(|running| {
-            let goes_on = running.charge(PORTION_STEPS.into());
-            if goes_on && running.is_doomed {
-                running.ended = Some(Ended::Killed(place_of(debug)));
-            }
-            running.ended.is_none()
-        });
-        if goes_on {
-            Ok(VmState::Continue)
-        } else {
-            Err(ended())
-        }
-    })
-}
-
-/// The script's source location, if it is in user code.
-fn place_of(debug: &Debug<'_>) -> Option<(String, i64)> {
-    let line = i64::try_from(debug.current_line()?).ok()?;
-    known_place(&debug.source().source?, line)
-}
-
-/// A source location, if it is in user code.
-pub(super) fn known_place(source: &str, line: i64) -> Option<(String, i64)> {
-    [SCRIPT_NAME, LIBRARY_NAME]
-        .contains(&source)
-        .then(|| (source.to_owned(), line))
 }
 
 /// The error raised in an aborted script.

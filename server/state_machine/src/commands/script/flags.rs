@@ -12,14 +12,18 @@ pub(super) const NO_WRITES: u32 = 1;
 pub(super) const ALLOW_OOM: u32 = 2;
 
 /// All flags, in the order of their bits. Only the first two have an effect: there are no stale
-/// replicas, and keys of several groups are refused anyway.
-pub(super) const NAMES: [&str; 5] = [
+/// replicas, and keys of several groups are refused anyway. The last one lets Upstash run other
+/// commands beside a script, which a client cannot tell from running them before or after it.
+pub(super) const NAMES: [&str; 6] = [
     "no-writes",
     "allow-oom",
     "allow-stale",
     "no-cluster",
     "allow-cross-slot-keys",
+    "allow-key-locking",
 ];
+/// Number of flags that are known below [`Level::V7`].
+const NAMES_BEFORE_V7: usize = 5;
 
 /// Checks whether a script or function with these flags may run while memory is short. Without
 /// flags, its commands are checked instead.
@@ -36,10 +40,10 @@ pub(super) fn check_memory(flags: Option<u32>, is_short: bool) -> Result<(), Com
     }
 }
 
-/// The bit of a flag.
-pub(super) fn bit_of(name: &[u8]) -> Option<u32> {
+/// The bit of a flag, if this level knows it.
+pub(super) fn bit_of(name: &[u8], level: Level) -> Option<u32> {
     let at = NAMES.iter().position(|known| known.as_bytes() == name)?;
-    Some(1 << at)
+    (at < NAMES_BEFORE_V7 || level >= Level::V7).then_some(1 << at)
 }
 
 /// A text split into shebang and body. The body keeps the line break, so that line numbers stay
@@ -83,7 +87,7 @@ pub(super) fn of_script(text: &[u8], level: Level) -> Result<(&[u8], Option<u32>
             continue;
         }
         for name in names.split(|byte| *byte == b',') {
-            flags |= bit_of(name).ok_or_else(|| {
+            flags |= bit_of(name, level).ok_or_else(|| {
                 let text = format!("ERR Unexpected flag in script shebang: {}", lossy(name));
                 CommandError::composed(text)
             })?;

@@ -2,19 +2,26 @@
 //!
 //! Settings such as `encode_max_depth` last for one script, so that no script depends on earlier
 //! ones.
+//!
+//! An empty table is encoded as an object. Since [`Level::V7`], a table whose metatable has
+//! [`ARRAY_MARK`] is an array, and `decode_array_with_array_mt` makes `decode` mark its arrays.
 
 mod decode;
 mod encode;
 mod scan;
 
 use bailiwick_replication::Level;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Function, Lua, MultiValue, Table, Value};
 
 use super::value::{Arguments, Fail, Returns, bad_argument, function, one, type_name};
 use super::{bounds, current};
 
 /// Maximum nesting depth regardless of settings, since each level uses the thread's stack.
 const MAX_DEPTH: i32 = 1000;
+
+/// The field of a metatable that marks arrays. In the registry, it names the metatable of decoded
+/// arrays.
+const ARRAY_MARK: &str = "__is_cjson_array";
 
 /// Settings that a script can change.
 #[derive(Clone, Copy, Debug)]
@@ -32,6 +39,8 @@ pub(super) struct Config {
     encode_invalid: Invalid,
     decode_invalid: bool,
     keeps_buffer: bool,
+    /// Decoded arrays get a metatable, so that they are encoded as arrays even if empty.
+    marks_arrays: bool,
 }
 
 /// Treatment of numbers that JSON cannot represent.
@@ -54,6 +63,7 @@ impl Default for Config {
             encode_invalid: Invalid::Refused,
             decode_invalid: true,
             keeps_buffer: true,
+            marks_arrays: false,
         }
     }
 }
@@ -98,17 +108,63 @@ const FUNCTIONS: &[(&str, JsonFunction)] = &[
         limit(lua, arguments, which, range, |config| &mut config.precision)
     }),
     ("encode_invalid_numbers", encode_invalid),
-    ("decode_invalid_numbers", decode_invalid),
-    ("encode_keep_buffer", keep_buffer),
+    ("decode_invalid_numbers", |lua, arguments, which| {
+        switch(lua, arguments, which, "decode_invalid_numbers", |config| {
+            &mut config.decode_invalid
+        })
+    }),
+    // There is no buffer to keep; the setting is remembered.
+    ("encode_keep_buffer", |lua, arguments, which| {
+        switch(lua, arguments, which, "encode_keep_buffer", |config| {
+            &mut config.keeps_buffer
+        })
+    }),
 ];
+
+const FUNCTIONS_SINCE_V7: &[(&str, JsonFunction)] =
+    &[("decode_array_with_array_mt", |lua, arguments, which| {
+        let name = "decode_array_with_array_mt";
+        switch(lua, arguments, which, name, |config| {
+            &mut config.marks_arrays
+        })
+    })];
 
 /// `cjson`.
 pub(super) fn library(lua: &Lua, level: Level) -> mlua::Result<Table> {
-    let table = module(lua, 0)?;
+    let table = module(lua, 0, level)?;
     if level >= Level::V6 {
         table.raw_set("new", function(lua, |lua, _| new(lua))?)?;
     }
     Ok(table)
+}
+
+/// Adds the function with which the prelude makes the metatable of decoded arrays. Its argument
+/// returns the read-only stand-in of a table.
+pub(super) fn add_base(lua: &Lua, base: &Table) -> mlua::Result<()> {
+    let mark_arrays = lua.create_function(|lua, protect: Function| {
+        let metatable: Table = protect.call(lua.create_table_from([(ARRAY_MARK, true)])?)?;
+        lua.set_named_registry_value(ARRAY_MARK, metatable)
+    })?;
+    base.raw_set("mark_arrays", mark_arrays)
+}
+
+/// The metatable of decoded arrays, if this level has it.
+fn array_metatable(lua: &Lua) -> mlua::Result<Option<Table>> {
+    lua.named_registry_value(ARRAY_MARK)
+}
+
+/// Whether the metatable of a table says that it is an array.
+fn is_marked_array(lua: &Lua, table: &Table) -> mlua::Result<bool> {
+    match table.metatable() {
+        Some(metatable) if level() >= Level::V7 => {
+            Ok(metatable.raw_get(ARRAY_MARK)? || Some(metatable) == array_metatable(lua)?)
+        }
+        _ => Ok(false),
+    }
+}
+
+fn level() -> Level {
+    current::with(|running| running.level)
 }
 
 /// Creates another instance of the library, with default settings.
@@ -118,14 +174,15 @@ fn new(lua: &Lua) -> Returns {
         running.json.len().max(1)
     });
     with_config(which, |_| ());
-    let table = module(lua, which)?;
+    let table = module(lua, which, level())?;
     table.raw_set("new", function(lua, |lua, _| new(lua))?)?;
     one(lua, table)
 }
 
-fn module(lua: &Lua, which: usize) -> mlua::Result<Table> {
+fn module(lua: &Lua, which: usize, level: Level) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    for (name, run) in FUNCTIONS {
+    let added = FUNCTIONS_SINCE_V7.iter().filter(|_| level >= Level::V7);
+    for (name, run) in FUNCTIONS.iter().chain(added) {
         let run = function(lua, move |lua, arguments| run(lua, arguments, which))?;
         table.raw_set(*name, run)?;
     }
@@ -140,7 +197,7 @@ fn encode(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
         return Err(bad_argument(0, "encode", "expected 1 argument"));
     };
     let config = with_config(which, |config| *config);
-    let text = encode::encode(value, &config)?;
+    let text = encode::encode(lua, value, &config)?;
     one(lua, lua.create_string(&text)?)
 }
 
@@ -168,7 +225,8 @@ fn integer(
     }
     let number = arguments.number(lua, at, name)?;
     let (start, end) = (*range.start(), *range.end());
-    if number < f64::from(start) || number > f64::from(end) {
+    let is_no_number = number.is_nan() && level() >= Level::V7;
+    if is_no_number || number < f64::from(start) || number > f64::from(end) {
         let what = format!("expected integer between {start} and {end}");
         return Err(bad_argument(at, name, &what));
     }
@@ -265,23 +323,20 @@ fn encode_invalid(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
     }
 }
 
-fn decode_invalid(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
+/// Sets a setting that is on or off, and returns it.
+fn switch(
+    lua: &Lua,
+    arguments: &Arguments,
+    which: usize,
+    name: &str,
+    setting: fn(&mut Config) -> &mut bool,
+) -> Returns {
     too_many(arguments, 1)?;
-    let given = boolean(arguments, 0, "decode_invalid_numbers")?;
-    let kept = with_config(which, |config| {
-        config.decode_invalid = given.unwrap_or(config.decode_invalid);
-        config.decode_invalid
+    let given = boolean(arguments, 0, name)?;
+    let value = with_config(which, |config| {
+        let setting = setting(config);
+        *setting = given.unwrap_or(*setting);
+        *setting
     });
-    one(lua, kept)
-}
-
-/// There is no buffer to keep; the setting is remembered.
-fn keep_buffer(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
-    too_many(arguments, 1)?;
-    let given = boolean(arguments, 0, "encode_keep_buffer")?;
-    let kept = with_config(which, |config| {
-        config.keeps_buffer = given.unwrap_or(config.keeps_buffer);
-        config.keeps_buffer
-    });
-    one(lua, kept)
+    one(lua, value)
 }

@@ -136,10 +136,10 @@ fn read_named(named: &Table) -> Result<FunctionDeclaration, String> {
 }
 
 fn read_flags(given: &Table) -> Result<u32, String> {
-    let mut flags = 0;
+    let (mut flags, level) = (0, current::with(|running| running.level));
     for name in given.sequence_values::<Value>() {
         let bit = match name {
-            Ok(Value::String(name)) => flags::bit_of(&name.as_bytes()),
+            Ok(Value::String(name)) => flags::bit_of(&name.as_bytes(), level),
             _ => None,
         };
         flags |= bit.ok_or("ERR unknown flag given")?;

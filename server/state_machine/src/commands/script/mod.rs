@@ -14,8 +14,9 @@
 //! * `run`: a run with its undo. `current`: the script that runs. `observe_scripts`: observers.
 //!   `engine`: Lua. `prelude.lua`: the globals. `raw`, `stock`, `hidden`: functions that stand in
 //!   for Lua's own. `counted`: those whose work is counted, of which `matching` has the functions
-//!   with patterns; `patterns`, `repeats`, `classes` match, `sorting` sorts. `bounds`: what Lua
-//!   does not bound.
+//!   with patterns; `patterns`, `repeats`, `classes` match, `sorting` sorts.
+//! * `hook`: counts instructions, and ends a script. `memory`: the limit on Lua's memory. `bounds`:
+//!   limits on what is not Lua's.
 //! * `compiled`, `texts`: what a thread keeps of scripts. `finish`: how a run ends.
 //! * `call`, `node_calls`, `api`, `convert`, `listing`, `library`: what `redis` offers.
 //! * `json`, `pack`, `bits`, `structs`: the libraries `cjson`, `cmsgpack`, `bit` and `struct`.
@@ -50,11 +51,13 @@ mod finish;
 mod flags;
 pub(super) mod functions;
 mod hidden;
+mod hook;
 mod json;
 mod library;
 pub(super) mod limited;
 mod listing;
 mod matching;
+mod memory;
 mod node_calls;
 mod observe_scripts;
 mod pack;

@@ -271,6 +271,7 @@ impl<'t> Unpacker<'_, 't> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Value, Fail> {
+        bounds::check_memory()?;
         let [head] = self.array()?;
         Ok(match head {
             0x00..=0x7f => Value::Number(head.into()),

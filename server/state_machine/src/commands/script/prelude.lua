@@ -208,7 +208,7 @@ local function snapshot_of(callback)
   return snapshot
 end
 
--- Functions that only scripts of the current level see.
+-- Functions that scripts see since level 6.
 if base.environments then
   local newproxy, metatable_of = newproxy, getmetatable
   globals.getfenv, globals.setfenv = base.environments(environment)
@@ -238,6 +238,12 @@ if base.environments then
   end
   calling.getfenv, calling.setfenv = base.environments(calling_environment)
   calling.getmetatable, calling.newproxy = globals.getmetatable, globals.newproxy
+end
+
+-- Since level 7: Valkey's name for `redis`, and the metatable of arrays that `cjson` decodes.
+if base.has_server then
+  globals.server, calling.server, loading.server = globals.redis, calling.redis, loading.redis
+  base.mark_arrays(protect)
 end
 
 return snapshot_of, globals, 'KEYS', 'ARGV', environment, explained, new_coroutine, prepare_library, bind

@@ -6,9 +6,9 @@
 //! here directly.
 //!
 //! The `unsafe` of scripts is in this file, in `stock.rs`, `matching.rs`, `counted.rs`, `hidden.rs`
-//! and `convert.rs`; besides, `call.rs` and `engine.rs` have the functions through which Lua and we
-//! call each other, `current.rs` a pointer. **Rule**: a function here owns nothing that has to be
-//! dropped, since Lua leaves it by a long jump when it raises an error.
+//! and `convert.rs`; besides, `call.rs`, `engine.rs`, `hook.rs` and `memory.rs` have the functions
+//! through which Lua and we call each other, `current.rs` a pointer. **Rule**: a function here owns
+//! nothing that has to be dropped, since Lua leaves it by a long jump when it raises an error.
 //!
 //! Purpose of the replacements of built-in functions:
 //! * `pcall` and `xpcall` do not catch errors that abort a script: our own errors, which are
@@ -27,7 +27,8 @@ use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
 use super::bounds::MAX_VALUES;
-use super::current;
+use super::hook::{leave, leave_if_over};
+use super::{current, memory};
 
 const OUT_OF_MEMORY: &[u8] = b"not enough memory";
 
@@ -83,6 +84,10 @@ unsafe extern "C-unwind" fn guard(state: *mut lua_State) -> c_int {
         ffi::lua_pushvalue(state, ffi::lua_upvalueindex(1));
         ffi::lua_insert(state, 1);
         ffi::lua_call(state, arguments, ffi::LUA_MULTRET);
+        memory::lend(false);
+        if memory::is_exhausted() {
+            leave(state);
+        }
         if ffi::lua_toboolean(state, 1) != 0 {
             return ffi::lua_gettop(state) - 1;
         }
@@ -97,13 +102,17 @@ unsafe extern "C-unwind" fn guard(state: *mut lua_State) -> c_int {
 }
 
 unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
-    // SAFETY: as Lua's own.
+    // SAFETY: the status gets its place before the call, whose results may fill the stack.
     unsafe {
         ffi::luaL_checkany(state, 1);
-        let arguments = ffi::lua_gettop(state) - 1;
-        let status = ffi::lua_pcall(state, arguments, ffi::LUA_MULTRET, 0);
+        ffi::lua_pushboolean(state, 1);
+        ffi::lua_insert(state, 1);
+        let status = ffi::lua_pcall(state, ffi::lua_gettop(state) - 2, ffi::LUA_MULTRET, 0);
+        if status == 0 {
+            return ffi::lua_gettop(state);
+        }
         let_pass(state, status);
-        if status != 0 && ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
+        if ffi::lua_type(state, -1) == ffi::LUA_TTABLE {
             // Errors of commands are tables, but a script that catches one gets its text.
             ffi::lua_pushstring(state, c"err".as_ptr());
             ffi::lua_rawget(state, -2);
@@ -112,23 +121,27 @@ unsafe extern "C-unwind" fn pcall(state: *mut lua_State) -> c_int {
                 _ => ffi::lua_pop(state, 1),
             }
         }
-        ffi::lua_pushboolean(state, c_int::from(status == 0));
-        ffi::lua_insert(state, 1);
-        ffi::lua_gettop(state)
+        ffi::lua_pushboolean(state, 0);
+        ffi::lua_replace(state, 1);
+        2
     }
 }
 
 unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
-    // SAFETY: as Lua's own.
+    // SAFETY: as `pcall`. The stack is the handler, the status, and the function or its results.
     unsafe {
         ffi::luaL_checkany(state, 2);
         ffi::lua_settop(state, 2);
         ffi::lua_insert(state, 1);
+        ffi::lua_pushboolean(state, 1);
+        ffi::lua_insert(state, 2);
         let status = ffi::lua_pcall(state, 0, ffi::LUA_MULTRET, 1);
-        let_pass(state, status);
-        ffi::lua_pushboolean(state, c_int::from(status == 0));
-        ffi::lua_replace(state, 1);
-        ffi::lua_gettop(state)
+        if status != 0 {
+            let_pass(state, status);
+            ffi::lua_pushboolean(state, 0);
+            ffi::lua_replace(state, 2);
+        }
+        ffi::lua_gettop(state) - 1
     }
 }
 
@@ -136,15 +149,12 @@ unsafe extern "C-unwind" fn xpcall(state: *mut lua_State) -> c_int {
 unsafe fn let_pass(state: *mut lua_State, status: c_int) {
     // SAFETY: the caller has just called something that failed, so its error is on the stack.
     unsafe {
-        if status == 0 {
-            return;
-        }
-        let is_ours = is_ours(state);
-        let is_memory = status == ffi::LUA_ERRMEM || is_out_of_memory(state);
-        if is_memory {
+        leave_if_over(state);
+        if status == ffi::LUA_ERRMEM || is_out_of_memory(state) {
             note_memory();
+            leave(state);
         }
-        if is_ours || is_memory {
+        if is_ours(state) {
             ffi::lua_error(state);
         }
     }
@@ -176,11 +186,8 @@ pub(super) fn note_memory() {
 /// Reports an out-of-memory error that Lua has returned instead of raising it.
 unsafe extern "C-unwind" fn out_of_memory(state: *mut lua_State) -> c_int {
     note_memory();
-    // SAFETY: a text is pushed, and raised without a place in front of it.
-    unsafe {
-        ffi::lua_pushlstring(state, OUT_OF_MEMORY.as_ptr().cast(), OUT_OF_MEMORY.len());
-        ffi::lua_error(state)
-    }
+    // SAFETY: Lua has called this.
+    unsafe { leave(state) }
 }
 
 /// Whether a value is the error of a coroutine that ran out of memory.

@@ -15,8 +15,9 @@ use bailiwick_replication::Level;
 use super::api::hex;
 use super::compiled::{Digest, ScriptSource};
 use super::current::{self, Access, Ended, MAX_STEPS, Running};
-use super::engine::{Engine, Job, PORTION_STEPS};
+use super::engine::{Engine, Job};
 use super::finish::{Finish, RaisedError};
+use super::hook::PORTION_STEPS;
 use super::observe_scripts::LOOK_STEPS;
 use super::random::Lrand;
 use super::store::FunctionInfo;
@@ -27,15 +28,16 @@ use crate::commands::{Calls, CommandError, Outcome};
 const NO_MEMORY: &str =
     "ERR not enough memory: the script was ended, and nothing that it did stays";
 
+/// An idle Lua state for each level, since the globals differ.
+type Engines = [Option<Box<Engine>>; 3];
+
 thread_local! {
-    /// This thread's idle Lua states: one for logged scripts of the released level, one for all
-    /// others.
-    static ENGINES: RefCell<[Option<Box<Engine>>; 2]> = const { RefCell::new([None, None]) };
+    static ENGINES: RefCell<Engines> = const { RefCell::new([None, None, None]) };
 }
 
 /// Index of the state for a level.
 fn place_of(level: Level) -> usize {
-    usize::from(level >= Level::V6)
+    usize::from(level >= Level::V6) + usize::from(level >= Level::V7)
 }
 
 /// The outcome of an attempt.
@@ -83,15 +85,21 @@ impl fmt::Display for Name<'_> {
 pub(super) fn compile(source: ScriptSource<'_>, level: Level) -> Result<(), String> {
     let is_kept = ENGINES.with_borrow(|engines| {
         let engine = engines[place_of(level)].as_ref();
-        engine.is_some_and(|engine| engine.code.has(source))
+        engine.is_some_and(|engine| engine.code.get(source).is_some())
     });
     if is_kept {
         return Ok(());
     }
-    let mut engine = engine(false, level)?;
-    let compiled = engine.compile(source);
-    put_back(engine);
-    compiled
+    let mut kept = engine(false, level)?;
+    let mut compiled = kept.compile(source);
+    put_back(kept);
+    if matches!(compiled, Err(mlua::Error::MemoryError(_))) {
+        compiled = engine(true, level)?.compile(source);
+    }
+    compiled.map_err(|error| match error {
+        mlua::Error::SyntaxError { message, .. } | mlua::Error::MemoryError(message) => message,
+        error => error.to_string(),
+    })
 }
 
 /// Runs a script or a function and writes what it returns.
@@ -344,6 +352,7 @@ impl<'a, 'b> Running<'a, 'b> {
             published_bytes: 0,
             ended: None,
             is_out_of_memory: false,
+            is_collecting: false,
             is_at_home: terms.is_none_or(|terms| terms.is_at_home),
             given: answers::given(),
             told_us: None,
@@ -360,7 +369,7 @@ impl<'a, 'b> Running<'a, 'b> {
 }
 
 fn engine(is_own: bool, level: Level) -> Result<Box<Engine>, String> {
-    let take = |engines: &mut [Option<Box<Engine>>; 2]| engines[place_of(level)].take();
+    let take = |engines: &mut Engines| engines[place_of(level)].take();
     let kept = match is_own {
         true => None,
         false => ENGINES.with_borrow_mut(take),

@@ -8,7 +8,10 @@
 //! * `insert` refuses read-only tables.
 //! * `rep` does not repeat the empty string, which takes time but never hits the memory limit.
 //! * `foreach` refuses tables that have no order which replicas agree on, as `pairs` does.
-//! * `resume` and `wrap` do not catch errors that abort a script, and count.
+//! * `resume` and `wrap` do not catch errors that abort a script, and count. They make room for their
+//!   arguments themselves: if Lua finds no memory for that, it exits the process.
+//! * `unpack` counts its range in 64 bits. Lua's own check relies on a signed overflow, so C
+//!   compilers remove it.
 //! * Functions of `math` that the system's library computes in ways of its own on each processor
 //!   are computed by `libm` instead, which gives the same bits everywhere.
 //!
@@ -21,10 +24,9 @@ use std::ffi::c_int;
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
-use super::raw::{
-    check_order, is_ours, look_through, note_memory, raise, refuse_stand_in, text_at,
-};
-use super::{counted, current, matching, sorting};
+use super::hook::leave_if_over;
+use super::raw::{check_order, is_ours, look_through, raise, refuse_stand_in, text_at};
+use super::{counted, current, matching, memory, sorting};
 
 /// Maximum number of `*`, `+`, `-` and `?` in a pattern.
 const MAX_QUANTIFIERS: usize = 1000;
@@ -64,7 +66,7 @@ const STRING: &[Named] = &[
     ("lower", counted::remade),
     ("upper", counted::remade),
     ("sub", counted::sub),
-    ("byte", counted::listed),
+    ("byte", counted::byte),
     ("char", counted::char),
     ("format", counted::format),
 ];
@@ -78,7 +80,7 @@ const TABLE: &[Named] = &[
 const GLOBALS: &[Named] = &[
     ("loadstring", counted::loadstring),
     ("tonumber", counted::tonumber),
-    ("unpack", counted::listed),
+    ("unpack", unpack),
 ];
 
 /// Puts functions into a table that have those of the same names in `stock` as their upvalue.
@@ -180,6 +182,31 @@ unsafe extern "C-unwind" fn rep(state: *mut lua_State) -> c_int {
     }
 }
 
+unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
+    // SAFETY: room is made for the values.
+    unsafe {
+        ffi::luaL_checktype(state, 1, ffi::LUA_TTABLE);
+        // Lua truncates them to 32 bits.
+        let first = ffi::luaL_optinteger(state, 2, 1) as i32;
+        let last = match ffi::lua_type(state, 3) {
+            ffi::LUA_TNONE | ffi::LUA_TNIL => ffi::lua_objlen(state, 1) as i32,
+            _ => ffi::luaL_checkinteger(state, 3) as i32,
+        };
+        if first > last {
+            return 0;
+        }
+        let len = c_int::try_from(i64::from(last) - i64::from(first) + 1).unwrap_or(c_int::MAX);
+        if ffi::lua_checkstack(state, len) == 0 {
+            return raise(state, c"too many results to unpack");
+        }
+        for index in first..=last {
+            ffi::lua_rawgeti_(state, 1, index);
+        }
+        counted::count_many(state, len as usize, 1);
+        len
+    }
+}
+
 /// Refuses argument 2 if it is a pattern that would take too much of the thread's stack.
 unsafe fn check_pattern(state: *mut lua_State) {
     // SAFETY: the text is used while it is on the stack.
@@ -252,10 +279,11 @@ unsafe extern "C-unwind" fn resume(state: *mut lua_State) -> c_int {
     // SAFETY: what is replaced leaves its results on top of the stack, two of them for an error.
     unsafe {
         count_coroutine(state);
+        make_room(state);
         let results = pass_on(state, 1);
         let fine = ffi::lua_toboolean(state, -results) != 0;
         if !fine {
-            let_pass(state, ffi::lua_tothread(state, 1));
+            let_pass(state);
         }
         results
     }
@@ -281,11 +309,12 @@ unsafe extern "C-unwind" fn wrapped(state: *mut lua_State) -> c_int {
         ffi::luaL_checkstack(state, 2, c"too many arguments".as_ptr());
         ffi::lua_pushvalue(state, coroutine);
         ffi::lua_insert(state, 1);
+        make_room(state);
         let results = pass_on(state, 2);
         if ffi::lua_toboolean(state, -results) != 0 {
             return results - 1;
         }
-        let_pass(state, ffi::lua_tothread(state, coroutine));
+        let_pass(state);
         if ffi::lua_type(state, -1) == ffi::LUA_TSTRING {
             ffi::luaL_where(state, 1);
             ffi::lua_insert(state, -2);
@@ -295,27 +324,36 @@ unsafe extern "C-unwind" fn wrapped(state: *mut lua_State) -> c_int {
     }
 }
 
-/// Raises the error on top of the stack, of a coroutine that has failed, if no script may catch it.
-unsafe fn let_pass(state: *mut lua_State, coroutine: *mut lua_State) {
-    // SAFETY: a coroutine that was resumed is on the stack or an upvalue, so it lives.
+/// Grows the stack of the coroutine that is argument 1, so that the other arguments fit.
+unsafe fn make_room(state: *mut lua_State) {
+    // SAFETY: growing raises no error while memory is lent. Too many values are left to Lua.
     unsafe {
-        let is_ours = is_ours(state);
-        let is_memory = ffi::lua_status(coroutine) == ffi::LUA_ERRMEM;
-        if is_memory {
-            note_memory();
+        let coroutine = ffi::lua_tothread(state, 1);
+        if !coroutine.is_null() {
+            memory::lend(true);
+            ffi::lua_checkstack(coroutine, ffi::lua_gettop(state) - 1);
+            memory::lend(false);
+            leave_if_over(state);
         }
-        if is_ours || is_memory {
+    }
+}
+
+/// Raises the error on top of the stack, of a coroutine that has failed, if no script may catch it.
+unsafe fn let_pass(state: *mut lua_State) {
+    // SAFETY: the caller is a function of Lua's, and there is an error.
+    unsafe {
+        leave_if_over(state);
+        if is_ours(state) {
             ffi::lua_error(state);
         }
     }
 }
 
-/// Charges for a coroutine. A script over its limit is aborted by the error, or soon after it.
+/// Charges for a coroutine, and leaves a script that is over its limit.
 unsafe fn count_coroutine(state: *mut lua_State) {
-    if !current::with(|running| running.charge(COROUTINE_STEPS)) {
-        // SAFETY: `raise` only pushes.
-        unsafe { raise(state, c"the script is ended") };
-    }
+    current::with(|running| running.charge(COROUTINE_STEPS));
+    // SAFETY: the caller is a function of Lua's.
+    unsafe { leave_if_over(state) };
 }
 
 /// A function of `math` of one argument, or two.

@@ -2,6 +2,8 @@
 //! the differential tests compare with Redis.
 
 mod bounds;
+mod crashes;
+mod dialects;
 mod fuzz;
 mod matching;
 mod observe_scripts;

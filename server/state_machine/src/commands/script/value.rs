@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use mlua::{Function, IntoLua, Lua, MultiValue, Table, Value};
 
+use super::memory;
 use super::raw::{guarded, note_memory};
 
 /// The error of a Rust function.
@@ -36,32 +37,36 @@ impl From<String> for Fail {
 
 pub(super) type Returns = Result<MultiValue, Fail>;
 
-/// Wraps a Rust function for scripts.
+/// Wraps a Rust function for scripts. No allocation of Lua's fails until mlua has passed on its
+/// results.
 pub(super) fn function(
     lua: &Lua,
     run: impl Fn(&Lua, &Arguments) -> Returns + 'static,
 ) -> mlua::Result<Function> {
     let inner = lua.create_function(move |lua, values: MultiValue| {
-        let mut values = match run(lua, &Arguments(values)) {
-            Ok(values) => {
-                let mut values = values;
-                values.push_front(Value::Boolean(true));
-                return Ok(values);
+        memory::lend(true);
+        results_of(lua, run(lua, &Arguments(values))).inspect_err(|error| {
+            memory::lend(false);
+            // A script's error handler may hide the error.
+            if matches!(error, mlua::Error::MemoryError(_)) {
+                note_memory();
             }
-            Err(Fail::Lua(error)) => {
-                // A script's error handler may hide the error.
-                if matches!(error, mlua::Error::MemoryError(_)) {
-                    note_memory();
-                }
-                return Err(error);
-            }
-            Err(Fail::Value(value)) => MultiValue::from_vec(vec![value]),
-            Err(Fail::Text(text)) => MultiValue::from_vec(vec![(&*text).into_lua(lua)?]),
-        };
-        values.push_front(Value::Boolean(false));
-        Ok(values)
+        })
     })?;
     guarded(lua, inner)
+}
+
+/// Puts in front of the results, or of the error, which of the two follows.
+fn results_of(lua: &Lua, returned: Returns) -> mlua::Result<MultiValue> {
+    let is_fine = returned.is_ok();
+    let mut values = match returned {
+        Ok(values) => values,
+        Err(Fail::Lua(error)) => return Err(error),
+        Err(Fail::Value(value)) => MultiValue::from_vec(vec![value]),
+        Err(Fail::Text(text)) => MultiValue::from_vec(vec![(&*text).into_lua(lua)?]),
+    };
+    values.push_front(Value::Boolean(is_fine));
+    Ok(values)
 }
 
 /// One result.

@@ -3,7 +3,8 @@
 use mlua::{Lua, Table, Value};
 
 use super::scan::{Scanner, Token, TokenKind};
-use super::{Config, MAX_DEPTH};
+use super::{Config, MAX_DEPTH, array_metatable};
+use crate::commands::script::bounds;
 use crate::commands::script::value::Fail;
 
 /// Decodes a JSON text.
@@ -20,6 +21,10 @@ pub(super) fn decode(lua: &Lua, text: &[u8], config: &Config) -> Result<Value, F
         lua,
         scanner,
         depth: 0,
+        array_metatable: match config.marks_arrays {
+            true => array_metatable(lua)?,
+            false => None,
+        },
     };
     let first = decoder.scanner.next();
     let value = decoder.value(first)?;
@@ -34,6 +39,8 @@ struct Decoder<'l, 't> {
     lua: &'l Lua,
     scanner: Scanner<'t>,
     depth: i32,
+    /// The metatable that arrays get, if any.
+    array_metatable: Option<Table>,
 }
 
 fn expected(what: &str, found: &Token) -> Fail {
@@ -45,6 +52,7 @@ fn expected(what: &str, found: &Token) -> Fail {
 
 impl Decoder<'_, '_> {
     fn value(&mut self, token: Token) -> Result<Value, Fail> {
+        bounds::check_memory()?;
         Ok(match token.kind {
             TokenKind::String(bytes) => Value::String(self.lua.create_string(&bytes)?),
             TokenKind::Number(number) => Value::Number(number),
@@ -101,6 +109,9 @@ impl Decoder<'_, '_> {
     fn array(&mut self) -> Result<Table, Fail> {
         self.descend()?;
         let table = self.lua.create_table()?;
+        if self.array_metatable.is_some() {
+            table.set_metatable(self.array_metatable.clone())?;
+        }
         let mut token = self.scanner.next();
         if token.kind == TokenKind::ArrayEnd {
             self.depth -= 1;

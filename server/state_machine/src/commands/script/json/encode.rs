@@ -1,8 +1,8 @@
 //! Values of Lua to JSON.
 
-use mlua::{Table, Value};
+use mlua::{Lua, Table, Value};
 
-use super::{Config, Invalid, MAX_DEPTH};
+use super::{Config, Invalid, MAX_DEPTH, is_marked_array};
 use crate::commands::script::bounds;
 use crate::commands::script::value::{Fail, ordered_len, type_name};
 
@@ -11,8 +11,9 @@ const BAD_KEY: &str = "table key must be a number or string";
 const PIECE_BYTES: usize = 1 << 16;
 
 /// Encodes a value as JSON.
-pub(super) fn encode(value: &Value, config: &Config) -> Result<Vec<u8>, Fail> {
+pub(super) fn encode(lua: &Lua, value: &Value, config: &Config) -> Result<Vec<u8>, Fail> {
     let mut encoder = Encoder {
+        lua,
         config,
         out: Vec::new(),
     };
@@ -21,6 +22,7 @@ pub(super) fn encode(value: &Value, config: &Config) -> Result<Vec<u8>, Fail> {
 }
 
 struct Encoder<'c> {
+    lua: &'c Lua,
     config: &'c Config,
     out: Vec<u8>,
 }
@@ -73,6 +75,9 @@ impl Encoder<'_> {
         if depth > self.config.encode_depth.min(MAX_DEPTH) {
             let text = format!("Cannot serialise, excessive nesting ({depth})");
             return Err(Fail::from(text));
+        }
+        if is_marked_array(self.lua, table)? {
+            return self.put_array(table, table.raw_len() as i64, depth);
         }
         match self.array_len(table)? {
             Some(len) if len > 0 => self.put_array(table, len, depth),
@@ -167,6 +172,10 @@ impl Encoder<'_> {
                 Invalid::Kept => self.out.extend_from_slice(b"-inf"),
             }
             return Ok(());
+        }
+        // Below level 7, a precision that is not a number is accepted as 0.
+        if self.config.precision == 0 && number != 0.0 {
+            return Err(cannot(&Value::Number(number), "precision is not a number"));
         }
         put_general(&mut self.out, number, self.config.precision as usize);
         Ok(())

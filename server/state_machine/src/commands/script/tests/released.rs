@@ -34,9 +34,6 @@ fn blocking_commands_answer_at_once() {
     }
     let script = "redis.call('rpush', 'l', 'a') return redis.call('blpop', 'l', 0)";
     assert_eq!(eval_new(script), "[\"l\" \"a\"]");
-    // An option that asks to wait is refused at any level, as in Redis.
-    let script = "return redis.call('xread', 'block', 0, 'streams', 's', '$')";
-    assert!(eval_new(script).contains("not allowed with BLOCK"));
 }
 
 #[test]
