@@ -36,6 +36,7 @@ mod greeting;
 mod http;
 pub mod latency;
 pub mod logging;
+mod memory;
 pub mod metrics;
 pub mod node;
 pub mod notifications;

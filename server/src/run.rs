@@ -13,7 +13,6 @@ mod membership;
 mod own_entry;
 
 use bailiwick_cluster::threads;
-use std::ffi::c_long;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -38,6 +37,7 @@ use crate::daemon::Daemon;
 use crate::follow::FollowError;
 use crate::follow::takeover::Takeover;
 use crate::logging::Logging;
+use crate::memory::MemoryThread;
 use crate::node::{Node, Shutdown, thresholds};
 use crate::open_files::Demand;
 use crate::pubsub::PUBSUB_SERVICE;
@@ -91,12 +91,12 @@ pub fn run(
     logging: Logging,
     mut daemon: Daemon,
 ) -> Result<(), StartError> {
-    avoid_huge_pages();
-    give_memory_back()?;
+    let memory = MemoryThread::start()?;
     let started = Arc::new(signals::Started::default());
     signals::obey(started.clone())?;
     let mut systemd = None;
     let running = Running::start_with(settings, logging, &mut |node| {
+        memory.watch(node);
         daemon.note_listening();
         systemd = SystemdReporter::start(node);
     })?;
@@ -452,37 +452,6 @@ fn host_config(
         ring: settings.ring,
         certificates,
     })
-}
-
-/// Keeps the system from backing our memory with huge pages. The first touch of each one clears two
-/// megabytes, which causes stalls of milliseconds when many segments are copied at once. Reads did
-/// not measurably gain from huge pages.
-fn avoid_huge_pages() {
-    // SAFETY: a plain system call without pointers; where it is refused, nothing changes.
-    unsafe {
-        libc::prctl(libc::PR_SET_THP_DISABLE, 1, 0, 0, 0);
-    }
-}
-
-/// Starts a thread that returns free memory to the system. Otherwise the allocator does it on
-/// whichever thread allocates when it is due, which stalls connections: for 15 ms a second after a
-/// million keys were flushed.
-fn give_memory_back() -> io::Result<()> {
-    /// The allocator's `mi_option_purge_delay`, in milliseconds; the crate has no name for it.
-    const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
-    /// A delay so long that the purge is never due by itself.
-    const NEVER_MS: c_long = 1 << 30;
-    const EVERY: Duration = Duration::from_secs(1);
-    // SAFETY: the allocator allows this at any time, from any thread.
-    unsafe { libmimalloc_sys::mi_option_set(PURGE_DELAY, NEVER_MS) };
-    thread::Builder::new().name("memory".to_owned()).spawn(|| {
-        loop {
-            thread::sleep(EVERY);
-            // SAFETY: as above.
-            unsafe { libmimalloc_sys::mi_collect(true) };
-        }
-    })?;
-    Ok(())
 }
 
 fn spawn_workers(

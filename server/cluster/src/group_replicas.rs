@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use crate::attention::{Attention, Condition};
 use crate::group::clock::boot_ns;
 use crate::group::wakeups::Wakeups;
-use crate::group::{Group, GroupHooks, LoadProgress, Observer, ProposalForwarder, Tuning};
+use crate::group::{
+    Group, GroupHooks, LoadProgress, NodeMemory, Observer, ProposalForwarder, Tuning,
+};
 use crate::trace::Tracer;
 
 /// Maximum time the node waits for its threads when it ends. All they have left to do is write what
@@ -89,6 +91,7 @@ impl GroupReplicas {
             threads: Mutex::default(),
             hooks: GroupHooks {
                 tracer: Some(tracer.clone()),
+                memory: Arc::default(),
                 observer: Some(observer.clone()),
                 wakeups: Some(wakeups.clone()),
                 on_authority: Some(on_authority),
@@ -148,6 +151,19 @@ impl GroupReplicas {
     #[must_use]
     pub fn tuning(&self) -> Tuning {
         Tuning::clone(&self.tuning.load())
+    }
+
+    /// The memory of all the node's data.
+    #[must_use]
+    pub fn memory(&self) -> &NodeMemory {
+        &self.hooks.memory
+    }
+
+    /// Decides which group is to make room, if memory is getting short.
+    pub fn rank_for_eviction(&self) {
+        let groups = self.by_id.load_full();
+        let groups = groups.values().map(Arc::as_ref);
+        self.memory().rank(groups, &self.tuning.load_full());
     }
 
     /// How to record the commands that scripts call on behalf of clients.

@@ -72,15 +72,27 @@ impl AccessClock {
         }
     }
 
-    /// Records an access.
+    /// Records an access; true if that has changed the entry's clock.
     #[inline]
-    pub fn touch(&self, entry: &Entry) {
+    pub fn touch(&self, entry: &Entry) -> bool {
         entry.set_access(match self.policy {
             AccessPolicy::Recency => self.now_s,
             AccessPolicy::Frequency { log_factor, .. } => {
                 self.pack(self.count_up(self.frequency(entry), log_factor))
             }
-        });
+        })
+    }
+
+    /// Takes over the clock that another replica has for the entry, under the same kind of policy,
+    /// unless the entry's own shows a later or more frequent use.
+    pub fn merge(&self, entry: &Entry, access: u32) {
+        let is_hotter = match self.policy {
+            AccessPolicy::Recency => access.wrapping_sub(entry.access()) <= u32::MAX / 2,
+            AccessPolicy::Frequency { .. } => self.decayed(access) >= self.frequency(entry),
+        };
+        if is_hotter {
+            entry.set_access(access);
+        }
     }
 
     /// Returns the seconds since the last access; meaningful under [`AccessPolicy::Recency`].
@@ -94,13 +106,7 @@ impl AccessClock {
     /// Returns the access count after decay; meaningful under [`AccessPolicy::Frequency`].
     #[must_use]
     pub fn frequency(&self, entry: &Entry) -> u8 {
-        let AccessPolicy::Frequency { decay_minutes, .. } = self.policy else {
-            return 0;
-        };
-        let access = entry.access();
-        let minutes = (self.now_minutes().wrapping_sub(access >> 8)) & 0xffff;
-        let periods = minutes.checked_div(decay_minutes).unwrap_or(0);
-        (access as u8).saturating_sub(periods.min(255) as u8)
+        self.decayed(entry.access())
     }
 
     /// Whether frequencies are recorded.
@@ -120,6 +126,17 @@ impl AccessClock {
         let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
+    }
+
+    fn decayed(&self, access: u32) -> u8 {
+        let AccessPolicy::Frequency { decay_minutes, .. } = self.policy else {
+            return 0;
+        };
+        let minutes = (self.now_minutes().wrapping_sub(access >> 8)) & 0xffff;
+        // Another thread or replica may be in the next minute already.
+        let minutes = if minutes == 0xffff { 0 } else { minutes };
+        let periods = minutes.checked_div(decay_minutes).unwrap_or(0);
+        (access as u8).saturating_sub(periods.min(255) as u8)
     }
 
     fn now_minutes(&self) -> u32 {
@@ -144,6 +161,33 @@ impl AccessClock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{NewValue, Stamp};
+
+    #[test]
+    fn the_clock_of_another_replica_only_makes_a_key_hotter() {
+        let frequency = AccessPolicy::Frequency {
+            log_factor: 10,
+            decay_minutes: 1,
+        };
+        for policy in [AccessPolicy::Recency, frequency] {
+            let clock = AccessClock::new(policy, 600_000, 1);
+            // The other replica's time is a little ahead, in the next minute.
+            let ahead = AccessClock::new(policy, 660_000, 1);
+            let (cold, hot) = (
+                clock.backdated(Some(50), Some(5)),
+                ahead.backdated(Some(0), Some(9)),
+            );
+            for (own, other) in [(cold, hot), (hot, cold)] {
+                let stamp = Stamp {
+                    version: 0,
+                    access: own,
+                };
+                let entry = Entry::new(b"key", NewValue::Int(1), None, stamp);
+                clock.merge(&entry, other);
+                assert_eq!(entry.access(), hot, "{policy:?}");
+            }
+        }
+    }
 
     #[test]
     fn the_first_number_is_random_even_if_seeds_are_neighbours() {

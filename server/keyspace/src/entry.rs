@@ -12,6 +12,7 @@
 
 mod address;
 mod block;
+mod defrag;
 mod edit;
 mod expiry;
 mod shape;
@@ -123,14 +124,16 @@ impl Entry {
         self.0.header().access.load(Ordering::Relaxed)
     }
 
-    /// Sets the access clock; allowed on a shared entry.
+    /// Sets the access clock, and returns whether it had another value; allowed on a shared entry.
     #[inline]
-    pub fn set_access(&self, access: u32) {
+    pub fn set_access(&self, access: u32) -> bool {
         let cell = &self.0.header().access;
         // A store would take exclusive ownership of the cache line even if nothing changes.
-        if cell.load(Ordering::Relaxed) != access {
+        let differs = cell.load(Ordering::Relaxed) != access;
+        if differs {
             cell.store(access, Ordering::Relaxed);
         }
+        differs
     }
 
     /// Returns the memory used by this entry in bytes, including its object. Constant time.

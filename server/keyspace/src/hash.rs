@@ -19,6 +19,7 @@ pub use field::HashField;
 use large::LargeHash;
 pub use view::HashRef;
 
+use super::defrag::Mover;
 use super::elements::Elements;
 use super::embedded;
 use super::layout::{Layout, Threshold};
@@ -124,6 +125,16 @@ impl Hash {
             });
             self.0 = Fields::Large(Box::new(large));
         }
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.0 {
+            Fields::Packed(packed) => mover.vec(&mut packed.bytes),
+            Fields::Expiring(packed) => mover.slice(&mut packed.bytes),
+            Fields::Large(large) => return large.tree.defragment(piece, mover),
+        }
+        false
     }
 }
 

@@ -1,5 +1,6 @@
 //! A sorted array of integers, each stored in as few bytes as the widest of them needs.
 
+use super::defrag::Mover;
 use super::packed;
 
 /// A set of integers in one allocation. An empty one owns no memory.
@@ -93,6 +94,10 @@ impl IntSet {
             }
             self.bytes = wider;
         }
+    }
+
+    pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.vec(&mut self.bytes);
     }
 }
 

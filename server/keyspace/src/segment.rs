@@ -17,6 +17,7 @@ mod tests;
 use bucket::Bucket;
 
 use super::cache::prefetch_line;
+use super::defrag::Mover;
 use super::entry::Entry;
 use super::key_hash::KeyHash;
 use super::same_bytes::same_bytes;
@@ -171,6 +172,16 @@ impl Segment {
     /// Returns all entries, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = &Entry> {
         self.buckets.iter().flat_map(Bucket::iter)
+    }
+
+    /// Returns all entries in the order of [`Segment::iter`]. Their keys must stay the same.
+    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.buckets.iter_mut().flat_map(Bucket::iter_mut)
+    }
+
+    /// Moves the buckets, but not the entries.
+    pub(crate) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.slice(&mut self.buckets);
     }
 
     /// Returns all entries, in no particular order.

@@ -5,6 +5,7 @@
 //! everything else (`hashtable`). A set is only converted towards the last of these, when it grows
 //! beyond the keyspace's thresholds ([`Layout`]).
 
+use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::hash_tree::HashTree;
 use super::int_set::IntSet;
@@ -236,6 +237,16 @@ impl Set {
             }
             self.0 = Members::Large(Box::new(tree));
         }
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.0 {
+            Members::Ints(ints) => ints.defragment(mover),
+            Members::Packed(packed) => mover.vec(&mut packed.bytes),
+            Members::Large(tree) => return tree.defragment(piece, mover),
+        }
+        false
     }
 }
 

@@ -20,6 +20,7 @@
 //! Not done here: segments are not merged when keys are removed. A table that was once large keeps
 //! its (then nearly empty) segments until it is cleared.
 
+mod defrag;
 mod divide;
 mod field_expiries;
 mod walk;

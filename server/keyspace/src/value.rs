@@ -7,6 +7,7 @@
 
 use std::mem::size_of;
 
+use super::defrag::Mover;
 use super::{
     Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
     parse_canonical_int,
@@ -99,6 +100,20 @@ impl Object {
                 Self::SortedSet(set) => set.heap_bytes(),
                 Self::Stream(stream) => stream.heap_bytes(),
             }
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        match self {
+            Self::String(bytes) => mover.vec(bytes),
+            Self::Fenced(fenced) => mover.slice(&mut fenced.value),
+            Self::List(list) => return list.defragment(piece, mover),
+            Self::Set(set) => return set.defragment(piece, mover),
+            Self::Hash(hash) => return hash.defragment(piece, mover),
+            Self::SortedSet(set) => return set.defragment(piece, mover),
+            Self::Stream(stream) => return stream.defragment(piece, mover),
+        }
+        false
     }
 }
 

@@ -22,9 +22,6 @@ use crate::clock;
 /// The auxiliary field that only files of this program have.
 pub(super) const WRITER_FIELD: &str = "bailiwick-ver";
 
-/// Approximate size of the pieces that are handed over.
-const CHUNK_BYTES: usize = 256 << 10;
-
 /// How long, and how often, a snapshot is tried while scripts or moves prevent it.
 const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(5);
@@ -138,11 +135,8 @@ impl Snapshot {
     /// # Errors
     /// Those of `sink`.
     pub fn write(self, sink: &mut dyn FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
-        let (mut crc, mut out) = (Crc::default(), Vec::with_capacity(2 * CHUNK_BYTES));
-        let mut flush = |out: &mut Vec<u8>, least: usize| {
-            if out.len() < least {
-                return Ok(());
-            }
+        let (mut crc, mut out) = (Crc::default(), Vec::new());
+        let mut flush = |out: &mut Vec<u8>| {
             crc.update(out);
             let written = sink(out);
             out.clear();
@@ -160,7 +154,7 @@ impl Snapshot {
         put::aux("ctime", &self.taken_s.to_string(), &mut out);
         put::aux(WRITER_FIELD, env!("CARGO_PKG_VERSION"), &mut out);
         out.extend_from_slice(&self.functions);
-        let (mut selected, mut value) = (None, Vec::new());
+        let mut selected = None;
         for (database, table) in self
             .tables
             .into_iter()
@@ -172,15 +166,17 @@ impl Snapshot {
             for segment in table.into_segments() {
                 segment.prefetch_all();
                 for entry in segment.iter() {
-                    value.clear();
-                    // Expired fields are included, like expired keys: the reader decides.
-                    rdb::put_value_in(version, entry, 0, &mut value);
-                    put::entry(entry.key(), &value, entry.expires_at_ms(), &mut out);
-                    flush(&mut out, CHUNK_BYTES)?;
+                    let mut written = Ok(());
+                    // Expired keys and fields are included: the reader decides.
+                    put::entry_in_pieces(version, entry, &mut out, &mut |out| match written {
+                        Ok(()) => written = flush(out),
+                        Err(_) => out.clear(),
+                    });
+                    written?;
                 }
             }
         }
-        flush(&mut out, 0)?;
+        flush(&mut out)?;
         put::end(crc, &mut out);
         sink(&out)
     }

@@ -93,12 +93,6 @@ static INERT: &[Parameter] = &[
         "yes",
         "Tables grow by segments and never rehash as a whole",
     ),
-    inert(
-        "activedefrag",
-        Kind::Switch,
-        "no",
-        "The allocator returns memory by itself",
-    ),
     inert("lazyfree-lazy-eviction", Kind::Switch, "no", LAZY),
     inert("lazyfree-lazy-expire", Kind::Switch, "no", LAZY),
     inert("lazyfree-lazy-server-del", Kind::Switch, "no", LAZY),
@@ -217,7 +211,7 @@ mod tests {
         let mut settings = Settings::default();
         assert_eq!(set(&mut settings, "hz", "50"), Ok("50".to_owned()));
         assert_eq!(
-            set(&mut settings, "activedefrag", "YES"),
+            set(&mut settings, "activerehashing", "YES"),
             Ok("yes".to_owned())
         );
         assert_eq!(
@@ -233,7 +227,7 @@ mod tests {
         for (name, text) in [
             ("hz", "abc"),
             ("hz", "0"),
-            ("activedefrag", "1"),
+            ("activerehashing", "1"),
             ("maxmemory-clients", "101%"),
         ] {
             assert!(set(&mut settings, name, text).is_err(), "{name} {text}");

@@ -1,5 +1,5 @@
 //! Redis parameters about features that this server lacks: other persistence files, masters and
-//! replicas, manual slot assignment, TLS between nodes, defragmentation.
+//! replicas, manual slot assignment, TLS between nodes.
 //!
 //! Each has Redis's name, default and bounds, so that scripts and charts that set or compare them
 //! keep working. A parameter that would promise a missing feature (`tls-cluster`) accepts only its
@@ -94,11 +94,10 @@ pub(super) static ROWS: &[Parameter] = rows! {
         inert "cluster-replica-validity-factor" or "cluster-slave-validity-factor": SECONDS, "10";
         inert "cluster-require-full-coverage": SWITCH, "yes";
     }
-    "The allocator gives memory back by itself" {
+    "Defragmentation and the allocator set their own pace" {
         inert "active-defrag-cycle-min": range(1, 99), "1";
         inert "active-defrag-cycle-max": range(1, 99), "25";
         inert "active-defrag-cycle-us": range(0, 100_000), "500";
-        inert "active-defrag-ignore-bytes": Kind::Memory { min: 1 }, "104857600";
         inert "active-defrag-max-scan-fields": range(1, i64::MAX), "1000";
         inert "active-defrag-threshold-lower": range(0, 1000), "10";
         inert "active-defrag-threshold-upper": range(0, 1000), "100";

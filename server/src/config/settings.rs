@@ -128,6 +128,10 @@ pub struct Settings {
     pub maxmemory_policy: EvictionPolicy,
     /// Keys sampled to find one to evict.
     pub maxmemory_samples: usize,
+    /// True if values are moved so that the allocator can give up sparse pages.
+    pub activedefrag: bool,
+    /// Wasted memory that does not start defragmentation.
+    pub active_defrag_ignore_bytes: u64,
     /// Logarithmic factor of the access counter: how slowly it saturates.
     pub lfu_log_factor: u32,
     /// Minutes after which the access counter decreases by one; 0 for never.
@@ -256,6 +260,8 @@ impl Settings {
             maxmemory_bytes: 0,
             maxmemory_policy: EvictionPolicy::NoEviction,
             maxmemory_samples: 0,
+            activedefrag: true,
+            active_defrag_ignore_bytes: 0,
             lfu_log_factor: 0,
             lfu_decay_time_minutes: 0,
             client_output_buffer_limit: OutputBufferLimits::default(),

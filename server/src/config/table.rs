@@ -414,7 +414,7 @@ pub(super) static WORKING: &[Parameter] = &[
         section: Section::Memory,
         kind: Kind::Memory { min: 0 },
         default: "0",
-        summary: "Memory that the data may take; 0 is no limit",
+        summary: "Memory that all data on the node may take; 0 is no limit",
     }),
     field!(maxmemory_policy {
         name: "maxmemory-policy",
@@ -429,6 +429,21 @@ pub(super) static WORKING: &[Parameter] = &[
         kind: Kind::Integer { min: 1, max: 64 },
         default: "5",
         summary: "Keys compared to choose the one that goes",
+    }),
+    field!(activedefrag {
+        name: "activedefrag",
+        section: Section::Memory,
+        kind: Kind::Switch,
+        default: "yes",
+        summary: "Whether values are moved together in memory, so that the process shrinks with \
+                  its data",
+    }),
+    field!(active_defrag_ignore_bytes {
+        name: "active-defrag-ignore-bytes",
+        section: Section::Memory,
+        kind: Kind::Memory { min: 1 },
+        default: "16777216",
+        summary: "Wasted memory that is not worth moving values for",
     }),
     field!(lfu_log_factor {
         name: "lfu-log-factor",

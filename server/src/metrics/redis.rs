@@ -41,6 +41,19 @@ static PROCESS: &[Metric<Node>] = &[
         |_| Some(system::resident_bytes() as f64),
     ),
     (
+        "redis_memory_used_bytes",
+        "Memory of keys and values, which maxmemory limits.",
+        |node| Some(node.used_memory_bytes() as f64),
+    ),
+    (
+        "redis_defrag_hits",
+        "Blocks of memory that defragmentation has moved.",
+        |node| {
+            let moved = &node.core.group_replicas.memory().moved_blocks;
+            Some(moved.load(Ordering::Relaxed) as f64)
+        },
+    ),
+    (
         "redis_memory_max_bytes",
         "The setting maxmemory; 0 is no limit.",
         |node| Some(node.settings.load().maxmemory_bytes as f64),
@@ -179,11 +192,10 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
 }
 
 fn write_keys(groups: &[(String, GroupSample)], out: &mut Exposition) {
-    let (mut memory_bytes, mut databases) = (0, Vec::new());
+    let mut databases = Vec::new();
     for (_, group) in groups {
         // A part of the sum would look like a loss of data.
         let Some(size) = &group.size else { return };
-        memory_bytes += size.memory_bytes;
         for (number, counts) in size.databases.iter().enumerate() {
             if number == databases.len() {
                 databases.push((format!("db{number}"), KeyCounts::default()));
@@ -194,8 +206,6 @@ fn write_keys(groups: &[(String, GroupSample)], out: &mut Exposition) {
     }
     databases.retain(|(name, counts)| name == "db0" || counts.keys > 0);
     out.table_by("db", DATABASES, &databases);
-    out.family("redis_memory_used_bytes", "Memory of keys and values.");
-    out.sample(&[], memory_bytes as f64);
 }
 
 fn of_workers(node: &Node, counter: fn(&WorkerStats) -> &AtomicU64) -> f64 {

@@ -131,8 +131,6 @@ pub struct Node {
     pub replicas: Replicas,
     /// Highest observed memory use.
     pub peak_memory_bytes: AtomicU64,
-    /// Last observed memory use.
-    seen_memory_bytes: AtomicU64,
     /// Resident memory of the process before there was any data.
     pub startup_bytes: u64,
     /// Recent activity per second.
@@ -291,7 +289,6 @@ impl Node {
             saves: Arc::default(),
             replicas: Replicas::default(),
             peak_memory_bytes: AtomicU64::new(0),
-            seen_memory_bytes: AtomicU64::new(0),
             startup_bytes: system::resident_bytes(),
             active_expire: AtomicBool::new(true),
             digest_like: 0.into(),
@@ -529,14 +526,7 @@ impl Node {
     /// Returns the memory that counts against `maxmemory`, in bytes.
     #[must_use]
     pub fn used_memory_bytes(&self) -> u64 {
-        let bytes = match self.core.group().map(|group| group.try_state()) {
-            None => 0,
-            Some(Some(state)) => state.keyspace.memory_bytes() as u64,
-            // A script that holds the state may do so for long.
-            Some(None) => return self.seen_memory_bytes.load(Ordering::Relaxed),
-        };
-        let bytes = bytes + self.open_prefixes.memory_bytes();
-        self.seen_memory_bytes.store(bytes, Ordering::Relaxed);
+        let bytes = self.core.group_replicas.memory().used_bytes();
         self.peak_memory_bytes.fetch_max(bytes, Ordering::Relaxed);
         bytes
     }

@@ -272,6 +272,7 @@ async fn remove_expired(worker: Rc<Worker>) {
         let group_replicas = worker.node.core.group_replicas.all();
         let groups: Vec<Arc<Group>> = group_replicas.values().cloned().collect();
         drop(group_replicas);
+        worker.node.core.group_replicas.rank_for_eviction();
         for group in groups {
             proposal = remove_expired_of(&group, &ticket, proposal).await;
             let stuck = stuck.entry(group.id()).or_insert((Eviction::None, 0));
@@ -311,36 +312,37 @@ async fn remove_expired_of(
     proposal
 }
 
-/// Evicts keys after `maxmemory` was lowered, even if there are no writes. Every log entry evicts
-/// before it does anything else, so one that finds nothing expired is enough. `stuck` has the
-/// policy of the last attempt that evicted nothing, and the memory use at that time.
+/// Evicts keys after `maxmemory` was lowered or other groups have grown, even if this one has no
+/// writes. Every log entry evicts before it does anything else, so one that finds nothing expired is
+/// enough. `stuck` has the policy of the last attempt that evicted nothing, and the memory use at
+/// that time.
 async fn shrink(
     group: &Group,
     ticket: &Ticket,
     mut proposal: Box<Proposal>,
-    stuck: &mut (Eviction, usize),
+    stuck: &mut (Eviction, u64),
 ) -> Box<Proposal> {
     let (limit, eviction) = {
         let tuning = group.tuning();
-        (tuning.max_memory_bytes, tuning.eviction)
+        (group.allowance(&tuning).target_bytes, tuning.eviction)
     };
-    if limit == 0 || eviction == Eviction::None {
+    if limit == u64::MAX || eviction == Eviction::None {
         *stuck = (eviction, 0);
         return proposal;
     }
-    let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     // A script that holds the state may do so for long; try again later.
-    let used = || Some(group.try_state()?.keyspace.memory_bytes());
-    while let Some(before) = used() {
-        if before <= limit || *stuck == (eviction, before) || !group.standing().leads() {
-            return proposal;
+    while group.running_script().is_none() && group.standing().leads() {
+        let before = group.memory_bytes();
+        if before <= limit || *stuck == (eviction, before) {
+            break;
         }
         proposal.group = group.id();
         proposal.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
         proposal.items.clear();
-        if used().is_some_and(|after| after >= before) {
+        if group.memory_bytes() >= before {
             *stuck = (eviction, before);
+            break;
         }
         tokio::task::yield_now().await;
     }

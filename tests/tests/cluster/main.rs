@@ -9,7 +9,7 @@
 //! Redis Sentinel, `blocking` clients that wait for keys, `caching` clients that cache,
 //! `cluster_port` clients that follow redirects, `spread` requests that concern several groups,
 //! `encodings` settings of all groups, `users` those of the cluster; `chaos` combines all kinds of
-//! faults at random. `joining` has clusters without a file.
+//! faults at random. `joining` has clusters without a file, `memory` the limit of a node.
 
 #![allow(
     clippy::unwrap_used,
@@ -29,6 +29,7 @@ mod field_expiry;
 mod joining;
 mod locks;
 mod members;
+mod memory;
 mod network;
 mod reach;
 mod refusals;

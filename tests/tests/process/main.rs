@@ -5,6 +5,7 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod memory;
 mod redis_conf;
 
 use std::fs;

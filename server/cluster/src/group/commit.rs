@@ -157,7 +157,8 @@ impl Group {
         let mut victims = Vec::new();
         if tuning.max_memory_bytes > 0 && !self.shared.state.read().upstream.is_following() {
             let random = || committer.next_random();
-            let room = make_room(&self.shared.state.read().keyspace, &tuning, &clock, random);
+            let (state, allowance) = (self.shared.state.read(), self.allowance(&tuning));
+            let room = make_room(&state.keyspace, allowance, &tuning, &clock, random);
             victims = room.victims;
             refusals.growth = room.short;
         }
@@ -224,6 +225,7 @@ impl Group {
         proposals: &[Box<Proposal>],
     ) {
         self.shared.totals.add(&entry.counters);
+        self.shared.memory.note(state.keyspace.memory_bytes());
         let garbage = state.keyspace.take_garbage();
         // There is no other node to notify.
         let _ = self.shared.ring(&mut state);

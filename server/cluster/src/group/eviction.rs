@@ -6,6 +6,7 @@
 
 use bailiwick_keyspace::{AccessClock, Entry, Keyspace, Sampler};
 
+use super::memory::Allowance;
 use super::tuning::{Eviction, Tuning};
 
 /// Maximum number of keys that one log entry evicts; writes that still lack memory are refused for
@@ -15,13 +16,16 @@ const MAX_VICTIMS: usize = 4096;
 /// Number of failed attempts to find a key in a database before the next one is tried.
 const MAX_MISSES: usize = 64;
 
+/// Number of would-be victims by which a group's coldness is judged.
+const COLDNESS_VICTIMS: u64 = 8;
+
 /// A key to be removed.
 pub struct Victim {
     pub database: usize,
     pub key: Vec<u8>,
 }
 
-/// The evictions that are needed to get the keyspace within its limit.
+/// The evictions that are needed to get the keyspace within its allowance.
 #[derive(Default)]
 pub struct EvictionPlan {
     /// Keys to remove first.
@@ -30,38 +34,52 @@ pub struct EvictionPlan {
     pub short: bool,
 }
 
-/// Finds victims until the keyspace is within the limit.
+/// Finds victims until the keyspace is within its allowance.
 pub fn make_room(
     keyspace: &Keyspace,
+    allowance: Allowance,
     tuning: &Tuning,
     clock: &AccessClock,
     mut random: impl FnMut() -> u64,
 ) -> EvictionPlan {
-    let limit = usize::try_from(tuning.max_memory_bytes).unwrap_or(usize::MAX);
-    let mut excess = keyspace.memory_bytes().saturating_sub(limit);
+    let mut bytes = keyspace.memory_bytes() as u64;
     let mut room = EvictionPlan {
         victims: Vec::new(),
-        short: excess > 0,
+        short: bytes > allowance.ceiling_bytes,
     };
-    if tuning.eviction == Eviction::None || excess == 0 {
+    if tuning.eviction == Eviction::None || bytes <= allowance.target_bytes {
         return room;
     }
-    let databases = 0..keyspace.databases();
-    let samplers: Vec<Sampler<'_>> = databases
-        .map(|database| keyspace.sampler(database))
-        .collect();
-    while excess > 0 && room.victims.len() < MAX_VICTIMS {
+    let samplers = samplers(keyspace);
+    while bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
         let Some((database, entry)) = choose(&samplers, tuning, clock, &room, &mut random) else {
             break;
         };
-        excess = excess.saturating_sub(entry.memory_bytes());
+        bytes = bytes.saturating_sub(entry.memory_bytes() as u64);
         room.victims.push(Victim {
             database,
             key: entry.key().to_vec(),
         });
     }
-    room.short = excess > 0;
+    room.short = bytes > allowance.ceiling_bytes;
     room
+}
+
+/// Returns the mean priority of the keys that would be evicted next, for comparing groups under the
+/// same policy; `None` if no key can be evicted.
+pub fn coldness(keyspace: &Keyspace, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
+    let (samplers, none) = (samplers(keyspace), EvictionPlan::default());
+    let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
+        let (_, entry) = choose(&samplers, tuning, clock, &none, &mut || clock.random())?;
+        score(entry, tuning.eviction, clock)
+    });
+    let (sum, count) = scores.fold((0, 0), |(sum, count), it| (sum + u128::from(it), count + 1));
+    sum.checked_div(count).map(|mean| mean as u64)
+}
+
+fn samplers(keyspace: &Keyspace) -> Vec<Sampler<'_>> {
+    let databases = 0..keyspace.databases();
+    databases.map(|it| keyspace.sampler(it)).collect()
 }
 
 fn choose<'a>(

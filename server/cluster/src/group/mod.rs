@@ -37,6 +37,7 @@ mod host;
 mod inbox;
 mod mailbox;
 mod member;
+mod memory;
 mod observer;
 mod offline;
 mod pace;
@@ -83,6 +84,7 @@ pub use mailbox::Mailbox;
 pub use member::{
     Change, Description, Member, MemberDescription, MemberOptions, Survey, TransferProgress, Work,
 };
+pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
 pub use offline::read_states;
 pub use proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};

@@ -4,6 +4,7 @@
 //! other thread. So the thread works in short steps, and rests the longer the busier the clients
 //! are.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,9 @@ const MAX_REST: Duration = Duration::from_millis(2);
 const REST_PER_ACCESS: Duration = Duration::from_micros(20);
 /// Longest rest as a multiple of the step before it, so that a snapshot ends under any load.
 const REST_FACTOR: u32 = 3;
+
+/// Like the memory that it is about, this belongs to the process.
+static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
 
 /// The rests between the steps of one snapshot.
 pub struct Rests {
@@ -32,11 +36,19 @@ impl Rests {
         }
     }
 
+    /// Lets all snapshots go without rests, or with them again. A snapshot keeps the values that are
+    /// overwritten meanwhile, so it must hurry when memory is short.
+    pub fn suspend(is_suspended: bool) {
+        IS_SUSPENDED.store(is_suspended, Ordering::Relaxed);
+    }
+
     /// Sleeps after a step, and begins the next.
     pub fn rest(&mut self, accesses: u64) {
         // The count goes back when statistics are reset.
         let new_accesses = accesses.saturating_sub(self.accesses);
-        thread::sleep(rest_after(self.step_began.elapsed(), new_accesses));
+        if !IS_SUSPENDED.load(Ordering::Relaxed) {
+            thread::sleep(rest_after(self.step_began.elapsed(), new_accesses));
+        }
         *self = Self::begin(accesses);
     }
 }

@@ -16,6 +16,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::clock::{GroupClock, boot_ns};
 use super::commit::deliver;
+use super::memory::GroupMemory;
 use super::read_scripts::ReadScriptWorker;
 use super::script_monitor::ScriptMonitor;
 use super::state_lock::StateLock;
@@ -33,6 +34,7 @@ pub struct Shared {
     pub(super) state: StateLock,
     pub(super) tuning: ArcSwap<Tuning>,
     pub(super) totals: Totals,
+    pub(super) memory: GroupMemory,
     pub(super) standing: Standing,
     /// The clock that decides when keys expire.
     pub(super) clock: GroupClock,
@@ -63,6 +65,7 @@ impl Shared {
         Self {
             serves_all: AtomicBool::new(state.authority.is_open()),
             copies: state.copies.clone(),
+            memory: GroupMemory::new(hooks.memory.clone(), state.keyspace.memory_bytes()),
             state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),
             totals: Totals::default(),
@@ -158,6 +161,7 @@ impl Shared {
     /// state.
     pub(super) fn note_replaced(&self, group: GroupId, state: &State) {
         self.note_served(state);
+        self.memory.note(state.keyspace.memory_bytes());
         if let Some(wakeups) = &self.hooks.wakeups {
             wakeups.note_replaced(group, |id| state.waiters.get(id).is_some());
         }

@@ -55,6 +55,12 @@ impl StateLock {
         self.state.try_read().filter(|state| !state.is_suspended())
     }
 
+    /// Gives up after a moment, since a writer that waits keeps new readers out.
+    pub(super) fn try_write(&self) -> Option<RwLockWriteGuard<'_, State>> {
+        let state = self.state.try_write_for(Duration::from_millis(1));
+        state.filter(|state| !state.is_suspended())
+    }
+
     /// Gives up after twice the timeout at most.
     pub(super) fn try_read_for(&self, timeout: Duration) -> Option<RwLockReadGuard<'_, State>> {
         let state = self.state.try_read_for(timeout)?;

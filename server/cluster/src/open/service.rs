@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -24,7 +23,6 @@ const EARLY_MAX_NS: u64 = 2_000_000_000;
 #[derive(Default)]
 pub struct OpenService {
     table: Mutex<OpenTable>,
-    pub(super) memory_bytes: AtomicU64,
 }
 
 #[derive(Default)]
@@ -45,11 +43,6 @@ struct EarlyMessage {
 }
 
 impl OpenService {
-    /// Returns the memory that this node's copies took a moment ago.
-    pub fn memory_bytes(&self) -> u64 {
-        self.memory_bytes.load(Ordering::Relaxed)
-    }
-
     /// Returns this node's report on each prefix.
     pub fn own_reports(&self) -> BTreeMap<Vec<u8>, OpenReport> {
         let replicas = self.table.lock().replicas.clone();

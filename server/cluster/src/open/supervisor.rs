@@ -6,7 +6,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -238,10 +237,8 @@ impl OpenSupervisor {
         let open_bytes: u64 = replicas()
             .map(|it| it.state.lock().engine.memory_bytes())
             .sum();
-        self.service
-            .memory_bytes
-            .store(open_bytes, Ordering::Relaxed);
-        let lacks_memory = tuning.max_memory_bytes > 0 && open_bytes > tuning.max_memory_bytes;
+        let memory = self.node.group_replicas.memory();
+        let lacks_memory = memory.note_open_prefixes(open_bytes, &tuning);
         let timeout_ms = self
             .cluster_node
             .host()

@@ -9,6 +9,7 @@
 //! partitions come and go in `partitions`.
 
 mod change;
+mod defrag;
 mod edit;
 mod field_expiries;
 mod partitions;
@@ -21,7 +22,7 @@ pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, Stamp, Table,
+    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, ReadLog, Stamp, Table,
     Thresholds, Visibility,
 };
 use change::Totals;
@@ -62,6 +63,8 @@ pub struct Keyspace {
     garbage: Vec<Garbage>,
     /// Keys that blocked clients wait for.
     pub awaited: Awaited,
+    /// Reads that the other replicas are to count. Not part of the state.
+    pub read_log: ReadLog,
     /// True while the commands of a Redis master run, for which no key has expired.
     pub ignores_expiry: bool,
     /// Record of changes, while they may have to be rolled back.
@@ -98,6 +101,7 @@ impl Keyspace {
             creations: vec![0; CREATION_SLOTS].into(),
             garbage: Vec::new(),
             awaited: Awaited::default(),
+            read_log: ReadLog::default(),
             ignores_expiry: false,
             undo: None,
             spare_undo: None,

@@ -155,11 +155,7 @@ impl Block {
 
     /// Returns the value unless it is stored inline. Copies block and object if they are shared.
     pub(super) fn object_mut(&mut self) -> Option<&mut Object> {
-        let pointer = self.object_ptr()?;
-        // SAFETY: the pointer came from `Arc::into_raw`, and the count stays with the block.
-        let object = ManuallyDrop::new(unsafe { Arc::from_raw(pointer) });
-        // In this order, because other owners of the block can add owners of the object.
-        if !self.is_unshared() || Arc::strong_count(&object) > 1 {
+        if self.shares_object(self.object_ptr()?) {
             self.copy_object();
         }
         // Pairs with the release by former owners of the object.
@@ -167,6 +163,23 @@ impl Block {
         // SAFETY: block and object have one owner, and there are no weak pointers to objects.
         self.object_ptr()
             .map(|object| unsafe { &mut *object.cast_mut() })
+    }
+
+    /// Returns the value unless it is stored inline, or block or object are shared.
+    pub(super) fn unshared_object(&mut self) -> Option<&mut Object> {
+        if self.shares_object(self.object_ptr()?) {
+            return None;
+        }
+        self.object_mut()
+    }
+
+    /// Whether the block or its object, which is at `pointer`, have another owner.
+    #[inline]
+    fn shares_object(&self, pointer: *const Object) -> bool {
+        // SAFETY: the pointer came from `Arc::into_raw`, and the count stays with the block.
+        let object = ManuallyDrop::new(unsafe { Arc::from_raw(pointer) });
+        // In this order, because other owners of the block can add owners of the object.
+        !self.is_unshared() || Arc::strong_count(&object) > 1
     }
 
     #[cold]
@@ -254,7 +267,7 @@ impl Block {
     }
 
     #[inline]
-    fn is_unshared(&self) -> bool {
+    pub(super) fn is_unshared(&self) -> bool {
         // Acquire pairs with the release in `drop`: all accesses of former owners have happened
         // before we write to the block.
         self.header().references.load(Ordering::Acquire) == 1

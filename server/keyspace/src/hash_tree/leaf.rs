@@ -2,6 +2,7 @@
 
 use super::interpolation::Fraction;
 use crate::cache::{LINE_BYTES, prefetch_line};
+use crate::defrag::Mover;
 use crate::field_expiry::{self, EXPIRY_BYTES};
 use crate::packed;
 use crate::same_bytes::same_bytes;
@@ -250,6 +251,11 @@ impl Leaf {
         } else {
             self.bytes[start..start + record.key.len()].copy_from_slice(record.key);
         }
+    }
+
+    pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.vec(&mut self.heads);
+        mover.vec(&mut self.bytes);
     }
 }
 

@@ -28,6 +28,7 @@ pub(super) use leaf::Record;
 use page::{LeafRef, Page};
 
 use super::KeyHash;
+use super::defrag::Mover;
 
 /// Number of low hash bits dropped from scan cursors. With units of 2^18 hashes, a cursor is below
 /// 2^46 and has at most 14 digits: it survives clients that store numbers as doubles, also in Lua,
@@ -383,5 +384,19 @@ impl HashTree {
             }
         }
         assert_eq!((self.len, self.heap_bytes), (len, heap_bytes));
+    }
+
+    /// Moves the leaves of the page with this number; returns whether there are more pages.
+    pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        let page = self.pages.get_mut(piece);
+        if let Some(page) = page.and_then(|it| Arc::get_mut(&mut it.page)) {
+            mover.vec(&mut page.leaves);
+            for LeafRef { leaf, .. } in &mut page.leaves {
+                if let Some(leaf) = mover.arc(leaf) {
+                    leaf.defragment(mover);
+                }
+            }
+        }
+        piece + 1 < self.pages.len()
     }
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use super::element::{self, Element};
 use super::pack::Pack;
 use super::{End, PackLimit, Side};
+use crate::defrag::Mover;
 
 /// Number of bytes that Redis adds to the length of a string to be sure that the entry fits.
 const ENTRY_OVERHEAD_BYTES: usize = 8;
@@ -377,6 +378,15 @@ impl Chunked {
         if self.links.capacity() > 4 * (self.links.len() + 4) {
             self.links.shrink_to(2 * self.links.len());
         }
+    }
+
+    /// Moves the pack with this number; returns whether there are more.
+    pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        let link = self.links.get_mut(piece);
+        if let Some(pack) = link.and_then(|link| mover.arc(&mut link.pack)) {
+            pack.defragment(mover);
+        }
+        piece + 1 < self.links.len()
     }
 }
 

@@ -16,6 +16,7 @@ mod pack;
 #[cfg(test)]
 mod tests;
 
+use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Threshold, Thresholds};
 use super::packed::Parts;
@@ -340,6 +341,17 @@ impl List {
                 offset: index,
             },
             ListEncoding::Chunked(chunked) => chunked.locate(index),
+        }
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.form {
+            ListEncoding::Packed(pack) => {
+                pack.defragment(mover);
+                false
+            }
+            ListEncoding::Chunked(chunked) => chunked.defragment(piece, mover),
         }
     }
 }

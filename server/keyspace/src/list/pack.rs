@@ -16,6 +16,7 @@ use std::ops::Range;
 
 use super::element::{self, Element};
 use super::{End, PACK_MAX_BYTES};
+use crate::defrag::Mover;
 
 /// Size of the header: the position of the first entry and the number of elements.
 const HEADER_BYTES: usize = 8;
@@ -319,6 +320,10 @@ impl Pack {
         self.buf = buf;
         self.set_header(0, start);
         self.set_header(4, len);
+    }
+
+    pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.vec(&mut self.buf);
     }
 }
 

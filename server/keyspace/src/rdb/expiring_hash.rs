@@ -11,7 +11,8 @@
 
 use super::input::{Input, Stop};
 use super::listpack::elements;
-use super::output::{put_length, put_string};
+use super::output::put_length;
+use super::sink::Sink;
 use super::{FIELD_EXPIRY_VERSION, VALKEY_VERSION, kind};
 use crate::list::Element;
 use crate::{FIELD_EXPIRY_MAX_MS, Hash, HashField, HashRef, Layout};
@@ -65,31 +66,32 @@ pub(super) fn take(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Result<H
 }
 
 /// Writes a type and the fields that have not expired at `now_ms`, as this version has them.
-pub(super) fn put(hash: HashRef<'_>, version: u16, now_ms: i64, out: &mut Vec<u8>) {
+pub(super) fn put(hash: HashRef<'_>, version: u16, now_ms: i64, out: &mut impl Sink) {
     let kind = match version {
         VALKEY_VERSION.. => kind::HASH_EXPIRING_PREVIEW,
         FIELD_EXPIRY_VERSION.. => kind::HASH_EXPIRING,
         _ => kind::HASH,
     };
-    out.push(kind);
+    out.kind(kind);
     let earliest_ms = hash.next_expiry_ms().unwrap_or(1);
     if kind == kind::HASH_EXPIRING {
-        out.extend_from_slice(&earliest_ms.to_le_bytes());
+        out.buffer().extend_from_slice(&earliest_ms.to_le_bytes());
     }
-    put_length(hash.live_len(now_ms) as u64, out);
+    put_length(hash.live_len(now_ms) as u64, out.buffer());
     hash.visit_live(now_ms, |field| {
         if kind == kind::HASH_EXPIRING {
             put_length(
                 field
                     .expires_at_ms
                     .map_or(0, |at_ms| at_ms - earliest_ms + 1) as u64,
-                out,
+                out.buffer(),
             );
         }
-        put_string(field.name, out);
-        put_string(field.value, out);
+        out.string(field.name);
+        out.string(field.value);
         if version >= VALKEY_VERSION {
-            out.extend_from_slice(&field.expires_at_ms.unwrap_or(-1).to_le_bytes());
+            out.buffer()
+                .extend_from_slice(&field.expires_at_ms.unwrap_or(-1).to_le_bytes());
         }
     });
 }

@@ -212,8 +212,10 @@ fn take_key_data<'a>(input: &mut Input<'_>) -> Result<Item<'a>, Stop> {
 /// Functions that write the items of a file.
 pub mod put {
     use super::super::output::{put_bytes, put_length, put_string};
-    use super::super::{Crc, VALKEY_VERSION, WRITE_VERSION};
+    use super::super::sink::KeySink;
+    use super::super::{Crc, VALKEY_VERSION, WRITE_VERSION, write_value_in};
     use super::{AUX, END, EXPIRE_TIME_MS, SELECT_DB};
+    use crate::Entry;
 
     /// Writes the start of a file without expiring hash fields.
     pub fn head(out: &mut Vec<u8>) {
@@ -245,13 +247,30 @@ pub mod put {
     /// Writes a key with its value and its expiry, in milliseconds of Unix time. `value` consists
     /// of a type and the serialized value, as in a dump, and must not be empty.
     pub fn entry(key: &[u8], value: &[u8], expires_at_ms: Option<i64>, out: &mut Vec<u8>) {
+        expiry(expires_at_ms, out);
+        out.push(value[0]);
+        put_bytes(key, out);
+        out.extend_from_slice(&value[1..]);
+    }
+
+    /// Writes a key of the keyspace into a file of this version, with its expired fields. Whenever
+    /// `out` has a few hundred kilobytes, `flush` must empty it; so no value is held as a whole.
+    pub fn entry_in_pieces(
+        version: u16,
+        entry: &Entry,
+        out: &mut Vec<u8>,
+        flush: &mut dyn FnMut(&mut Vec<u8>),
+    ) {
+        expiry(entry.expires_at_ms(), out);
+        let key = entry.key();
+        write_value_in(version, entry, 0, &mut KeySink { key, out, flush });
+    }
+
+    fn expiry(expires_at_ms: Option<i64>, out: &mut Vec<u8>) {
         if let Some(at_ms) = expires_at_ms {
             out.push(EXPIRE_TIME_MS);
             out.extend_from_slice(&at_ms.to_le_bytes());
         }
-        out.push(value[0]);
-        put_bytes(key, out);
-        out.extend_from_slice(&value[1..]);
     }
 
     /// Writes the end of a file, for which the checksum of everything before it is needed.

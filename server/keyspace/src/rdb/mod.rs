@@ -32,6 +32,7 @@ pub mod newer;
 mod old;
 mod output;
 mod read;
+mod sink;
 mod skip;
 pub mod stream;
 pub mod stream_value;
@@ -153,11 +154,15 @@ pub fn put_value_of(entry: &Entry, out: &mut Vec<u8>) {
 /// Like [`put_value_of`], for a file of this version and an entry that has not expired at `now_ms`.
 /// Expired fields are left out. Below [`FIELD_EXPIRY_VERSION`], the others lose their expiries.
 pub fn put_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut Vec<u8>) {
+    write_value_in(version, entry, now_ms, out);
+}
+
+fn write_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut impl sink::Sink) {
     match entry.as_hash() {
         Some(hash) if hash.next_expiry_ms().is_some() => {
             expiring_hash::put(hash, version, now_ms, out)
         }
-        _ => put_value_of(entry, out),
+        _ => write::put_value(entry.value(), out),
     }
 }
 

@@ -363,12 +363,23 @@ fn id_of(bytes: [u8; 16]) -> Id {
 pub fn put(stream: &RdbStream, out: &mut Vec<u8>) {
     put_length(stream.nodes.len() as u64, out);
     for node in &stream.nodes {
-        put_bytes(&id_bytes(node[0].id), out);
-        put_bytes(&node_block(node), out);
+        put_node(node, out);
     }
-    put_length(stream.nodes.iter().map(Vec::len).sum::<usize>() as u64, out);
+    let len = stream.nodes.iter().map(Vec::len).sum();
+    let first = stream.nodes.first().map(|node| node[0].id);
+    put_rest(stream, len, first, out);
+}
+
+pub(super) fn put_node(node: &[RdbStreamEntry], out: &mut Vec<u8>) {
+    put_bytes(&id_bytes(node[0].id), out);
+    put_bytes(&node_block(node), out);
+}
+
+/// Writes what follows the nodes, which had `len` entries beginning with `first`.
+pub(super) fn put_rest(stream: &RdbStream, len: usize, first: Option<Id>, out: &mut Vec<u8>) {
+    put_length(len as u64, out);
     put_id(stream.last_id, out);
-    put_id(stream.nodes.first().map_or((0, 0), |node| node[0].id), out);
+    put_id(first.unwrap_or_default(), out);
     put_id(stream.max_deleted_id, out);
     put_length(stream.entries_added, out);
     put_length(stream.groups.len() as u64, out);

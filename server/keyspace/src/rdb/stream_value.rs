@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use super::output::put_length;
+use super::sink::Sink;
 use super::stream::{self, Id};
 use crate::Thresholds;
 use crate::stream::{Group, Pending, Stream, StreamId};
@@ -70,23 +72,43 @@ fn group_from_plain(plain: &stream::RdbGroup) -> Option<Group> {
 /// Returns the plain form of a stream.
 #[must_use]
 pub fn to_plain(value: &Stream) -> stream::RdbStream {
-    let mut nodes: Vec<Vec<stream::RdbStreamEntry>> = Vec::new();
-    for entry in value.range(StreamId::MIN, StreamId::MAX) {
+    stream::RdbStream {
+        nodes: plain_nodes(value).collect(),
+        ..without_nodes(value)
+    }
+}
+
+/// Writes a stream like [`stream::put`], with one node in its plain form at a time.
+pub(super) fn put(value: &Stream, out: &mut impl Sink) {
+    put_length(value.len().div_ceil(NODE_ENTRIES) as u64, out.buffer());
+    let mut first = None;
+    for node in plain_nodes(value) {
+        first.get_or_insert(node[0].id);
+        stream::put_node(&node, out.buffer());
+    }
+    stream::put_rest(&without_nodes(value), value.len(), first, out.buffer());
+}
+
+fn plain_nodes(value: &Stream) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
+    let mut entries = value.range(StreamId::MIN, StreamId::MAX).map(|entry| {
         let pairs = entry.pairs();
-        let entry = stream::RdbStreamEntry {
+        stream::RdbStreamEntry {
             id: plain_id(entry.id),
             fields: pairs
                 .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
                 .collect(),
-        };
-        match nodes.last_mut() {
-            Some(node) if node.len() < NODE_ENTRIES => node.push(entry),
-            _ => nodes.push(vec![entry]),
         }
-    }
+    });
+    std::iter::from_fn(move || {
+        let node: Vec<_> = entries.by_ref().take(NODE_ENTRIES).collect();
+        (!node.is_empty()).then_some(node)
+    })
+}
+
+fn without_nodes(value: &Stream) -> stream::RdbStream {
     let groups = value.groups();
     stream::RdbStream {
-        nodes,
+        nodes: Vec::new(),
         last_id: plain_id(value.last_id()),
         max_deleted_id: plain_id(value.max_deleted_id()),
         entries_added: value.entries_added(),

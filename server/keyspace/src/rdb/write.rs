@@ -1,8 +1,9 @@
 //! Serialization of values in the format of Redis 7.0 and later.
 
 use super::listpack::{self, Writer};
-use super::output::{put_bytes, put_length, put_string};
-use super::{FIELD_EXPIRY_VERSION, expiring_hash, kind, old, stream, stream_value};
+use super::output::{put_bytes, put_length};
+use super::sink::Sink;
+use super::{FIELD_EXPIRY_VERSION, expiring_hash, kind, old, stream_value};
 use crate::{Elements, HashRef, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
 
 /// Format of a list node that is a listpack.
@@ -12,47 +13,47 @@ const NODE_PACKED: u64 = 2;
 const WHOLE_MAX: f64 = (1u64 << 52) as f64;
 
 /// Writes a type and a value of this type.
-pub(super) fn put_value(value: ValueRef<'_>, out: &mut Vec<u8>) {
+pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
     match value {
         ValueRef::Int(number) => {
-            out.push(kind::STRING);
-            put_string(itoa::Buffer::new().format(number).as_bytes(), out);
+            out.kind(kind::STRING);
+            out.string(itoa::Buffer::new().format(number).as_bytes());
         }
         ValueRef::String(bytes) => {
-            out.push(kind::STRING);
-            put_string(bytes, out);
+            out.kind(kind::STRING);
+            out.string(bytes);
         }
         ValueRef::Object(ObjectRef::String(bytes)) => {
-            out.push(kind::STRING);
-            put_string(bytes, out);
+            out.kind(kind::STRING);
+            out.string(bytes);
         }
         // The token is only valid in this cluster.
         ValueRef::Object(ObjectRef::Fenced(fenced)) => {
-            out.push(kind::STRING);
-            put_string(&fenced.value, out);
+            out.kind(kind::STRING);
+            out.string(&fenced.value);
         }
         ValueRef::Object(ObjectRef::List(list)) => put_list(list, out),
         ValueRef::Object(ObjectRef::Set(set)) => put_set(set, out),
         ValueRef::Object(ObjectRef::Hash(hash)) => put_hash(hash, out),
         ValueRef::Object(ObjectRef::SortedSet(set)) => put_sorted_set(set, out),
         ValueRef::Object(ObjectRef::Stream(value)) => {
-            out.push(kind::STREAM_2);
-            stream::put(&stream_value::to_plain(value), out);
+            out.kind(kind::STREAM_2);
+            stream_value::put(value, out);
         }
     }
 }
 
-fn put_list(list: &List, out: &mut Vec<u8>) {
-    out.push(kind::LIST_QUICKLIST_2);
-    put_length(list.pack_count() as u64, out);
+fn put_list(list: &List, out: &mut impl Sink) {
+    out.kind(kind::LIST_QUICKLIST_2);
+    put_length(list.pack_count() as u64, out.buffer());
     for entries in list.packs() {
-        put_length(NODE_PACKED, out);
-        put_bytes(&listpack::around(entries), out);
+        put_length(NODE_PACKED, out.buffer());
+        put_bytes(&listpack::around(entries), out.buffer());
     }
 }
 
 /// A packed set is written element by element: a listpack would require a later version.
-fn put_set(set: &Set, out: &mut Vec<u8>) {
+fn put_set(set: &Set, out: &mut impl Sink) {
     if set.encoding() == "intset" {
         let number = |member| match member {
             Member::Int(number) => number,
@@ -61,16 +62,16 @@ fn put_set(set: &Set, out: &mut Vec<u8>) {
         let numbers: Vec<i64> = set.iter_from(0).map(number).collect();
         let mut block = Vec::new();
         old::put_intset(&numbers, &mut block);
-        out.push(kind::SET_INTSET);
-        put_bytes(&block, out);
+        out.kind(kind::SET_INTSET);
+        put_bytes(&block, out.buffer());
         return;
     }
-    out.push(kind::SET);
-    put_length(set.len() as u64, out);
-    set.visit(0, set.len(), &mut |member| put_string(member, out));
+    out.kind(kind::SET);
+    put_length(set.len() as u64, out.buffer());
+    set.visit(0, set.len(), &mut |member| out.string(member));
 }
 
-fn put_hash(hash: HashRef<'_>, out: &mut Vec<u8>) {
+fn put_hash(hash: HashRef<'_>, out: &mut impl Sink) {
     if hash.next_expiry_ms().is_some() {
         // Expired fields are written with their times, so the reader hides them too.
         return expiring_hash::put(hash, FIELD_EXPIRY_VERSION, 0, out);
@@ -81,32 +82,32 @@ fn put_hash(hash: HashRef<'_>, out: &mut Vec<u8>) {
             writer.push_bytes(field);
             writer.push_bytes(value);
         });
-        out.push(kind::HASH_LISTPACK);
-        put_bytes(&writer.finish(), out);
+        out.kind(kind::HASH_LISTPACK);
+        put_bytes(&writer.finish(), out.buffer());
         return;
     }
-    out.push(kind::HASH);
-    put_length(hash.len() as u64, out);
-    hash.visit(0, hash.len(), &mut |part| put_string(part, out));
+    out.kind(kind::HASH);
+    put_length(hash.len() as u64, out.buffer());
+    hash.visit(0, hash.len(), &mut |part| out.string(part));
 }
 
-fn put_sorted_set(set: SortedSetRef<'_>, out: &mut Vec<u8>) {
+fn put_sorted_set(set: SortedSetRef<'_>, out: &mut impl Sink) {
     if set.encoding() == "listpack" {
         let mut writer = Writer::default();
         for (member, score) in set.iter() {
             writer.push_bytes(member);
             put_packed_score(score, &mut writer);
         }
-        out.push(kind::ZSET_LISTPACK);
-        put_bytes(&writer.finish(), out);
+        out.kind(kind::ZSET_LISTPACK);
+        put_bytes(&writer.finish(), out.buffer());
         return;
     }
-    out.push(kind::ZSET_2);
-    put_length(set.len() as u64, out);
+    out.kind(kind::ZSET_2);
+    put_length(set.len() as u64, out.buffer());
     // Redis loads sorted sets faster if they start with the highest score.
     for (member, score) in set.walk(0..set.len(), true) {
-        put_string(member, out);
-        out.extend_from_slice(&score.to_le_bytes());
+        out.string(member);
+        out.buffer().extend_from_slice(&score.to_le_bytes());
     }
 }
 

@@ -10,6 +10,7 @@
 use super::Scored;
 use super::element::{ScoredMember, score_bits, score_of};
 use super::tree::{Tree, TreeWalk};
+use crate::defrag::Mover;
 use crate::{Stamp, Table};
 
 /// A large sorted set. Invariant: the table and the tree hold the same blocks.
@@ -83,6 +84,35 @@ impl Large {
     ) -> u64 {
         self.index
             .scan(cursor, count, |block| visit((block.key(), score_of(block))))
+    }
+
+    /// Moves one piece: first the index's segments with their members, then the tree's leaves.
+    /// Returns whether there are more.
+    pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        if let Some(piece) = piece.checked_sub(self.index.segment_count()) {
+            return self.tree.defragment(piece, mover);
+        }
+        let Some(segment) = self.index.unshared_segment(piece) else {
+            return true;
+        };
+        segment.defragment(mover);
+        segment.prefetch_all();
+        let mut copies = Vec::new();
+        for block in segment.iter() {
+            let (from, bytes) = block.block_extent();
+            if mover.is_misplaced(from, bytes) {
+                let copy = ScoredMember::new(block.key(), score_of(block));
+                mover.moved(from, copy.block().block_extent().0, bytes);
+                copies.push(copy);
+            }
+        }
+        // A block has several owners here, all of which this replaces.
+        for copy in copies {
+            self.remove(self.tree.rank(copy.scored()));
+            self.index.insert(copy.block().clone());
+            self.tree.insert(copy);
+        }
+        true
     }
 
     /// Panics if an invariant of the type does not hold. Slow; for tests.

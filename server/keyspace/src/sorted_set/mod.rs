@@ -23,6 +23,7 @@ use std::ops::Range;
 use self::large::Large;
 use self::small::Small;
 pub use self::view::{SortedSetRef, Walk};
+use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Threshold};
 use super::packed::Parts;
@@ -163,6 +164,17 @@ impl SortedSet {
                 large.insert(member, score);
             }
             self.0 = SortedSetEncoding::Large(Box::new(large));
+        }
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        match &mut self.0 {
+            SortedSetEncoding::Small(small) => {
+                mover.vec(&mut small.0);
+                false
+            }
+            SortedSetEncoding::Large(large) => large.defragment(piece, mover),
         }
     }
 }

@@ -15,12 +15,14 @@
 //! How elements are divided among nodes depends on the tree's history, and is visible only in
 //! [`Tree::heap_bytes`]. A rank that does not exist causes a panic; no other operation fails.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Scored;
 use super::element::{ScoredMember, count_before};
 #[cfg(test)]
 use super::order;
+use crate::defrag::Mover;
 
 /// Maximum number of elements in a leaf, which then has 1 KiB.
 const LEAF_MAX: usize = 64;
@@ -28,6 +30,9 @@ const LEAF_MAX: usize = 64;
 const INNER_MAX: usize = 64;
 /// A node filled to less than one part in this many is merged with a neighbour if possible.
 const SPARSE: usize = 4;
+
+/// Number of ranks whose leaves are defragmented together.
+const DEFRAG_RANKS: usize = 1024;
 
 /// Number of members by which an iterator prefetches ahead into the cache.
 const PREFETCH_DISTANCE: usize = 8;
@@ -189,6 +194,14 @@ impl Tree {
         }
     }
 
+    /// Moves the leaves that begin within a range of ranks; returns whether there are more ranges.
+    pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        let ranks = piece * DEFRAG_RANKS..(piece + 1) * DEFRAG_RANKS;
+        let has_more = ranks.end < self.len;
+        defragment_below(&mut self.root, 0, &ranks, mover);
+        has_more
+    }
+
     /// Panics if an invariant of the type does not hold. Slow; for tests.
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
@@ -339,6 +352,27 @@ impl Child {
             len: node.len(),
             node,
         }
+    }
+}
+
+/// Moves the leaves that begin within `ranks`, below a node that begins at rank `first`.
+fn defragment_below(
+    node: &mut Arc<Node>,
+    mut first: usize,
+    ranks: &Range<usize>,
+    mover: &mut Mover<'_>,
+) {
+    match Arc::get_mut(node) {
+        Some(Node::Leaf(elements)) if ranks.contains(&first) => mover.vec(elements),
+        Some(Node::Inner(children)) => {
+            for child in children {
+                if first < ranks.end && first + child.len > ranks.start {
+                    defragment_below(&mut child.node, first, ranks, mover);
+                }
+                first += child.len;
+            }
+        }
+        Some(Node::Leaf(_)) | None => {}
     }
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use super::id::StreamId;
 use super::node::{Pairs, StreamEntry, StreamNode};
+use crate::defrag::Mover;
 use crate::layout::Thresholds;
 
 /// A node with its first ID, so that a search does not access the node's memory.
@@ -286,6 +287,15 @@ impl Log {
         let result = change(node);
         self.node_bytes = self.node_bytes - before + bytes_of(node);
         result
+    }
+
+    /// Moves the node with this number; returns whether there are more.
+    pub(super) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        let link = self.links.get_mut(piece);
+        if let Some(node) = link.and_then(|link| Arc::get_mut(&mut link.node)) {
+            node.defragment(mover);
+        }
+        piece + 1 < self.links.len()
     }
 }
 

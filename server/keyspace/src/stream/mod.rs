@@ -25,6 +25,7 @@ use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::sync::Arc;
 
+use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::layout::{Layout, Thresholds};
 use super::packed::Parts;
@@ -242,6 +243,11 @@ impl Stream {
             group_bytes(name, group)
         });
         assert_eq!(self.body.group_bytes, bytes.sum::<usize>());
+    }
+
+    /// Moves the piece with this number; returns whether there are more.
+    pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
+        self.body.log.defragment(piece, mover)
     }
 }
 

@@ -17,6 +17,7 @@
 
 use super::bytes::{SliceReader, put_number, put_signed};
 use super::id::StreamId;
+use crate::defrag::Mover;
 use crate::layout::{Threshold, Thresholds};
 use crate::list::Element;
 use crate::list::element;
@@ -268,6 +269,10 @@ impl StreamNode {
             ms: self.first.ms.wrapping_add(ms),
             seq: self.first.seq.wrapping_add(seq as u64),
         }
+    }
+
+    pub(super) fn defragment(&mut self, mover: &mut Mover<'_>) {
+        mover.vec(&mut self.bytes);
     }
 }
 

@@ -11,7 +11,7 @@ use bailiwick_cluster::cluster_file::Port;
 use bailiwick_frame::Args;
 
 use super::overview::Overview;
-use super::{Flow, NodeContext, NodeOutcome, info_state, info_stats, replication};
+use super::{Flow, NodeContext, NodeOutcome, info_keyspace, info_state, info_stats, replication};
 use crate::node::Node;
 
 /// Text in the form of INFO: headings and fields.
@@ -130,7 +130,7 @@ static SECTIONS: &[InfoSection] = &[
     InfoSection {
         title: "Keyspace",
         by_default: true,
-        content: Content::Node(info_state::keyspace),
+        content: Content::Node(info_keyspace::keyspace),
     },
 ];
 

@@ -2,7 +2,7 @@
 //!
 //! Exporters, dashboards and alerts are made for Redis, and show a missing figure as a gap or an
 //! error. Fields with a counterpart in this server have its value. Fields without one, such as
-//! those about defragmentation or forked processes, have the value of a Redis where that never
+//! those about forked processes, have the value of a Redis where that never
 //! happens.
 
 use std::sync::atomic::Ordering;
@@ -112,6 +112,8 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
         lines.field(name, denied[reason as usize]);
     }
     lines.field("acl_cluster_version", node.users.cluster_version());
+    let moved = &node.core.group_replicas.memory().moved_blocks;
+    lines.field("active_defrag_hits", moved.load(Ordering::Relaxed));
     turns(node, lines);
     zeros(
         lines,
@@ -120,7 +122,6 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
             "total_eviction_exceeded_time",
             "current_eviction_exceeded_time",
             "slave_expires_tracked_keys",
-            "active_defrag_hits",
             "active_defrag_misses",
             "active_defrag_key_hits",
             "active_defrag_key_misses",

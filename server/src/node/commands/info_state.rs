@@ -1,5 +1,4 @@
-//! Sections of INFO about the current state: server, clients, memory, persistence, cluster,
-//! keyspace.
+//! Sections of INFO about the current state: server, clients, memory, persistence, cluster.
 
 use std::sync::atomic::Ordering;
 
@@ -12,6 +11,7 @@ use bailiwick_state_machine::commands::Scripts;
 
 use super::basic::{REDIS_VERSION, mode_name};
 use super::info::{Lines, percent, ratio};
+use super::info_keyspace::{self, Detail};
 use super::info_redis;
 use super::memory::committed_bytes;
 use super::overview::Overview;
@@ -115,7 +115,7 @@ pub(super) fn clients(node: &Node, lines: &mut Lines) {
 /// Memory figures, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Memory {
-    /// Memory that counts against `maxmemory`: the keyspace.
+    /// Memory that counts against `maxmemory`: all groups and open prefixes.
     pub(super) used: u64,
     /// Highest observed value of `used`.
     pub(super) peak: u64,
@@ -133,23 +133,17 @@ pub(super) struct Memory {
 impl Memory {
     pub(super) fn of(node: &Node) -> Self {
         let used = node.used_memory_bytes();
-        let state = node.core.group().and_then(|group| group.glance());
-        let keyspace = state.as_ref().map(|state| &state.keyspace);
-        let overhead = keyspace.map_or(0, |keyspace| {
-            let tables = keyspace.all_tables();
-            tables
-                .map(|(_, _, table)| table.structure_bytes())
-                .sum::<usize>()
-        });
+        let databases = info_keyspace::databases(node, Detail::Structure);
+        let overhead: u64 = databases.values().map(|it| it.structure_bytes).sum();
         Self {
             used,
             peak: node.peak_memory_bytes.load(Ordering::Relaxed),
             // The two were read one after the other, so they may not fit.
-            overhead: (overhead as u64).min(used),
+            overhead: overhead.min(used),
             resident: system::resident_bytes(),
             startup: node.startup_bytes,
             committed: committed_bytes(),
-            keys: keyspace.map_or(0, |keyspace| keyspace.len()) as u64,
+            keys: databases.values().map(|it| it.keys).sum(),
         }
     }
 
@@ -211,7 +205,9 @@ pub(super) fn memory(node: &Node, lines: &mut Lines) {
     lines.field("mem_cluster_links", 0);
     lines.field("mem_aof_buffer", 0);
     lines.field("mem_allocator", ALLOCATOR);
-    lines.field("active_defrag_running", 0);
+    let is_defragmenting = &node.core.group_replicas.memory().is_defragmenting;
+    let is_defragmenting = is_defragmenting.load(Ordering::Relaxed);
+    lines.field("active_defrag_running", u8::from(is_defragmenting));
     lines.field("lazyfree_pending_objects", 0);
     lines.field("lazyfreed_objects", 0);
 }
@@ -452,30 +448,5 @@ fn handoffs(node: &Node, lines: &mut Lines) {
             prefix = progress.prefix.escape_ascii(),
         );
         lines.field(&format!("handoff{number}"), line);
-    }
-}
-
-pub(super) fn keyspace(node: &Node, lines: &mut Lines) {
-    let Some(group) = node.core.group() else {
-        return;
-    };
-    let Some(state) = group.glance() else {
-        return;
-    };
-    let (keyspace, now_ms) = (&state.keyspace, clock::now_ms());
-    for number in 0..keyspace.databases() {
-        let (keys, expires) = (keyspace.len_of(number), keyspace.expiring_len_of(number));
-        if keys > 0 {
-            let mean_ttl_ms = keyspace.mean_ttl_ms_of(number, now_ms);
-            let mut counts = format!("keys={keys},expires={expires},avg_ttl={mean_ttl_ms}");
-            let hashes: usize = keyspace
-                .tables_of(number)
-                .map(|table| table.expiring_hashes())
-                .sum();
-            if hashes > 0 {
-                counts += &format!(",subexpiry={hashes}");
-            }
-            lines.field(&format!("db{number}"), counts);
-        }
     }
 }

@@ -69,11 +69,12 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
     info_redis::stats(node, lines);
 }
 
-/// Writes the counters of key events; nothing before the data is loaded.
+/// Writes the counters of key events, over all groups.
 fn keys(node: &Node, lines: &mut Lines) {
-    let totals = node.core.group().map(|group| group.totals());
+    let groups = node.core.group_replicas.all();
     let load = |of: fn(&bailiwick_cluster::group::Totals) -> &std::sync::atomic::AtomicU64| {
-        totals.map_or(0, |totals| of(totals).load(Ordering::Relaxed))
+        let counters = groups.values().map(|group| of(group.totals()));
+        counters.map(|it| it.load(Ordering::Relaxed)).sum::<u64>()
     };
     lines.field("expired_subkeys", load(|totals| &totals.expired_fields));
     lines.field("expired_keys", load(|totals| &totals.expired));

@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 use bailiwick_frame::Encoder;
 
 use super::info::{human, ratio};
+use super::info_keyspace::{self, Detail};
 use super::info_state::{Memory, client_bytes};
 use super::{Flow, NodeContext, NodeOutcome};
 
@@ -79,14 +80,14 @@ pub(super) fn stats(context: &mut NodeContext<'_>) -> NodeOutcome {
             Integer(resident.saturating_sub(memory.needed())),
         ),
     ];
-    let databases = databases(context);
+    let databases = info_keyspace::databases(context.node, Detail::Structure);
     let mut encoder = context.encoder();
     encoder.map(before.len() + databases.len() + after.len());
     write_figures(&before, &mut encoder);
-    for (number, main_bytes) in databases {
+    for (number, size) in databases {
         encoder.bulk(format!("db.{number}").as_bytes());
         let figures = [
-            ("overhead.hashtable.main", Integer(main_bytes)),
+            ("overhead.hashtable.main", Integer(size.structure_bytes)),
             ("overhead.hashtable.expires", Integer(0)),
             ("overhead.hashtable.slot-to-keys", Integer(0)),
         ];
@@ -105,20 +106,6 @@ fn write_figures(figures: &[(&str, Figure)], encoder: &mut Encoder<'_>) {
             Figure::Double(value) => encoder.double(value),
         }
     }
-}
-
-/// Returns the databases with keys, and the bytes of each that are not keys and values.
-fn databases(context: &NodeContext<'_>) -> Vec<(usize, u64)> {
-    let Some(group) = context.node.core.group() else {
-        return Vec::new();
-    };
-    let Some(state) = group.glance() else {
-        return Vec::new();
-    };
-    let keyspace = &state.keyspace;
-    let used = (0..keyspace.databases()).filter(|&number| keyspace.len_of(number) > 0);
-    used.map(|number| (number, keyspace.structure_bytes_of(number) as u64))
-        .collect()
 }
 
 pub(super) fn doctor(context: &mut NodeContext<'_>) -> NodeOutcome {

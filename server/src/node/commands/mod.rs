@@ -16,6 +16,7 @@ mod debug_protocol;
 mod docs;
 mod group;
 mod info;
+mod info_keyspace;
 mod info_master;
 mod info_redis;
 mod info_state;

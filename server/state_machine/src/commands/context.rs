@@ -91,12 +91,21 @@ impl<'a> ReadContext<'a> {
             Some(entry) => {
                 Counters::add(&self.counters.hits, 1);
                 if self.touch {
-                    self.clock.touch(entry);
+                    self.count_access(entry);
                 }
             }
             None => self.note_miss(key),
         }
         found
+    }
+
+    /// Records an access to an entry of the connection's database, for all replicas.
+    #[inline]
+    pub fn count_access(&self, entry: &Entry) {
+        // A script in the log reads on every replica anyway.
+        if self.clock.touch(entry) && self.chance.is_none() {
+            self.keyspace.read_log.note(self.database, entry);
+        }
     }
 
     fn note_miss(&self, key: &[u8]) {

@@ -86,6 +86,7 @@ impl Member {
         state.last_entry = last.map_or(Mark::Unknown, |entry| Mark::of(entry));
         self.garbage.append(&mut state.keyspace.take_garbage());
         self.shared.totals.add(&counters);
+        self.shared.memory.note(state.keyspace.memory_bytes());
         let has_new_authority = state.authority.changes() != authority_before;
         if has_new_authority {
             self.shared.note_served(&state);

@@ -265,7 +265,8 @@ impl Member {
             let seed = self.leading.next_random();
             let clock = AccessClock::new(tuning.access, state.time_ms, seed);
             let random = || self.leading.next_random();
-            refusals.growth = make_room(&state.keyspace, &tuning, &clock, random).short;
+            let allowance = self.shared.memory.allowance(&tuning);
+            refusals.growth = make_room(&state.keyspace, allowance, &tuning, &clock, random).short;
         }
         refusals
     }
@@ -393,7 +394,8 @@ impl Member {
         }
         let clock = AccessClock::new(tuning.access, head.time_ms, head.seed);
         let random = || self.leading.next_random();
-        make_room(&state.keyspace, &tuning, &clock, random)
+        let allowance = self.shared.memory.allowance(&tuning);
+        make_room(&state.keyspace, allowance, &tuning, &clock, random)
     }
 
     /// Number of databases of the group.

@@ -14,6 +14,7 @@ use bailiwick_state_machine::configuration::{put_members, take_members};
 use bytes::Bytes;
 
 use super::Change;
+use crate::group::memory::MemoryPressure;
 
 /// A message to another member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +51,10 @@ pub(crate) enum Message {
     Chosen,
     /// The leader may be silent for this long. Only sent to members of [`Level::V6`].
     Busy { length_ns: u64 },
+    /// What else takes memory on the sender's node. Only sent to members of [`Level::V7`].
+    Pressure(MemoryPressure),
+    /// Notes on the keys that were read there. Only sent to members of [`Level::V7`].
+    Reads(Bytes),
 }
 
 /// A member's report on itself to the others.
@@ -81,6 +86,8 @@ const ANSWERED: u8 = 9;
 const REPORT: u8 = 10;
 const CHOSEN: u8 = 11;
 const BUSY: u8 = 12;
+const PRESSURE: u8 = 13;
+const READS: u8 = 14;
 
 impl Message {
     pub(crate) fn encode(&self) -> Bytes {
@@ -133,6 +140,18 @@ impl Message {
                 let (leadership, promised) = (report.leadership, report.promised);
                 let fields = [clock_us, leadership, promised, time_us, serves_ms, priority];
                 put_tagged(&mut out, REPORT, &fields);
+            }
+            Self::Pressure(it) => {
+                let flags = u64::from(it.is_coldest) | u64::from(it.others_can_evict) << 1;
+                put_tagged(
+                    &mut out,
+                    PRESSURE,
+                    &[it.limit_bytes, it.others_bytes, flags],
+                );
+            }
+            Self::Reads(notes) => {
+                put_tagged(&mut out, READS, &[]);
+                out.extend_from_slice(notes);
             }
             Self::Chosen => put_tagged(&mut out, CHOSEN, &[]),
             Self::Busy { length_ns } => put_tagged(&mut out, BUSY, &[*length_ns]),
@@ -195,6 +214,17 @@ impl Message {
                 serves_ms: reader.varint()?,
                 priority: reader.varint()? as u32,
             }),
+            PRESSURE => {
+                let (limit_bytes, others_bytes) = (reader.varint()?, reader.varint()?);
+                let flags = reader.varint()?;
+                Self::Pressure(MemoryPressure {
+                    limit_bytes,
+                    others_bytes,
+                    is_coldest: flags & 1 != 0,
+                    others_can_evict: flags & 2 != 0,
+                })
+            }
+            READS => Self::Reads(rest(payload, &reader)),
             CHOSEN => Self::Chosen,
             BUSY => Self::Busy {
                 length_ns: reader.varint()?,
@@ -262,6 +292,13 @@ mod tests {
                 serves_ms: 5,
                 priority: 3,
             }),
+            Message::Pressure(MemoryPressure {
+                limit_bytes: 1 << 40,
+                others_bytes: 9,
+                is_coldest: false,
+                others_can_evict: true,
+            }),
+            Message::Reads(Bytes::from_static(b"notes")),
             Message::Chosen,
             Message::Busy { length_ns: 1 << 35 },
         ];

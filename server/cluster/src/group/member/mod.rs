@@ -13,7 +13,7 @@
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
 //! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`transfer`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
-//! (`changes`), full disks (`room`), and clients' requests when there is no answer (`giving_up`), no
+//! (`changes`), full disks (`room`), the limit of memory (`memory`), and clients' requests when there is no answer (`giving_up`), no
 //! link to the leader (`cut_off`), or when this node is no longer a member (`leaving`).
 //!
 //! The thread around it (`runtime`), or the simulator, first passes in the input
@@ -42,6 +42,7 @@ mod heavy_writes;
 mod leading;
 mod leaving;
 mod links;
+mod memory;
 mod message;
 mod parked;
 mod proposal_batches;
@@ -83,6 +84,7 @@ use copies::Copies;
 use forwarding::Forwarded;
 use heavy_writes::HeavyWrites;
 use leading::Leading;
+use memory::MemoryReports;
 use message::Message;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
@@ -161,6 +163,7 @@ pub struct Member {
     peers: BTreeMap<NodeId, Peer>,
     contacts: Contacts,
     reports: Reports,
+    memory: MemoryReports,
     copies: Copies,
     /// The leader to which there is no link, and since when.
     lost: Option<(NodeId, u64)>,
@@ -214,6 +217,7 @@ impl Member {
             peers: BTreeMap::new(),
             contacts: Contacts::default(),
             reports: Reports::default(),
+            memory: MemoryReports::default(),
             copies: Copies::default(),
             lost: None,
             is_cut_off: false,
@@ -318,6 +322,7 @@ impl Member {
         self.note_leadership();
         self.leave_if_shut_out();
         self.keep_time(now, clock_ms);
+        self.exchange_memory(now);
         self.pass_on();
         self.avoid_lost_link(now);
         self.give_up(now);
@@ -478,6 +483,8 @@ impl Member {
             Message::Ask { request, change } => self.handle_ask(Some(from), request, change, now),
             Message::Answered { request, error } => self.finish_order(request, &error),
             Message::Report(report) => self.note_report(from, report, now),
+            Message::Pressure(pressure) => self.note_pressure(from, pressure, now),
+            Message::Reads(notes) => self.note_reads(&notes, now)?,
             Message::Chosen => self.reports.is_chosen = true,
             Message::Busy { length_ns } => self.note_busy(from, length_ns, now),
         }

@@ -1,0 +1,34 @@
+//! The walk over all tables for [defragmentation](crate::defrag).
+
+use super::Keyspace;
+use crate::defrag::{DefragCursor, DefragStep, Mover, Placement};
+
+impl Keyspace {
+    /// Shows the next blocks of memory to `placement`, and moves those that it finds misplaced.
+    /// Nothing changes that a command could see.
+    pub fn defragment(
+        &mut self,
+        cursor: &mut DefragCursor,
+        placement: &mut dyn Placement,
+    ) -> DefragStep {
+        let mut mover = Mover::new(placement);
+        while let Some(partition) = self.partitions.get(cursor.partition) {
+            let (mut slot, mut database) = (cursor.partition, cursor.database);
+            if database < partition.tables.len() {
+                let walk = |table: &mut crate::Table| table.defragment(cursor, &mut mover);
+                match self.change_table(slot, database, walk) {
+                    DefragStep::Done => database += 1,
+                    step => return step,
+                }
+            } else {
+                (slot, database) = (slot + 1, 0);
+            }
+            *cursor = DefragCursor {
+                partition: slot,
+                database,
+                ..DefragCursor::default()
+            };
+        }
+        DefragStep::Done
+    }
+}

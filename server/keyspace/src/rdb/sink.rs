@@ -1,0 +1,83 @@
+//! Where a serialized value goes: into one buffer, or piece by piece into a file.
+
+use super::output::{put_bytes, put_length, put_string};
+
+/// A file's buffer is handed over whenever it has about this size.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// The receiver of a value's serialization.
+pub(super) trait Sink {
+    /// Returns the buffer for the next bytes, which may be a few kilobytes.
+    fn buffer(&mut self) -> &mut Vec<u8>;
+
+    /// Writes the type, which comes first.
+    fn kind(&mut self, kind: u8) {
+        self.buffer().push(kind);
+    }
+
+    /// Writes a string of any length.
+    fn string(&mut self, bytes: &[u8]) {
+        if bytes.len() <= PIECE_BYTES {
+            return put_string(bytes, self.buffer());
+        }
+        put_length(bytes.len() as u64, self.buffer());
+        for piece in bytes.chunks(PIECE_BYTES) {
+            self.buffer().extend_from_slice(piece);
+        }
+    }
+}
+
+impl Sink for Vec<u8> {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        self
+    }
+}
+
+/// A key of a file, whose name stands between its type and its value.
+pub(super) struct KeySink<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) out: &'a mut Vec<u8>,
+    /// Empties the buffer.
+    pub(super) flush: &'a mut dyn FnMut(&mut Vec<u8>),
+}
+
+impl Sink for KeySink<'_> {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        if self.out.len() >= PIECE_BYTES {
+            (self.flush)(self.out);
+        }
+        self.out
+    }
+
+    fn kind(&mut self, kind: u8) {
+        self.out.push(kind);
+        put_bytes(self.key, self.out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::put;
+    use super::super::{WRITE_VERSION, put_value_of};
+    use super::*;
+    use crate::samples::objects;
+    use crate::{Entry, NewValue, Object, Stamp};
+
+    #[test]
+    fn a_large_value_is_written_without_being_held_as_a_whole() {
+        let string = Object::String(vec![b'x'; 3 << 20]);
+        for object in objects(40_000).into_iter().chain([string]) {
+            let entry = Entry::new(b"key", NewValue::Object(object), Some(5), Stamp::default());
+            let (mut value, mut expected) = (Vec::new(), Vec::new());
+            put_value_of(&entry, &mut value);
+            put::entry(b"key", &value, Some(5), &mut expected);
+            assert!(expected.len() > 4 * PIECE_BYTES);
+
+            let (mut out, mut file) = (Vec::new(), Vec::new());
+            put::entry_in_pieces(WRITE_VERSION, &entry, &mut out, &mut |out| file.append(out));
+            assert!(out.capacity() <= 4 * PIECE_BYTES, "{}", out.capacity());
+            file.append(&mut out);
+            assert!(file == expected, "{}", entry.value().type_name());
+        }
+    }
+}

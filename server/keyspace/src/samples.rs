@@ -1,0 +1,30 @@
+//! Values for tests.
+
+use crate::list::{End, PackLimit};
+use crate::{
+    Aggregate, Hash, Layout, List, Member, Object, Set, SortedSet, Stream, StreamId, Thresholds,
+};
+
+/// Returns a value of each type with this number of elements.
+pub(crate) fn objects(elements: u64) -> [Object; 5] {
+    let (layout, limit) = (Layout::new(7), PackLimit::of(&Thresholds::DEFAULT));
+    let (mut list, mut set, mut hash) = (List::new(), Set::default(), Hash::default());
+    let (mut sorted_set, mut stream) = (SortedSet::default(), Stream::default());
+    for number in 1..=elements {
+        let text = format!("{number:040}x").into_bytes();
+        list.expect(1, text.len(), limit);
+        list.push(End::Back, &text, limit);
+        set.add(Member::Bytes(&text), &layout);
+        hash.set(&text, b"value", &layout);
+        sorted_set.set(&text, (number % 97) as f64, &layout);
+        let id = StreamId { ms: number, seq: 0 };
+        stream.append(id, &[(b"name", &text)], &Thresholds::DEFAULT);
+    }
+    [
+        list.into_object(),
+        set.into_object(),
+        hash.into_object(),
+        sorted_set.into_object(),
+        stream.into_object(),
+    ]
+}

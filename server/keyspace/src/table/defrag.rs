@@ -1,0 +1,42 @@
+//! A table's part in [defragmentation](crate::defrag).
+
+use super::Table;
+use crate::defrag::{DefragCursor, DefragStep, Mover};
+use crate::{Segment, SharedSegment};
+
+impl Table {
+    /// Walks on from the cursor's segment; `Done` at the end of this table.
+    pub(crate) fn defragment(
+        &mut self,
+        cursor: &mut DefragCursor,
+        mover: &mut Mover<'_>,
+    ) -> DefragStep {
+        while let Some(segment) = self.segments.get_mut(cursor.segment) {
+            let Some(segment) = SharedSegment::get_mut(segment) else {
+                return DefragStep::Shared;
+            };
+            segment.prefetch_all();
+            for entry in segment.iter_mut().skip(cursor.entry) {
+                let mut has_more = true;
+                while has_more {
+                    if mover.is_spent() {
+                        return DefragStep::More;
+                    }
+                    let before = entry.memory_bytes();
+                    has_more = entry.defragment(cursor.piece, mover);
+                    self.heap_bytes = self.heap_bytes - before + entry.memory_bytes();
+                    cursor.piece += 1;
+                }
+                (cursor.entry, cursor.piece) = (cursor.entry + 1, 0);
+            }
+            segment.defragment(mover);
+            (cursor.segment, cursor.entry, cursor.piece) = (cursor.segment + 1, 0, 0);
+        }
+        DefragStep::Done
+    }
+
+    /// Returns the segment with this number, unless it is shared. Its keys must stay the same.
+    pub(crate) fn unshared_segment(&mut self, number: usize) -> Option<&mut Segment> {
+        SharedSegment::get_mut(self.segments.get_mut(number)?)
+    }
+}

@@ -1,0 +1,142 @@
+//! `maxmemory` is one limit for each node, whichever groups it is in and wherever they are led, and
+//! eviction knows of reads through any node.
+
+use bailiwick_harness::client::{Client, Value, request};
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::server::wait_until;
+
+use crate::leader_and_others;
+
+const LIMIT: u64 = 2 << 20;
+const VALUE: [u8; 1000] = [b'v'; 1000];
+
+/// Node 1 is in the groups `a` and `b`, which nodes 2 and 3 lead. They are in no other.
+fn shared_by_two_groups(policy: &str) -> Cluster {
+    let mut options = limited(3, policy);
+    options.group = vec![1];
+    for (name, leader) in [("a", 2), ("b", 3)] {
+        options.tables += &format!(
+            "[[group]]\nname = \"{name}\"\nnodes = [1, {leader}]\n\
+             [[prefix]]\nprefix = \"{name}:\"\ngroup = \"{name}\"\n"
+        );
+    }
+    let cluster = Cluster::start(&options).unwrap();
+    for (name, leader) in [("a", 2), ("b", 3)] {
+        let mut client = cluster.lines(leader);
+        wait_until("the group has its prefix and its leader", || {
+            let info = client.call(&format!("PREFIX INFO {name}:"));
+            info.contains(&format!("group|$1|{name}|"))
+                && info.contains("serving")
+                && client.call(&format!("GROUP TRANSFER {name} {leader}")) == "+OK"
+        })
+        .unwrap();
+    }
+    cluster
+}
+
+fn limited(nodes: u32, policy: &str) -> Options {
+    Options::direct(nodes)
+        .with("--fsync", "never")
+        .with("--maxmemory", &LIMIT.to_string())
+        .with("--maxmemory-policy", policy)
+}
+
+/// Sends a command for each of these keys in one pipeline, and returns the replies.
+fn for_keys(client: &mut Client, command: &str, stem: &str, count: usize) -> Vec<Value> {
+    let value = (command == "SET").then_some(&VALUE[..]);
+    let requests = (0..count).flat_map(|number| {
+        let key = format!("{stem}{number}");
+        request(
+            [command.as_bytes(), key.as_bytes()]
+                .into_iter()
+                .chain(value),
+        )
+    });
+    client.send(&requests.collect::<Vec<_>>()).unwrap();
+    (0..count).map(|_| client.read().unwrap()).collect()
+}
+
+fn figure(cluster: &Cluster, node: u32, section: &str, name: &str) -> u64 {
+    cluster.lines(node).info(section, name).parse().unwrap()
+}
+
+#[test]
+fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
+    let cluster = shared_by_two_groups("noeviction");
+    let mut client = cluster.connect(3).unwrap();
+    let stored = for_keys(&mut client, "SET", "a:", 1800);
+    assert!(stored.iter().all(|reply| *reply == Value::ok()));
+    // Node 3 has room for 2,000 keys, but node 1 does not.
+    let mut keys = 1800;
+    while client
+        .call([b"SET", format!("b:{keys}").as_bytes(), &VALUE])
+        .unwrap()
+        == Value::ok()
+    {
+        keys += 1;
+        assert!(keys < 3000, "node 1 holds more than its limit");
+    }
+    wait_until("node 1 has applied all", || {
+        let counts = cluster.lines(1).info("keyspace", "db0");
+        counts.starts_with(&format!("keys={keys},"))
+    })
+    .unwrap();
+    assert!(figure(&cluster, 1, "memory", "used_memory") > LIMIT * 9 / 10);
+
+    for_keys(&mut client, "DEL", "a:", 1800);
+    wait_until("there is room again", || {
+        client.run("SET b:again 1").unwrap() == Value::ok()
+    })
+    .unwrap();
+}
+
+#[test]
+fn an_idle_group_gives_up_its_cold_keys_for_a_busy_one() {
+    let cluster = shared_by_two_groups("allkeys-lfu");
+    let mut client = cluster.connect(3).unwrap();
+    for_keys(&mut client, "SET", "a:", 1900);
+    // The keys of b are read, and those of a are not.
+    wait_until("b has taken most of the memory", || {
+        let present = for_keys(&mut client, "GET", "b:", 1200);
+        let missing = present
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.text().len() < 1000);
+        let missing: Vec<usize> = missing.map(|(number, _)| number).collect();
+        for number in missing.iter().take(40) {
+            let key = format!("b:{number}");
+            let reply = client.call([b"SET", key.as_bytes(), &VALUE]).unwrap();
+            assert_eq!(reply, Value::ok());
+            client.call(["GET", &key]).unwrap();
+        }
+        missing.is_empty()
+    })
+    .unwrap();
+    wait_until("node 1 is within its limit", || {
+        figure(&cluster, 1, "memory", "used_memory") <= LIMIT
+    })
+    .unwrap();
+    assert!(figure(&cluster, 1, "stats", "evicted_keys") > 1000);
+}
+
+#[test]
+fn reads_through_any_node_count_on_every_member() {
+    let mut options = limited(4, "allkeys-lfu").with("--lfu-log-factor", "0");
+    options.group = vec![1, 2, 3];
+    let cluster = Cluster::start(&options.with("--lfu-decay-time", "0")).unwrap();
+    leader_and_others(&cluster);
+    for reader in cluster.nodes() {
+        let mut client = cluster.lines(reader);
+        assert_eq!(client.call(&format!("SET key{reader} v")), "+OK");
+        for _ in 0..20 {
+            assert_eq!(client.call(&format!("GET key{reader}")), "$1|v");
+        }
+        for member in cluster.group() {
+            let mut client = cluster.lines(member);
+            wait_until("the member knows of the reads", || {
+                client.call(&format!("OBJECT FREQ key{reader}")) == ":25"
+            })
+            .unwrap();
+        }
+    }
+}
