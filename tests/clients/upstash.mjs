@@ -1,4 +1,4 @@
-// Drives a server through @upstash/redis. Arguments: the URL and the token.
+// Drives a server through @upstash/redis and @upstash/ratelimit. Arguments: the URL and the token.
 
 import assert from "node:assert/strict";
 import { createRequire } from "node:module";
@@ -8,6 +8,7 @@ const [url, token] = process.argv.slice(2);
 // The package is installed outside the source tree, in the current directory.
 const require = createRequire(path.join(process.cwd(), "package.json"));
 const { Redis } = require("@upstash/redis");
+const { MultiRegionRatelimit, Ratelimit } = require("@upstash/ratelimit");
 
 async function dataTypes(r) {
   for (const value of ["text", "OK", "", "grüße\n😀", 0.1 + 0.2, true, { a: [1, null] }]) {
@@ -57,6 +58,31 @@ async function messages(r) {
   await Promise.all([byName.unsubscribe(), byPattern.unsubscribe()]);
 }
 
+async function rateLimits(redis) {
+  // No window ends during the test. Without `timeout: 0`, a slow reply would count as permission.
+  const long = "100000 d";
+  const limiters = {
+    fixed: Ratelimit.fixedWindow(3, long),
+    sliding: Ratelimit.slidingWindow(3, long),
+    bucket: Ratelimit.tokenBucket(1, long, 3),
+  };
+  const options = { timeout: 0, ephemeralCache: false };
+  const limits = Object.entries(limiters).map(([prefix, limiter]) => new Ratelimit({ redis, limiter, prefix, ...options }));
+  limits.push(new MultiRegionRatelimit({ redis: [redis], limiter: MultiRegionRatelimit.fixedWindow(3, long), ...options }));
+  for (const limit of limits) {
+    const granted = [];
+    for (let i = 0; i < 5; i++) {
+      const { success, pending } = await limit.limit("ada");
+      await pending;
+      granted.push(success);
+    }
+    assert.deepEqual(granted, [true, true, true, false, false]);
+    assert.equal((await limit.getRemaining("ada")).remaining, 0);
+    await limit.resetUsedTokens("ada");
+    assert.equal((await limit.limit("ada")).success, true);
+  }
+}
+
 setTimeout(() => assert.fail("a reply or a message is missing"), 120_000).unref();
 for (const options of [{}, { responseEncoding: "base64" }, { enableAutoPipelining: false }]) {
   const r = new Redis({ url, token, ...options });
@@ -65,4 +91,5 @@ for (const options of [{}, { responseEncoding: "base64" }, { enableAutoPipelinin
   await batches(r);
 }
 await messages(new Redis({ url, token }));
+await rateLimits(new Redis({ url, token }));
 await assert.rejects(new Redis({ url, token: "wrong" }).get("n"), /WRONGPASS/);
