@@ -1,9 +1,13 @@
 //! Encoding of replies in the connection's protocol version.
 //!
 //! Owns the wire form of every reply type in RESP2 and RESP3, and how a RESP3 type falls back in
-//! RESP2 (a map becomes an array of twice the length, a double a bulk string). Owns neither the
-//! buffer nor its limit: a connection watches [`Encoder::position`]. Does not check that an
-//! aggregate gets as many elements as it announced. Cannot fail.
+//! RESP2 (a map becomes an array of twice the length, a double a bulk string). Does not check that an
+//! aggregate gets as many elements as it announced.
+//!
+//! **Limits.** A short request can ask for a reply of any length, so an encoder may have a
+//! [`Quota`], which it asks before its buffer grows. If that refuses, the encoder is *cut*: it drops
+//! what does not fit, and only counts it. The code that writes a reply need not know, and runs to
+//! its end. Whoever made the encoder checks [`Encoder::is_cut`], and takes the reply back.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -12,6 +16,12 @@ use crate::format_double;
 
 /// The longest header: a type byte, 20 characters of a 64-bit number, the line end.
 const MAX_HEADER: usize = 23;
+/// Room for the text of a number, with its header.
+const MAX_NUMBER: usize = 64;
+/// The smallest capacity that is asked for.
+const MIN_CAPACITY: usize = 32;
+/// Spare capacity that is kept when a cut reply is taken back.
+const SPARE_BYTES: usize = 64 << 10;
 
 /// The version of the protocol that a connection speaks, as chosen with HELLO.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,10 +32,28 @@ pub enum Protocol {
     Resp3,
 }
 
+/// Decides whether a buffer of replies may grow.
+pub trait Quota {
+    /// Returns the capacity that a buffer of `len` bytes may have, which is at least `needed` and
+    /// should be `wanted`; `None` if it may not grow.
+    fn grant(&self, len: usize, needed: usize, wanted: usize) -> Option<usize>;
+}
+
+/// A fixed limit in bytes.
+impl Quota for usize {
+    fn grant(&self, _: usize, needed: usize, wanted: usize) -> Option<usize> {
+        (needed <= *self).then_some(wanted.min(*self))
+    }
+}
+
 /// Writes replies to a growing buffer in the connection's protocol version.
 pub struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     protocol: Protocol,
+    quota: &'a dyn Quota,
+    /// Number of bytes that were left out.
+    dropped: usize,
+    last_cut_bytes: usize,
 }
 
 /// The place of an array whose length is not known yet; see [`Encoder::deferred_array`].
@@ -36,10 +64,22 @@ pub struct Deferred {
 }
 
 impl<'a> Encoder<'a> {
-    /// Creates an encoder that appends to `out`.
+    /// Creates an encoder that appends to `out`, without a limit.
     #[inline]
     pub fn new(out: &'a mut Vec<u8>, protocol: Protocol) -> Encoder<'a> {
-        Encoder { out, protocol }
+        Encoder::limited(out, protocol, &usize::MAX)
+    }
+
+    /// Creates an encoder that appends to `out`, which grows as far as `quota` allows.
+    #[inline]
+    pub fn limited(out: &'a mut Vec<u8>, protocol: Protocol, quota: &'a dyn Quota) -> Encoder<'a> {
+        Encoder {
+            out,
+            protocol,
+            quota,
+            dropped: 0,
+            last_cut_bytes: 0,
+        }
     }
 
     /// The protocol version in which replies are written.
@@ -48,16 +88,51 @@ impl<'a> Encoder<'a> {
         self.protocol
     }
 
-    /// The length of the buffer, including its earlier content.
+    /// The length of the buffer, including its earlier content and what was dropped. So it does not
+    /// depend on the quota.
     #[inline]
     pub fn position(&self) -> usize {
-        self.out.len()
+        self.out.len() + self.dropped
     }
 
-    /// The buffer, for replies that are already encoded.
+    /// Whether bytes were dropped. The reply that was being written is then garbled, and must be
+    /// taken back with [`Encoder::rewind`].
+    #[inline]
+    pub fn is_cut(&self) -> bool {
+        self.dropped > 0
+    }
+
+    /// Takes back everything behind a position at which the encoder was not cut.
+    pub fn rewind(&mut self, position: usize) {
+        let (end, is_cut) = (self.position(), self.is_cut());
+        self.out.truncate(position);
+        if is_cut {
+            (self.dropped, self.last_cut_bytes) = (0, end - position);
+            if self.out.capacity() / 2 > position {
+                self.out.shrink_to(position + SPARE_BYTES);
+            }
+        }
+    }
+
+    /// The whole size of the last cut reply that was taken back.
+    pub fn last_cut_bytes(&self) -> usize {
+        self.last_cut_bytes
+    }
+
+    /// The buffer. What is added to it directly passes the quota.
     #[inline]
     pub fn buffer(&mut self) -> &mut Vec<u8> {
         self.out
+    }
+
+    /// Bytes that are already encoded.
+    #[inline]
+    pub fn raw(&mut self, bytes: &[u8]) {
+        if self.has_room(bytes.len()) {
+            self.out.extend_from_slice(bytes);
+        } else {
+            self.dropped += bytes.len();
+        }
     }
 
     /// A simple string, such as `+PONG`. Line ends in it become spaces.
@@ -69,7 +144,7 @@ impl<'a> Encoder<'a> {
     /// `+OK`.
     #[inline]
     pub fn ok(&mut self) {
-        self.out.extend_from_slice(b"+OK\r\n");
+        self.raw(b"+OK\r\n");
     }
 
     /// An error. The text comes without the leading `-` but with its code, such as
@@ -83,30 +158,24 @@ impl<'a> Encoder<'a> {
     pub fn integer(&mut self, value: i64) {
         match u64::try_from(value) {
             Ok(value) => self.header(b':', value),
-            Err(_) => {
-                self.out.reserve(MAX_HEADER);
-                self.out.push(b':');
-                self.out
-                    .extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
-                self.out.extend_from_slice(b"\r\n");
-            }
+            Err(_) => self.long_header(b':', value),
         }
     }
 
     /// A bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
-        self.out.reserve(bytes.len() + MAX_HEADER + 2);
+        if !self.has_room(bytes.len() + MAX_HEADER + 2) {
+            return self.bulk_in_pieces(bytes);
+        }
         self.header(b'$', bytes.len() as u64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
     }
 
-    /// A bulk string of a value's text, without an intermediate string.
+    /// A bulk string of a number's text, without an intermediate string.
     pub fn bulk_display(&mut self, value: impl Display) {
-        let at = self.out.len();
-        write!(self.out, "{value}").expect("writing to a Vec cannot fail");
-        self.wrap_bulk(at);
+        self.bulk_with(|out| write!(out, "{value}").expect("writing to a Vec cannot fail"));
     }
 
     /// Null: `$-1` in RESP2.
@@ -146,16 +215,12 @@ impl<'a> Encoder<'a> {
 
     /// A double, laid out by [`format_double`]; a bulk string in RESP2.
     pub fn double(&mut self, value: f64) {
-        let at = self.out.len();
         match self.protocol {
-            Protocol::Resp2 => {
-                format_double(value, self.out);
-                self.wrap_bulk(at);
-            }
+            Protocol::Resp2 => self.bulk_with(|out| format_double(value, out)),
             Protocol::Resp3 => {
-                self.out.push(b',');
-                format_double(value, self.out);
-                self.out.extend_from_slice(b"\r\n");
+                self.raw(b",");
+                self.number_with(|out| format_double(value, out));
+                self.raw(b"\r\n");
             }
         }
     }
@@ -190,10 +255,9 @@ impl<'a> Encoder<'a> {
             Protocol::Resp2 => self.bulk(text),
             Protocol::Resp3 => {
                 self.header(b'=', text.len() as u64 + 4);
-                self.out.extend_from_slice(format.as_bytes());
-                self.out.push(b':');
-                self.out.extend_from_slice(text);
-                self.out.extend_from_slice(b"\r\n");
+                for part in [format.as_bytes(), b":", text, b"\r\n"] {
+                    self.raw(part);
+                }
             }
         }
     }
@@ -210,18 +274,65 @@ impl<'a> Encoder<'a> {
         self.insert_header(started.at, b'*', len as u64);
     }
 
-    /// Turns the bytes written since `at` into a bulk string.
-    fn wrap_bulk(&mut self, at: usize) {
-        let len = self.out.len() - at;
-        self.out.extend_from_slice(b"\r\n");
+    /// Like [`Encoder::finish_array`], for a map.
+    pub fn finish_map(&mut self, started: Deferred, pairs: usize) {
+        match self.protocol {
+            Protocol::Resp2 => self.finish_array(started, pairs * 2),
+            Protocol::Resp3 => self.insert_header(started.at, b'%', pairs as u64),
+        }
+    }
+
+    /// Whether this many bytes fit into the buffer, which grows if it has to and may.
+    #[inline]
+    fn has_room(&mut self, bytes: usize) -> bool {
+        self.out.capacity() - self.out.len() >= bytes || self.grow(bytes)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn grow(&mut self, bytes: usize) -> bool {
+        if self.is_cut() {
+            return false;
+        }
+        let len = self.out.len();
+        let needed = len + bytes;
+        let wanted = needed.max(2 * self.out.capacity()).max(MIN_CAPACITY);
+        let granted = self.quota.grant(len, needed, wanted);
+        granted.is_some_and(|capacity| self.out.try_reserve_exact(capacity - len).is_ok())
+    }
+
+    #[cold]
+    fn bulk_in_pieces(&mut self, bytes: &[u8]) {
+        self.long_header(b'$', bytes.len());
+        self.raw(bytes);
+        self.raw(b"\r\n");
+    }
+
+    /// A bulk string of the number that `write` appends.
+    fn bulk_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let (at, position) = (self.out.len(), self.position());
+        self.number_with(write);
+        let len = self.position() - position;
+        self.raw(b"\r\n");
         self.insert_header(at, b'$', len as u64);
+    }
+
+    fn number_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        if self.has_room(MAX_NUMBER) {
+            return write(self.out);
+        }
+        let mut text = Vec::new();
+        write(&mut text);
+        self.raw(&text);
     }
 
     fn insert_header(&mut self, at: usize, kind: u8, value: u64) {
         let end = self.out.len();
         self.header(kind, value);
-        let header = self.out.len() - end;
-        self.out[at..].rotate_right(header);
+        if !self.is_cut() {
+            let header = self.out.len() - end;
+            self.out[at..].rotate_right(header);
+        }
     }
 
     fn aggregate(&mut self, resp3: u8, len: usize) {
@@ -234,14 +345,17 @@ impl<'a> Encoder<'a> {
 
     #[inline]
     fn either(&mut self, resp2: &[u8], resp3: &[u8]) {
-        self.out.extend_from_slice(match self.protocol {
+        self.raw(match self.protocol {
             Protocol::Resp2 => resp2,
             Protocol::Resp3 => resp3,
         });
     }
 
     fn line(&mut self, kind: u8, text: &str) {
-        self.out.reserve(text.len() + 3);
+        if !self.has_room(text.len() + 3) {
+            self.dropped += text.len() + 3;
+            return;
+        }
         self.out.push(kind);
         let at = self.out.len();
         self.out.extend_from_slice(text.as_bytes());
@@ -257,25 +371,22 @@ impl<'a> Encoder<'a> {
     #[inline]
     fn header(&mut self, kind: u8, value: u64) {
         match SMALL.get(value as usize) {
-            Some(header) => {
+            Some(header) if self.has_room(8) => {
                 // Eight bytes are stored whatever the length: one move, no branch. This halves the
                 // cost of a reply; unchecked writes on top of it gain next to nothing.
-                self.out.reserve(8);
                 let len = self.out.len();
                 self.out.extend_from_slice(&header.with(kind));
                 self.out.truncate(len + header.len());
             }
-            None => self.long_header(kind, value),
+            _ => self.long_header(kind, value),
         }
     }
 
     #[inline(never)]
-    fn long_header(&mut self, kind: u8, value: u64) {
-        self.out.reserve(MAX_HEADER);
-        self.out.push(kind);
-        self.out
-            .extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
-        self.out.extend_from_slice(b"\r\n");
+    fn long_header(&mut self, kind: u8, value: impl itoa::Integer) {
+        self.raw(&[kind]);
+        self.raw(itoa::Buffer::new().format(value).as_bytes());
+        self.raw(b"\r\n");
     }
 }
 

@@ -36,7 +36,7 @@ mod request_buf;
 
 pub use args::{ArgRange, Args, Requests};
 pub use double::format_double;
-pub use encoder::{Deferred, Encoder, Protocol};
+pub use encoder::{Deferred, Encoder, Protocol, Quota};
 pub use error::ProtocolError;
 pub use fast::peek_arguments;
 pub use limits::Limits;

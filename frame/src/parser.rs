@@ -101,6 +101,12 @@ impl Parser {
         self.wanted
     }
 
+    /// Memory that the parser holds for the request in progress, in bytes.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        self.partial.len() * size_of::<ArgRange>()
+    }
+
     /// Parses the request at `start`. Returns its end, or `None` if it is incomplete.
     #[inline]
     fn request(

@@ -273,3 +273,49 @@ proptest! {
         prop_assert_eq!(decode_resp2(&out).unwrap().unwrap().0, expected);
     }
 }
+
+/// Writes one of each kind of reply.
+fn write_all_kinds(out: &mut Encoder<'_>) {
+    let list = out.deferred_array();
+    out.bulk(&[b'v'; 1200]);
+    out.integer(-5);
+    out.integer(7);
+    out.double(0.125);
+    out.bulk_display(123_456);
+    out.simple("text");
+    out.verbatim("txt", b"text");
+    let pairs = out.deferred_array();
+    out.ok();
+    out.null();
+    out.finish_map(pairs, 1);
+    out.finish_array(list, 8);
+}
+
+#[test]
+fn a_buffer_stops_at_its_limit_and_the_reply_is_still_measured() {
+    for protocol in [Protocol::Resp2, Protocol::Resp3] {
+        let mut whole = Vec::new();
+        write_all_kinds(&mut Encoder::new(&mut whole, protocol));
+        for limit in 0..whole.len() + 100 {
+            let mut out = Vec::new();
+            let mut encoder = Encoder::limited(&mut out, protocol, &limit);
+            write_all_kinds(&mut encoder);
+            assert_eq!(encoder.position(), whole.len(), "limit {limit}");
+            assert_eq!(encoder.is_cut(), limit < whole.len(), "limit {limit}");
+            assert!(out.capacity() <= limit, "{} of {limit}", out.capacity());
+            assert!(limit < whole.len() || out == whole, "limit {limit}");
+        }
+    }
+}
+
+#[test]
+fn after_a_cut_reply_is_taken_back_the_next_one_is_written() {
+    let mut out = Vec::new();
+    let mut encoder = Encoder::limited(&mut out, Protocol::Resp2, &100);
+    encoder.ok();
+    write_all_kinds(&mut encoder);
+    encoder.rewind(5);
+    encoder.integer(1);
+    assert!(!encoder.is_cut());
+    assert_eq!(out, b"+OK\r\n:1\r\n");
+}

@@ -4,7 +4,8 @@
 //! and [`handoff`] moves prefixes. [`routing`] decides where a request runs, and [`proxy`] runs it
 //! on other nodes. [`cluster_node`] joins them with links and threads. [`NodeCore`] gives the code
 //! that serves clients access to all of it. [`joining`] adds and removes nodes.
-//! [`overlay`] reaches those to which there is no link.
+//! [`overlay`] reaches those to which there is no link. [`client_memory`] bounds the buffers of
+//! clients, which the groups fill.
 
 #![cfg_attr(
     test,
@@ -15,6 +16,7 @@
 )]
 
 pub mod attention;
+pub mod client_memory;
 pub mod cluster_file;
 pub mod cluster_node;
 pub mod directory;

@@ -38,7 +38,7 @@ pub(super) const SAVE_POINTS: Kind = Kind::Text {
 /// Format of `notify-keyspace-events`.
 pub(super) const EVENT_CLASSES: Kind = Kind::Text {
     placeholder: "CLASSES",
-    expected: "letters out of Ag$lshzxeKEtmdn, or nothing",
+    expected: "letters out of Ag$lshzxeKEtmdnoc, or nothing",
 };
 
 /// Format of a directory.
@@ -207,7 +207,7 @@ pub(super) fn event_classes(text: &str) -> Result<String, Invalid> {
         .chars()
         .all(|class| class == 'A' || class_order().any(|known| known == class))
     {
-        let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+        let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdnoc'.";
         return Err(Invalid::Other(reason.into()));
     }
     let has = |class: char| text.contains(class) || (text.contains('A') && ALL.contains(class));
@@ -220,7 +220,7 @@ pub(super) fn event_classes(text: &str) -> Result<String, Invalid> {
 
 /// Every class, in the order in which they are shown.
 fn class_order() -> impl Iterator<Item = char> {
-    "g$lshzxetdnKEm".chars()
+    "g$lshzxetdnocKEm".chars()
 }
 
 fn parse_limit(hard: &str, soft: &str, seconds: &str) -> Option<BufferLimit> {
@@ -338,6 +338,7 @@ mod tests {
             ("KEA", "AKE"),
             ("gxE", "gxE"),
             ("KEn", "nKE"),
+            ("cKEmong$d", "g$dnocKEm"),
             ("g$lshzxetd", "A"),
             ("AKEm", "AKEm"),
             ("", ""),

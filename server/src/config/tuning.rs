@@ -37,6 +37,7 @@ pub fn tuning(settings: &Settings) -> Tuning {
         checkpoint_log_bytes: settings.checkpoint_log_size_bytes,
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,
         busy_ms: settings.busy_reply_threshold_ms,
+        reply_limits: Default::default(),
         lease_reads: settings.lease_reads,
         thrifty_replication: settings.thrifty_replication,
     }

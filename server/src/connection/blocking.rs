@@ -5,8 +5,8 @@
 //! waits here, without holding up others, for any of these: the wake-up that the group's log rings
 //! (`group::wakeups`), the timeout, `CLIENT UNBLOCK`, a change of the client's rights, the end of
 //! the node, and the end of the client, which it notices by reading ahead. Requests that the client
-//! sends meanwhile are queued. Pushes are sent meanwhile. The reply of a waiting request is never
-//! remembered for tracking, so an invalidation of its keys may come before or after it.
+//! sends meanwhile are queued. Pushes are sent meanwhile, and all that have arisen go before the
+//! reply. That is never remembered for tracking, so an invalidation of its keys may be among them.
 //!
 //! `routing::blocked_request` decides what to ask when, and what the answers mean.
 //!
@@ -95,8 +95,12 @@ impl Connection {
             }
             // The request cannot wait, and its reply will say why.
             _ => {
-                let answered = ask(&worker, args, database, protocol).await;
-                (answered.replies.clone(), nanos_of(&answered), false)
+                let mut answered = ask(&worker, args, database, protocol).await;
+                (
+                    std::mem::take(&mut answered.replies),
+                    nanos_of(&answered),
+                    false,
+                )
             }
         };
         if is_refusal {
@@ -107,6 +111,9 @@ impl Connection {
         } else {
             self.note_blocking(command, request, &reply, nanos);
         }
+        let mut replies = std::mem::take(&mut self.proposal().replies);
+        self.carry_pushes_before(replies.len(), &mut replies);
+        self.proposal().replies = replies;
         self.reply_later(&reply);
         Ok(())
     }

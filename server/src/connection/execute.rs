@@ -21,6 +21,7 @@
 
 use std::sync::atomic::Ordering;
 
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::directory::is_open_route;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
@@ -114,8 +115,10 @@ impl Connection {
         while next < self.proposal().requests.len() {
             let (reached, stop) = self.run_here(next);
             next = reached;
+            self.check_evicted()?;
             if !self.proposal().items.is_empty() {
                 self.propose().await;
+                next = self.proposal().handed_back.take().unwrap_or(next);
                 if self.is_closing() {
                     self.flush().await?;
                     return Err(End::Closed);
@@ -132,7 +135,9 @@ impl Connection {
                     return Err(End::Closed);
                 }
             }
-            if self.proposal().replies.len() >= FLUSH_BYTES {
+            if self.proposal().room.missing.get() > 0 {
+                Box::pin(self.wait_to_reply()).await?;
+            } else if self.proposal().replies.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }
         }
@@ -152,13 +157,19 @@ impl Connection {
         let mut proposal = self.proposal.take().expect("nothing is under way");
         proposal.protocol = self.session.protocol;
         proposal.author = self.guard.client.author();
+        proposal.listener = self.listener();
+        match self.session.reply_mode {
+            ReplyMode::On | ReplyMode::Off => proposal.allow_hand_back(),
+            // What is skipped depends on the number of replies.
+            _ => proposal.repeatable_from = usize::MAX,
+        }
         let group = proposal.group;
         proposal.may_be_stale =
             self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(group);
         let told = self.told_beforehand(&proposal);
         proposal.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
-        let before = proposal.replies.len();
+        let mut before = proposal.replies.len();
         let (has_items, began_ns) = (!proposal.items.is_empty(), worker.batch_began_ns());
         let mut proposal = worker.submit(proposal).await;
         let mut ended_ns = worker.answered_ns();
@@ -178,6 +189,9 @@ impl Connection {
         }
         if cfg!(debug_assertions) {
             check_replies(&proposal, before);
+        }
+        if proposal.listener > 0 {
+            before = self.carry_earlier_pushes(&mut proposal, before);
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
         self.note_reader(&mut proposal);
@@ -257,6 +271,7 @@ impl Connection {
             items,
             runs_script,
             reader,
+            room,
             ..
         } = proposal;
         let args = requests.args(at, buffer);
@@ -270,8 +285,11 @@ impl Connection {
                 let is_read = handler.is_some_and(|handler| {
                     run.reads
                         .prefetch((database, command), (requests, buffer), at);
-                    self.read(run, id, (command, handler), args, out)
+                    self.read(run, id, (command, handler), args, (out, room))
                 });
+                if room.missing.get() > 0 {
+                    return Step::Before(Stop::Propose);
+                }
                 if !is_read {
                     run.reads.finish();
                     if run.tied.as_mut().is_some_and(|it| !it.admit(command, args)) {
@@ -310,8 +328,12 @@ impl Connection {
                     Handler::Read(_) => run.reads.handler(id, (database, command, args)),
                     _ => None,
                 };
-                let is_read = handler
-                    .is_some_and(|handler| self.read(run, id, (command, handler), args, out));
+                let is_read = handler.is_some_and(|handler| {
+                    self.read(run, id, (command, handler), args, (out, room))
+                });
+                if room.missing.get() > 0 {
+                    return Step::Before(Stop::Propose);
+                }
                 self.note_command(command);
                 if !is_read {
                     let has_looked = handler.is_some();
@@ -416,7 +438,7 @@ impl Connection {
     }
 
     /// Runs a request under the read lock of its group, and writes its reply. False for a script
-    /// that takes too long for this thread, and for a request that would wait.
+    /// that takes too long for this thread, and for a request that would wait for keys or for room.
     #[inline]
     fn read(
         &mut self,
@@ -424,8 +446,9 @@ impl Connection {
         id: GroupId,
         (command, handler): (CommandRef, ReadHandler),
         args: Args<'_>,
-        out: &mut Vec<u8>,
+        (out, room): (&mut Vec<u8>, &Reservation),
     ) -> bool {
+        self.carry_pushes_before(out.len(), out);
         let before = out.len();
         self.remember(id, command, args);
         let client = &*self.guard.client;
@@ -435,7 +458,8 @@ impl Connection {
             0
         };
         let database = self.session.database;
-        let mut encoder = Encoder::new(out, self.session.protocol);
+        let quota = room.quota(!command.runs_script());
+        let mut encoder = Encoder::limited(out, self.session.protocol, &quota);
         let outcome = run.reads.run(
             (command, handler),
             database,
@@ -443,10 +467,18 @@ impl Connection {
             (client, reader),
             &mut encoder,
         );
-        let Some(outcome) = outcome else {
+        let Some(mut outcome) = outcome else {
             out.truncate(before);
             return false;
         };
+        if encoder.is_cut() {
+            encoder.rewind(before);
+            if quota.may_wait() {
+                room.missing.set(encoder.last_cut_bytes());
+                return false;
+            }
+            outcome = Err(CommandError::REPLY_TOO_LONG);
+        }
         if let Err(error) = outcome {
             out.truncate(before);
             self.note_failure(command, &error, out);

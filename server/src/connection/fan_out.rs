@@ -4,11 +4,12 @@
 //! groups, all at the same time. Keys that are not served are followed one by one. Listings of the
 //! keys of all groups are in [`listing`](super::listing).
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
@@ -65,8 +66,13 @@ impl Connection {
         reply: &mut Vec<u8>,
     ) -> Outcome {
         let asking = FanOutRequest::new(self, command);
-        let mut out = Encoder::new(reply, self.session.protocol);
-        let outcome = asking.run(command, args, weights, &mut out).await;
+        let room = Reservation::new(self.guard.client.memory.clone());
+        let quota = room.quota(false);
+        let mut out = Encoder::limited(reply, self.session.protocol, &quota);
+        let mut outcome = asking.run(command, args, weights, &mut out).await;
+        if out.is_cut() {
+            outcome = Err(CommandError::REPLY_TOO_LONG);
+        }
         if outcome.is_err() {
             reply.clear();
         }
@@ -93,6 +99,8 @@ pub(super) struct FanOutRequest {
     pub(super) shortfall: &'static str,
     /// True if a key was not where it was looked for.
     was_not_served: Cell<bool>,
+    /// The memory of the parts' replies.
+    rooms: RefCell<Vec<Reservation>>,
 }
 
 impl FanOutRequest {
@@ -117,6 +125,7 @@ impl FanOutRequest {
                 _ => "the answer would not be complete",
             },
             was_not_served: Cell::new(false),
+            rooms: RefCell::default(),
         }
     }
 
@@ -198,7 +207,7 @@ impl FanOutRequest {
         let others = named?.difference(&known).copied().collect();
         replies.append(&mut self.each_of(&others, command, &words).await?);
         let reply = fan_out::common(&replies).ok_or(fan_out::UNEXPECTED_REPLY)?;
-        out.buffer().extend_from_slice(&reply);
+        out.raw(&reply);
         Ok(())
     }
 
@@ -246,8 +255,7 @@ impl FanOutRequest {
         let (ticket, proposal) = self.part(command, args, &part);
         let mut proposal = ticket.submit(proposal).await;
         let Some(unserved) = proposal.unserved.pop() else {
-            let (keys, reply) = (part.keys, std::mem::take(&mut proposal.replies));
-            return vec![PartReply { keys, reply }];
+            return vec![self.keep(part, *proposal)];
         };
         self.was_not_served.set(true);
         let deadline = follow::deadline(&self.worker);
@@ -271,6 +279,12 @@ impl FanOutRequest {
     ) -> PartReply {
         let internal_request = self.part(command, args, &part);
         let proposal = follow::follow(&self.worker, internal_request, not_served, deadline).await;
+        self.keep(part, *proposal)
+    }
+
+    /// Takes the reply to a part, whose memory stays counted until the whole is answered.
+    fn keep(&self, part: Part, proposal: Proposal) -> PartReply {
+        self.rooms.borrow_mut().push(proposal.room);
         PartReply {
             keys: part.keys,
             reply: proposal.replies,

@@ -41,7 +41,21 @@ impl Connection {
                 .replies
                 .extend_from_slice(&replies[written..lost.reply.start]);
             written = lost.reply.end;
-            let item = std::mem::replace(&mut proposal.items[lost.item], Item::Expire(0));
+            if proposal.has_enough_before(lost.item) {
+                return proposal.hand_back(lost.item);
+            }
+            let item = match proposal.items[lost.item] {
+                Item::Command {
+                    request,
+                    database,
+                    command,
+                } => Item::Command {
+                    request,
+                    database,
+                    command,
+                },
+                _ => std::mem::replace(&mut proposal.items[lost.item], Item::Expire(0)),
+            };
             let internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
             let mut found = match pursue(
                 &self.guard.worker,
@@ -58,7 +72,9 @@ impl Connection {
             found.check_answered();
             self.session.marks.note_answer(found.group, found.ran_here);
             self.session.marks.note_write(found.group);
-            proposal.replies.append(&mut found.replies);
+            if !proposal.add_reply(lost.item, &found.replies) {
+                return;
+            }
             proposal.failures.append(&mut found.failures);
             proposal.is_discarded = found.is_discarded;
         }

@@ -17,6 +17,7 @@ impl Connection {
         let proposal = self.proposal.as_ref().expect("nothing is under way");
         proposal.buffer.is_empty()
             && proposal.replies.len() <= UNLIMITED_BYTES
+            && proposal.room.bytes() == 0
             && self.carried_bytes == 0
             && self.trace.is_none()
             && !self.guard.client.push_queue.has_pending()

@@ -21,6 +21,7 @@ mod lend;
 mod limited;
 mod listing;
 mod marks;
+mod memory;
 mod meter;
 mod migrate;
 mod migrate_target;
@@ -54,6 +55,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::group::Proposal;
 use bailiwick_cluster::group::clock::boot_ns;
@@ -120,7 +122,9 @@ pub struct Ends {
 pub fn spawn(worker: &Rc<Worker>, stream: Stream, ends: Ends, port: Port) {
     let node = &worker.node;
     let (id, fd) = (node.clients.next_id(), stream.as_raw_fd());
-    let client = Arc::new(Client::new(id, ends.peer, ends.local, fd, clock::now_ms()));
+    let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
+    let client = client.counted_in(&node.clients.memory);
+    client.set(ClientFlag::ClusterPort, port.is_for_clusters());
     client.set(ClientFlag::Unix, matches!(stream, Stream::Unix(_)));
     // Over TLS, a reason can only be sent after the handshake.
     let denial = denial(worker, &client).filter(|_| !port.uses_tls());
@@ -144,7 +148,8 @@ pub fn spawn_as(
     user: Arc<User>,
 ) -> Option<Arc<Client>> {
     let (id, fd) = (worker.node.clients.next_id(), stream.as_raw_fd());
-    let client = Arc::new(Client::new(id, ends.peer, ends.local, fd, clock::now_ms()));
+    let client = Client::new(id, ends.peer, ends.local, fd, clock::now_ms());
+    let client = client.counted_in(&worker.node.clients.memory);
     if refuse(worker, &client).is_some() {
         return None;
     }
@@ -158,7 +163,8 @@ pub fn spawn_as(
 fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool) {
     let client = session.client.clone();
     worker.add_client(client.clone());
-    let proposal = worker.new_proposal();
+    let mut proposal = worker.new_proposal();
+    proposal.room = Reservation::new(client.memory.clone());
     let ticket = proposal.ticket;
     let connection = Connection {
         socket: Some(worker.sockets.socket(stream, client.clone(), ticket)),
@@ -169,6 +175,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         },
         session,
         parser: Parser::default(),
+        input: Reservation::new(client.memory.clone()),
         proposal: Some(proposal),
         database_before_exec: 0,
         exec_ran_admin: false,
@@ -226,6 +233,8 @@ pub(crate) struct Connection {
     guard: Guard,
     session: Session,
     parser: Parser,
+    /// The memory of requests that are incomplete or queued.
+    input: Reservation,
     /// Buffers, requests and replies; `None` while the group has them.
     proposal: Option<Box<Proposal>>,
     /// The database to return to if an EXEC turns out not to run.
@@ -298,6 +307,9 @@ impl Connection {
             self.rest();
             if self.guard.worker.node.attention.has(Condition::Closing) {
                 return Err(End::Closed);
+            }
+            if self.expects_long_request() {
+                Box::pin(self.wait_to_receive()).await?;
             }
             self.receive().await?;
         }
@@ -436,6 +448,7 @@ impl Connection {
                 proposal.requests.clear();
                 proposal.buffer.drain(..consumed);
                 let is_too_long = proposal.buffer.len() > query_limit;
+                self.count_input()?;
                 if self.may_lend_socket() {
                     return Ok(false);
                 }
@@ -460,10 +473,15 @@ impl Connection {
 
     /// Writes the gathered replies. Requests that arrive meanwhile are appended to the buffer.
     async fn flush(&mut self) -> Result<(), End> {
+        self.check_evicted()?;
         let Proposal {
-            replies, buffer, ..
+            replies,
+            buffer,
+            room,
+            ..
         } = &mut **self.proposal.as_mut().expect("nothing is under way");
         if replies.is_empty() {
+            release_replies(replies, room);
             return Ok(());
         }
         let worker = &self.guard.worker;
@@ -478,7 +496,16 @@ impl Connection {
         let before = buffer.len();
         let trace = self.trace.as_mut();
         let span = trace.and_then(|trace| trace.begin_reply(replies, self.session.protocol));
-        let write = stream_of(&mut self.socket).write_and_read(replies, buffer, read_ahead_bytes);
+        let (client, input, counted) = (&self.guard.client, &self.input, self.input.bytes());
+        let on_wait = |read: usize| {
+            client
+                .output_bytes
+                .store(replies.len() as u64, Ordering::Relaxed);
+            (replies.len() <= room.bytes() || room.resize(replies.len()))
+                && input.resize(counted + read - before)
+        };
+        let read_ahead = (&mut *buffer, read_ahead_bytes);
+        let write = stream_of(&mut self.socket).write_and_read(replies, read_ahead, on_wait);
         if replies.len() <= UNLIMITED_BYTES {
             write.await?;
         } else {
@@ -491,7 +518,8 @@ impl Connection {
         bump(&worker.stats.received_bytes, received);
         bump(&self.guard.client.received_bytes, received);
         let sent = replies.len() as u64;
-        replies.clear();
+        release_replies(replies, room);
+        self.guard.client.output_bytes.store(0, Ordering::Relaxed);
         if self.carried_bytes > 0 {
             let carried = std::mem::take(&mut self.carried_bytes);
             self.guard.client.push_queue.note_written(carried);
@@ -517,6 +545,15 @@ impl Connection {
                 .give(std::mem::take(&mut proposal.replies));
         }
     }
+}
+
+/// Empties the buffer of replies, and gives its memory back unless it has a usual size.
+fn release_replies(replies: &mut Vec<u8>, room: &Reservation) {
+    replies.clear();
+    if replies.capacity() > 2 * FLUSH_BYTES {
+        *replies = Vec::new();
+    }
+    room.release();
 }
 
 /// The stream of a connection that runs. Only that field is borrowed.

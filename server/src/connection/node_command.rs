@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::group::Proposal;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
+use bailiwick_state_machine::state::replace_reply;
 
 use super::ask::{ask_on, prepared};
 use super::{Connection, End, ReplyMode};
@@ -219,7 +221,14 @@ impl Connection {
     /// Adds a reply that was not written at once.
     pub(super) fn reply_later(&mut self, reply: &[u8]) {
         if self.session.reply_mode == ReplyMode::On {
-            self.proposal().replies.extend_from_slice(reply);
+            let protocol = self.session.protocol;
+            let Proposal { replies, room, .. } = self.proposal();
+            let (start, quota) = (replies.len(), room.quota(false));
+            let out = &mut Encoder::limited(replies, protocol, &quota);
+            out.raw(reply);
+            if out.is_cut() {
+                replace_reply(out, start, &CommandError::REPLY_DROPPED);
+            }
         } else {
             self.after_suppressed_reply();
         }

@@ -80,7 +80,8 @@ impl Connection {
     ) -> (usize, Option<CommandRef>) {
         let routes = run.routes.as_ref();
         let batch = (&proposal.requests, &*proposal.buffer);
-        let encoder = &mut Encoder::new(out, self.session.protocol);
+        let quota = proposal.room.patient_quota();
+        let encoder = &mut Encoder::limited(out, self.session.protocol, &quota);
         run.reads.run_fast(
             (self.session.database, batch, next),
             encoder,

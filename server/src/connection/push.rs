@@ -1,11 +1,20 @@
 //! Pushes: messages that a client receives without a request, sent between its replies in the order
 //! in which they arose.
+//!
+//! *Invariant: a reply that shows a write comes behind the pushes about that write and earlier ones
+//! of its group.* A group queues them before anybody can see the write. A read that runs here, and
+//! a request that has waited, take all pushes along first. For a proposal, the group divides the
+//! queue where its requests begin, so that the client's own changes follow the reply, as in Redis.
+//!
+//! Not here: a node outside the group gets replies and pushes on different ways, and orders only
+//! what has arrived.
 
+use bailiwick_cluster::client_memory::Reservation;
+use bailiwick_cluster::group::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
-use tokio::io::AsyncWriteExt;
 
 use super::{Connection, End, FLUSH_BYTES, stream_of};
-use crate::node::clients::bump;
+use crate::node::clients::{ClientFlag, bump};
 
 impl Connection {
     /// Sends pending pushes in one write, apart from replies.
@@ -14,7 +23,11 @@ impl Connection {
         let client = self.guard.client.clone();
         let mut pushes = worker.reply_buffers.take();
         let taken = client.push_queue.take(&mut pushes, FLUSH_BYTES);
-        stream_of(&mut self.socket).write_all(&pushes).await?;
+        let room = Reservation::new(client.memory.clone());
+        let (stream, on_wait) = (stream_of(&mut self.socket), |_| room.resize(taken));
+        stream
+            .write_and_read(&pushes, (&mut Vec::new(), 0), on_wait)
+            .await?;
         client.push_queue.note_written(taken);
         bump(&worker.stats.sent_bytes, taken as u64);
         bump(&client.sent_bytes, taken as u64);
@@ -31,8 +44,46 @@ impl Connection {
         }
     }
 
-    /// Inserts all pending pushes before the reply that begins at `at`. They arose while the client
-    /// was still subscribed, and must not arrive after the reply that ends that.
+    /// Returns the client's number if it may get pushes about keys, or else 0.
+    #[inline]
+    pub(super) fn listener(&self) -> u64 {
+        let client = &self.guard.client;
+        match self.session.tracking.is_some() || client.has(ClientFlag::Pubsub) {
+            true => client.id,
+            false => 0,
+        }
+    }
+
+    /// Inserts the pushes that arose before a proposal ran before its replies, which begin at `at`.
+    /// Returns where these begin then.
+    pub(super) fn carry_earlier_pushes(&mut self, proposal: &mut Proposal, at: usize) -> usize {
+        let push_queue = &self.guard.client.push_queue;
+        let is_broadcast = self
+            .session
+            .tracking
+            .as_ref()
+            .is_some_and(|it| it.broadcast);
+        // An invalidation must not overtake a value unless it can be repeated behind it, and that
+        // needs to know the keys that the client caches.
+        if proposal.reader > 0 {
+            push_queue.forget_division();
+            return at;
+        }
+        if !proposal.ran_here && !is_broadcast {
+            push_queue.divide();
+        }
+        let mut pushes = Vec::new();
+        let taken = push_queue.take_ahead(&mut pushes);
+        if taken > 0 {
+            self.carried_bytes += taken;
+            proposal.replies.splice(at..at, pushes);
+            self.repeat_invalidations(proposal);
+        }
+        at + taken
+    }
+
+    /// Inserts all pending pushes before the reply that begins at `at`, since they arose earlier.
+    #[inline]
     pub(super) fn carry_pushes_before(&mut self, at: usize, out: &mut Vec<u8>) {
         let push_queue = &self.guard.client.push_queue;
         if push_queue.has_pending() {

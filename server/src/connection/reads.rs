@@ -255,7 +255,13 @@ impl<'a> Reads<'a> {
             };
             view.timer.time(command, self.worker);
             let before = encoder.position();
-            if let Err(error) = &handler(&context, args, encoder) {
+            let outcome = handler(&context, args, encoder);
+            if encoder.is_cut() {
+                // The general way waits for room.
+                encoder.rewind(before);
+                break;
+            }
+            if let Err(error) = &outcome {
                 encoder.buffer().truncate(before);
                 fail(command, error, encoder.buffer());
             }

@@ -155,6 +155,17 @@ impl Session {
         }
     }
 
+    /// Returns the memory of the transaction and of the watched keys.
+    #[must_use]
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        let watched = self
+            .watched
+            .iter()
+            .map(|it| size_of::<Watched>() + it.key.len());
+        watched.sum::<usize>() + self.queued.as_ref().map_or(0, Queued::held_bytes)
+    }
+
     /// Whether requests need more than to be run, so that the fast path does not apply.
     #[must_use]
     pub fn needs_attention(&self) -> bool {

@@ -59,12 +59,13 @@ impl Stream {
 
     /// Writes all of `out`, and reads incoming bytes meanwhile, up to `max_bytes` in `read`. Many
     /// clients write a whole pipeline before they read anything; if this side did the same, both
-    /// would wait for ever.
+    /// would wait for ever. `on_wait` gets the length of `read` whenever the client takes no more,
+    /// and returns false to give up.
     pub(super) async fn write_and_read(
         &mut self,
         out: &[u8],
-        read: &mut Vec<u8>,
-        max_bytes: usize,
+        (read, max_bytes): (&mut Vec<u8>, usize),
+        on_wait: impl Fn(usize) -> bool,
     ) -> io::Result<()> {
         let (mut written, mut has_ended) = (0, false);
         poll_fn(|context| {
@@ -78,6 +79,9 @@ impl Stream {
                 }
                 if written == out.len() {
                     return Poll::Ready(Ok(()));
+                }
+                if !on_wait(read.len()) {
+                    return Poll::Ready(Err(io::ErrorKind::OutOfMemory.into()));
                 }
                 if has_ended || read.len() >= max_bytes {
                     return Poll::Pending;

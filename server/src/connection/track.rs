@@ -7,7 +7,7 @@
 //! that applies the group's log, before it announces the changes of that entry and later ones. If a
 //! script ran elsewhere, the client has to drop its whole cache, behind the reply.
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::group::{Item, Proposal};
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, Flag};
@@ -60,6 +60,36 @@ impl Connection {
         let may_be_stale = client.has(ClientFlag::Readonly);
         let notifications = &worker.node.notifications;
         notifications.remember(client.id, group, may_be_stale, &keys);
+    }
+
+    /// Invalidates again those keys of a proposal's reads whose invalidations have been put before
+    /// its replies. They are no longer remembered, so the client must not keep their values.
+    pub(super) fn repeat_invalidations(&self, proposal: &Proposal) {
+        if self.session.tracking.as_ref().is_none_or(|it| it.broadcast) {
+            return;
+        }
+        let tracking = &self.guard.worker.node.notifications.tracking;
+        let repeat = |command: CommandRef, args: Args<'_>| {
+            if command.has(Flag::Readonly) {
+                let keys = command.keys.indexes(args).map(|index| args.arg(index));
+                tracking.invalidate_forgotten(self.guard.client.id, keys);
+            }
+        };
+        for item in &proposal.items {
+            match item {
+                Item::Command {
+                    request, command, ..
+                } => {
+                    repeat(*command, proposal.requests.args(*request, &proposal.buffer));
+                }
+                Item::Transaction(transaction) => {
+                    transaction
+                        .commands()
+                        .for_each(|(command, _, args)| repeat(command, args));
+                }
+                Item::Expire(_) | Item::Genesis { .. } => {}
+            }
+        }
     }
 
     /// Remembers the keys of a transaction that is about to run in a group.

@@ -11,6 +11,7 @@
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::{Eviction, Item, ROOT_GROUP, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
@@ -247,7 +248,12 @@ impl Connection {
     ) -> Vec<TransactionStep> {
         let mut steps = Vec::with_capacity(queued.len());
         self.exec_ran_admin = queued.iter().any(|step| step.command.has(Flag::Admin));
+        let (room, mut answered_bytes) = (Reservation::new(self.guard.client.memory.clone()), 0);
         for &QueuedStep { command, request } in queued {
+            if !room.resize(answered_bytes) {
+                // The client has been evicted, so the transaction is not proposed.
+                break;
+            }
             let Handler::Node(node_command) = command.handler else {
                 let database = self.session.database;
                 steps.push(TransactionStep::Command {
@@ -273,6 +279,7 @@ impl Connection {
                     Encoder::new(&mut reply, self.session.protocol).error(text);
                 }
             }
+            answered_bytes += reply.capacity();
             steps.push(TransactionStep::Answered(reply));
         }
         steps

@@ -10,6 +10,7 @@ use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
 };
 
+use bailiwick_cluster::client_memory::{ClientMemory, MemoryAccount};
 use bailiwick_cluster::trace::Traceparent;
 use bailiwick_frame::Protocol;
 use bailiwick_state_machine::acl::DEFAULT_USER;
@@ -50,6 +51,8 @@ pub enum ClientFlag {
     Unix = 2048,
     /// Gets a snapshot or changes, after SYNC or PSYNC.
     Replica = 4096,
+    /// Connected to a port for Redis Cluster clients.
+    ClusterPort = 8192,
 }
 
 /// The client does not wait for keys.
@@ -130,6 +133,8 @@ pub struct Client {
     pub(crate) author: AtomicU64,
     /// Pushes for this client.
     pub push_queue: PushQueue,
+    /// The memory of its buffers.
+    pub memory: Arc<MemoryAccount>,
     abort: OnceLock<AbortHandle>,
 }
 
@@ -173,8 +178,29 @@ impl Client {
             redirect_is_broken: AtomicBool::new(false),
             author: AtomicU64::new(0),
             push_queue: PushQueue::default(),
+            memory: Arc::default(),
             abort: OnceLock::new(),
         }
+    }
+
+    /// Makes the client's buffers count towards `maxmemory-clients`.
+    #[must_use]
+    pub fn counted_in(mut self, memory: &Arc<ClientMemory>) -> Arc<Self> {
+        self.memory = memory.account();
+        self.push_queue.count_in(self.memory.clone());
+        let client = Arc::new(self);
+        let weak = Arc::downgrade(&client);
+        client.memory.set_eviction(move || {
+            if let Some(client) = weak.upgrade() {
+                tracing::warn!(
+                    client = %client.address,
+                    "a client is disconnected: its buffers exceed maxmemory-clients or the hard \
+                     limit of client-output-buffer-limit"
+                );
+                client.kill();
+            }
+        });
+        client
     }
 
     /// Whether the client runs on this machine.
@@ -216,6 +242,9 @@ impl Client {
             flags & !(flag as u32)
         };
         self.flags.store(changed, Ordering::Relaxed);
+        if flag == ClientFlag::NoEvict {
+            self.memory.set_exempt(on);
+        }
     }
 
     /// Marks the client as waiting for keys; called on the connection's own thread.
@@ -327,6 +356,8 @@ pub struct Clients {
     pub accepted: AtomicU64,
     /// Connections refused because there were too many.
     pub rejected: AtomicU64,
+    /// The memory of their buffers.
+    pub memory: Arc<ClientMemory>,
 }
 
 impl Clients {

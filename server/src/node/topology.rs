@@ -16,6 +16,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
+use super::clients::ClientFlag;
 
 /// The slot map, cached until the directory changes.
 #[derive(Default)]
@@ -113,6 +114,19 @@ impl Node {
             groups,
             slots: self.slots(),
         })
+    }
+
+    /// Finds out for which groups without slots this node reports events to cluster clients, if it
+    /// has such clients.
+    pub fn review_slotless(&self) {
+        let is_wanted = !self.settings.load().notify_keyspace_events.is_empty()
+            && (self.clients.all().iter()).any(|it| it.has(ClientFlag::ClusterPort));
+        if let Some(topology) = is_wanted.then(|| self.topology()).flatten() {
+            let (share, groups) = (topology.share(), topology.groups.keys());
+            let slotless = groups.filter(|group| !topology.slots.has_slot(**group));
+            let reported = slotless.map(|group| (*group, share.contains(group)));
+            self.notifications.set_slotless(reported.collect());
+        }
     }
 
     /// Returns a node's addresses for clients that use TLS, as far as this node knows them.

@@ -23,6 +23,11 @@ impl ClusterView {
         }
     }
 
+    /// Returns the group that owns a key, as far as this node knows.
+    pub(super) fn group_of(&self, key: &[u8]) -> Option<GroupId> {
+        Some(self.node.upgrade()?.routes()?.group_of(key))
+    }
+
     fn is_linked(&self, node: NodeId) -> bool {
         self.host.linked(node).is_some()
     }

@@ -10,6 +10,9 @@
 //! * as invalidations, to this node's clients that track keys ([`Tracking`]);
 //! * as key changes, to nodes that are not members and asked for them (`watching`).
 //!
+//! Redis Cluster clients subscribe at every master, so each group's events reach them on one node
+//! only: its leader, or for a group without slots the node that lists its keys to them.
+//!
 //! Nothing is collected while nobody listens.
 //!
 //! **Failures.** Notifications are as reliable as messages: they are sent once, are lost with a
@@ -23,6 +26,7 @@ mod watching;
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::directory::is_open_route;
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -46,6 +50,9 @@ use crate::pubsub::{ExchangeObserver, Message, PubSub, TrackingNote};
 /// A node's observer of its groups.
 pub struct Notifications {
     pubsub: Arc<PubSub>,
+    clients: Arc<Clients>,
+    /// The groups without slots, and whether this node reports their events to cluster clients.
+    slotless: ArcSwap<BTreeMap<GroupId, bool>>,
     /// Clients with client-side caching.
     pub tracking: Tracking,
     watching: Watching,
@@ -71,6 +78,8 @@ impl Notifications {
         let limits = Arc::new(ArcSwap::from_pointee(OutputBufferLimits::default()));
         Self {
             pubsub,
+            clients: clients.clone(),
+            slotless: ArcSwap::default(),
             tracking: Tracking::new(clients, limits.clone()),
             watching: Watching::default(),
             classes: AtomicU32::new(0),
@@ -98,6 +107,16 @@ impl Notifications {
         let _ = self.cluster_peers.set(ClusterView::new(node, host));
     }
 
+    /// Sets the groups without slots, each with whether this node lists its keys to cluster clients.
+    pub fn set_slotless(&self, groups: BTreeMap<GroupId, bool>) {
+        self.slotless.store(Arc::new(groups));
+    }
+
+    /// Whether this node reports a group's events to cluster clients.
+    fn reports(&self, group: GroupId, leads: bool) -> bool {
+        self.slotless.load().get(&group).copied().unwrap_or(leads)
+    }
+
     /// Whether key misses are reported.
     #[must_use]
     pub fn wants_misses(&self) -> bool {
@@ -106,17 +125,48 @@ impl Notifications {
 
     /// Reports key misses, which come from reads that did not go through the log.
     pub fn missed(&self, key_changes: &[KeyChange]) {
-        self.notify(key_changes, self.classes.load(Ordering::Relaxed));
+        self.notify(key_changes, self.classes.load(Ordering::Relaxed), true);
+    }
+
+    /// Tells everybody who is interested of changes to a group's keys.
+    fn report(&self, group: GroupId, leads: bool, key_changes: &[KeyChange]) {
+        if key_changes.is_empty() {
+            return;
+        }
+        // Invalidate copies first. Otherwise a client that receives an event and reads its copy
+        // would get the old value.
+        self.tracking.touched(group, key_changes);
+        let watchers = self.watching.watchers(group);
+        if !watchers.is_empty() {
+            let note = TrackingNote::Touched(group, key_changes.to_vec());
+            for watcher in watchers {
+                if !self.pubsub.send_note(watcher, &note) {
+                    self.watching.remove_watcher(watcher, group);
+                    self.pubsub.send_note(watcher, &TrackingNote::Lost(group));
+                }
+            }
+        }
+        let classes = self.classes.load(Ordering::Relaxed);
+        if classes != 0 {
+            self.notify(key_changes, classes, self.reports(group, leads));
+        }
+        let theirs = self.pubsub.classes_wanted();
+        if leads && theirs != 0 {
+            self.notify_others(group, key_changes, theirs);
+        }
     }
 
     /// Sends this node's listeners the messages for these classes.
-    fn notify(&self, key_changes: &[KeyChange], classes: u32) {
+    fn notify(&self, key_changes: &[KeyChange], classes: u32, is_reporter: bool) {
         if !self.pubsub.subscription_table().has_listeners() {
             return;
         }
         let limits = self.limits.load();
-        each_event(key_changes, classes, |_, message| {
-            self.pubsub.subscription_table().deliver(message, &limits);
+        each_event(key_changes, classes, |event, message| {
+            let is_for_clusters = is_reporter || event & class::MISSED != 0;
+            self.pubsub
+                .subscription_table()
+                .deliver_to(message, &limits, is_for_clusters);
         });
     }
 
@@ -159,6 +209,14 @@ impl Notifications {
 }
 
 impl ExchangeObserver for Notifications {
+    fn is_for_clusters(&self, message: &Message<'_>) -> bool {
+        let Some(key) = key_of_event(message) else {
+            return true;
+        };
+        let group = self.cluster_peers.get().and_then(|view| view.group_of(key));
+        group.is_some_and(|group| self.reports(group, false))
+    }
+
     fn limits(&self) -> OutputBufferLimits {
         **self.limits.load()
     }
@@ -258,27 +316,17 @@ impl Observer for Notifications {
     }
 
     fn touched(&self, group: GroupId, leads: bool, key_changes: Vec<KeyChange>) {
-        // Invalidate copies first. Otherwise a client that receives an event and reads its copy
-        // would get the old value.
-        self.tracking.touched(group, &key_changes);
-        let watchers = self.watching.watchers(group);
-        if !watchers.is_empty() {
-            let note = TrackingNote::Touched(group, key_changes.clone());
-            for watcher in watchers {
-                if !self.pubsub.send_note(watcher, &note) {
-                    self.watching.remove_watcher(watcher, group);
-                    self.pubsub.send_note(watcher, &TrackingNote::Lost(group));
+        let mut from = 0;
+        for (at, change) in key_changes.iter().enumerate() {
+            if let ChangeKind::Turn { client } = change.what {
+                self.report(group, leads, &key_changes[from..at]);
+                if let Some(client) = self.clients.get(client) {
+                    client.push_queue.divide();
                 }
+                from = at + 1;
             }
         }
-        let classes = self.classes.load(Ordering::Relaxed);
-        if classes != 0 {
-            self.notify(&key_changes, classes);
-        }
-        let theirs = self.pubsub.classes_wanted();
-        if leads && theirs != 0 {
-            self.notify_others(group, &key_changes, theirs);
-        }
+        self.report(group, leads, &key_changes[from..]);
     }
 
     fn published(&self, messages: Vec<Published>) {
@@ -300,6 +348,15 @@ impl Observer for Notifications {
             self.pubsub.send_note(watcher, &TrackingNote::Lost(group));
         }
     }
+}
+
+/// Returns the key that a message is about, if it is a keyspace notification.
+fn key_of_event<'a>(message: &Message<'a>) -> Option<&'a [u8]> {
+    if message.channel.starts_with(b"__keyevent@") {
+        return Some(message.payload);
+    }
+    let rest = message.channel.strip_prefix(b"__keyspace@")?;
+    rest.splitn(2, |byte| *byte == b':').nth(1)
 }
 
 /// Calls `tell` with the messages for key changes, each with the classes that a listener must want.

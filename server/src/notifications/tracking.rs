@@ -260,11 +260,31 @@ impl Tracking {
         }
     }
 
-    /// Invalidates keys for one client, whether it has read them or not.
+    /// Invalidates keys for one client, whether it has read them or not, behind the replies that
+    /// are being made.
     pub(super) fn invalidate(&self, client: u64, keys: &[&[u8]]) {
         let table = self.table.lock();
         if let Some(tracked) = table.clients.get(&client) {
+            tracked.client.push_queue.divide();
             keys.iter().for_each(|key| self.send(tracked, Some(&[key])));
+        }
+    }
+
+    /// Invalidates those of a client's keys that are no longer remembered for it. Their first
+    /// invalidation has gone before the reply with their values.
+    pub fn invalidate_forgotten<'a>(&self, client: u64, keys: impl Iterator<Item = &'a [u8]>) {
+        let table = self.table.lock();
+        let Some(tracked) = table.clients.get(&client) else {
+            return;
+        };
+        for key in keys {
+            if !table
+                .keys
+                .get(key)
+                .is_some_and(|it| it.clients.contains(&client))
+            {
+                self.send(tracked, Some(&[key]));
+            }
         }
     }
 
@@ -272,6 +292,7 @@ impl Tracking {
     pub fn invalidate_all_of(&self, client: u64) {
         let table = self.table.lock();
         if let Some(tracked) = table.clients.get(&client) {
+            tracked.client.push_queue.divide();
             self.send(tracked, None);
         }
     }

@@ -32,6 +32,7 @@ impl Message<'_> {
 pub struct Push<F> {
     write: F,
     encoded: [Option<Bytes>; 2],
+    receivers: usize,
 }
 
 impl<F: Fn(&mut Encoder<'_>)> Push<F> {
@@ -40,7 +41,14 @@ impl<F: Fn(&mut Encoder<'_>)> Push<F> {
         Self {
             write,
             encoded: [None, None],
+            receivers: 1,
         }
+    }
+
+    /// Says that this many clients get it, and so share its memory.
+    #[must_use]
+    pub fn shared_by(self, receivers: usize) -> Self {
+        Self { receivers, ..self }
     }
 
     /// Sends it to a client; a client that is too slow is disconnected.
@@ -55,7 +63,7 @@ impl<F: Fn(&mut Encoder<'_>)> Push<F> {
         });
         if !client
             .push_queue
-            .push(bytes.clone(), limit_of(client, limits))
+            .push_shared(bytes.clone(), self.receivers, limit_of(client, limits))
         {
             tracing::warn!(
                 client = %client.address,

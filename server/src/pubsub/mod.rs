@@ -55,6 +55,8 @@ pub const HEARD_WITHIN: Duration = Duration::from_secs(1);
 /// The part of the node that handles what the exchange does not. The exchange's thread calls it, so
 /// it must not block.
 pub trait ExchangeObserver {
+    /// Whether a message from another node goes to this node's Redis Cluster clients, too.
+    fn is_for_clusters(&self, message: &Message<'_>) -> bool;
     /// Returns the limits for data that waits for clients.
     fn limits(&self) -> OutputBufferLimits;
     /// Handles a note about keys from another node.

@@ -3,17 +3,18 @@
 //!
 //! Any thread adds to it; the connection's task takes from it, between replies. Adding never waits.
 //! Bytes that are being written count as well, so a client that reads nothing cannot exceed its
-//! limit.
+//! limit. Towards `maxmemory-clients`, a push that many clients share counts with its share.
 //!
 //! Invariants: `bytes` is what is queued, plus what was taken but not written; `has_pending`
 //! changes only under the lock, and holds whenever something is queued.
 
 use std::collections::VecDeque;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::client_memory::{MemoryAccount, Reservation};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -21,6 +22,9 @@ use crate::config::BufferLimit;
 
 /// Maximum size of a push queue if the configuration sets no limit.
 const MAX_BYTES: usize = 256 << 20;
+
+/// Memory of a push besides its bytes.
+const ENTRY_BYTES: usize = 64;
 
 /// The queue of one client.
 #[derive(Default)]
@@ -33,8 +37,14 @@ pub struct PushQueue {
 
 #[derive(Default)]
 struct Inner {
-    queue: VecDeque<Bytes>,
+    /// Pushes with their weights.
+    queue: VecDeque<(Bytes, usize)>,
     bytes: usize,
+    /// The sum of the weights, and its memory.
+    weight: usize,
+    reservation: Reservation,
+    /// Number of queued pushes that go before the replies that are being made.
+    ahead: Option<usize>,
     /// Time since when the size has exceeded the soft limit.
     soft_since: Option<Instant>,
     /// True if the client was too slow, or has disconnected.
@@ -48,19 +58,37 @@ impl PushQueue {
         self.waker.get_or_init(|| waker.clone());
     }
 
+    /// Makes the queue count in this account.
+    pub fn count_in(&mut self, account: Arc<MemoryAccount>) {
+        self.inner.get_mut().reservation = Reservation::new(account);
+    }
+
     /// Adds a push. False if the client exceeds its limit: it must then be disconnected, and gets
     /// nothing more.
     #[must_use]
     pub fn push(&self, bytes: Bytes, limit: BufferLimit) -> bool {
+        self.push_shared(bytes, 1, limit)
+    }
+
+    /// Like [`PushQueue::push`], for bytes that go to this many clients.
+    #[must_use]
+    pub fn push_shared(&self, bytes: Bytes, receivers: usize, limit: BufferLimit) -> bool {
         let mut inner = self.inner.lock();
         if inner.is_closed {
             return true;
         }
+        let weight = ENTRY_BYTES + bytes.len() / receivers;
         inner.bytes += bytes.len();
-        inner.queue.push_back(bytes);
+        inner.weight += weight;
+        inner.queue.push_back((bytes, weight));
         if inner.is_over(limit) {
             inner.close();
             return false;
+        }
+        if !inner.reservation.resize(inner.weight) {
+            // The client has been evicted.
+            inner.close();
+            return true;
         }
         let is_first = !self.has_pending.swap(true, Ordering::Release);
         drop(inner);
@@ -79,15 +107,47 @@ impl PushQueue {
     /// Moves queued pushes to `out` until that holds `max_bytes`. They still count until
     /// [`PushQueue::note_written`].
     pub fn take(&self, out: &mut Vec<u8>, max_bytes: usize) -> usize {
-        let before = out.len();
+        self.take_some(&mut self.inner.lock(), usize::MAX, (out, max_bytes))
+    }
+
+    /// Notes that what is queued now arose before the replies that are being made, and what comes
+    /// later goes behind them. Only the first call for these replies counts.
+    pub fn divide(&self) {
         let mut inner = self.inner.lock();
-        while out.len() < max_bytes
-            && let Some(bytes) = inner.queue.pop_front()
+        inner.ahead = inner.ahead.or(Some(inner.queue.len()));
+    }
+
+    /// Leaves all pushes behind the replies that have just been made.
+    pub fn forget_division(&self) {
+        self.inner.lock().ahead = None;
+    }
+
+    /// Like [`PushQueue::take`], for the pushes that go before the replies that have just been made.
+    pub fn take_ahead(&self, out: &mut Vec<u8>) -> usize {
+        let mut inner = self.inner.lock();
+        let count = inner.ahead.unwrap_or(0);
+        self.take_some(&mut inner, count, (out, usize::MAX))
+    }
+
+    fn take_some(
+        &self,
+        inner: &mut Inner,
+        mut count: usize,
+        (out, max_bytes): (&mut Vec<u8>, usize),
+    ) -> usize {
+        let before = out.len();
+        while count > 0
+            && out.len() < max_bytes
+            && let Some((bytes, weight)) = inner.queue.pop_front()
         {
             out.extend_from_slice(&bytes);
+            inner.weight -= weight;
+            count -= 1;
         }
-        let is_empty = inner.queue.is_empty();
-        self.has_pending.store(!is_empty, Ordering::Release);
+        inner.ahead = None;
+        inner.reservation.resize(inner.weight);
+        self.has_pending
+            .store(!inner.queue.is_empty(), Ordering::Release);
         out.len() - before
     }
 
@@ -139,7 +199,8 @@ impl Inner {
 
     fn close(&mut self) {
         self.is_closed = true;
-        self.queue = VecDeque::new();
+        (self.queue, self.weight) = (VecDeque::new(), 0);
+        self.reservation.release();
     }
 }
 

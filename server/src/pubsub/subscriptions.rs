@@ -59,22 +59,37 @@ pub struct Tables {
 impl SubscriptionTable {
     /// Delivers a message to this node's subscribers. Returns the number of deliveries.
     pub fn deliver(&self, message: &Message<'_>, limits: &OutputBufferLimits) -> usize {
+        self.deliver_to(message, limits, true)
+    }
+
+    /// Like [`SubscriptionTable::deliver`]; Redis Cluster clients get it only if `is_for_clusters`.
+    pub fn deliver_to(
+        &self,
+        message: &Message<'_>,
+        limits: &OutputBufferLimits,
+        is_for_clusters: bool,
+    ) -> usize {
+        let is_meant = |it: &&Arc<Client>| is_for_clusters || !it.has(ClientFlag::ClusterPort);
         if self.names.load(Ordering::Relaxed) == 0 {
             return 0;
         }
         let tables = self.tables.read();
         let mut received = 0;
         if let Some(listeners) = tables.exact(message.kind()).get(message.channel) {
-            let mut push = Push::new(|out| message::write_message(message, out));
+            let mut push =
+                Push::new(|out| message::write_message(message, out)).shared_by(listeners.len());
             listeners
                 .values()
+                .filter(is_meant)
                 .for_each(|client| push.send(client, limits));
             received += listeners.len();
         }
         for (pattern, listeners) in tables.matching(message) {
-            let mut push = Push::new(|out| message::write_matched(pattern, message, out));
+            let mut push = Push::new(|out| message::write_matched(pattern, message, out))
+                .shared_by(listeners.len());
             listeners
                 .values()
+                .filter(is_meant)
                 .for_each(|client| push.send(client, limits));
             received += listeners.len();
         }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::Proposal;
 
 use super::Worker;
@@ -29,7 +30,9 @@ impl Worker {
 impl Ticket {
     /// Returns an empty proposal that comes back to this ticket.
     pub fn proposal(&self) -> Box<Proposal> {
-        Proposal::new(self.worker.mailbox.clone(), self.number)
+        let mut proposal = Proposal::new(self.worker.mailbox.clone(), self.number);
+        proposal.room = Reservation::new(self.worker.node.clients.memory.account());
+        proposal
     }
 
     /// Submits a proposal of this ticket and waits until it is answered.

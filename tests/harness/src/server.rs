@@ -506,3 +506,14 @@ fn listening(output: &str) -> Option<SocketAddr> {
     let (addresses, _) = rest.split_once('"')?;
     addresses.split(' ').next()?.parse().ok()
 }
+
+/// Returns the most memory that a process has had resident, in bytes.
+///
+/// # Errors
+/// The process has ended.
+pub fn peak_bytes(pid: u32) -> Result<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    let kib = line.and_then(|line| line.split_whitespace().next());
+    Ok(kib.unwrap_or_default().parse::<usize>()? << 10)
+}

@@ -11,15 +11,18 @@ use bailiwick_frame::{Args, Encoder, Protocol, Requests};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChanges};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Counters, Handler, events, give_answers, note_denied, outside_log,
-    take_denied,
+    CommandError, CommandRef, Counters, Handler, Outcome, events, give_answers, note_denied,
+    outside_log, take_denied,
 };
-use bailiwick_state_machine::state::{Applier, State};
+use bailiwick_state_machine::state::{Applier, State, end_reply, replace_reply};
 
 use super::commit::deliver;
+use super::proposal::HAND_BACK_BYTES;
 use super::refusal::{OUT_OF_MEMORY, Refusals};
 use super::{Item, Proposal, Shared, Timing, Transaction, TransactionStep, Unserved};
+use crate::client_memory::Reservation;
 
 /// Runs the proposals in order.
 pub(super) fn answer_all(
@@ -113,8 +116,6 @@ pub(super) fn read_all(shared: &Shared, group: GroupId, now: u64, proposals: &mu
         outside_log(|| read(&state, proposal, (&clock, now_ms), &counters));
     }
     shared.totals.add(&counters);
-    shared.tell_of_calls(group, &counters);
-    drop(state);
     shared.tell(group, &counters);
 }
 
@@ -130,9 +131,13 @@ fn read(
         note_denied();
     }
     proposal.ran_here = true;
+    note_turn(proposal, &counters.key_changes);
     let (asked, mut answers) = apart(proposal);
     for (at, item) in asked.items.iter().enumerate() {
         answers.item = at;
+        if answers.has_enough() {
+            break;
+        }
         if let Item::Command {
             request,
             database,
@@ -144,21 +149,22 @@ fn read(
             let args = asked.args(*request);
             let context = state.read_context(*database, now_ms, clock, counters);
             let first_change = counters.key_changes.len();
-            let start = answers.out.len();
-            let outcome = match state.not_served(command, args) {
-                Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
-                None => handler(&context, args, &mut answers.encoder()),
-            };
-            events::name(command, args, &counters.key_changes, first_change);
-            if let Err(error) = &outcome {
-                answers.out.truncate(start);
-                answers.error(error);
+            let is_answered = answers.reply(*command, |out, start| {
+                let outcome = match state.not_served(command, args) {
+                    Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
+                    None => handler(&context, args, out),
+                };
+                events::name(command, args, &counters.key_changes, first_change);
+                end_reply(command, outcome, out, start)
+            });
+            if !is_answered {
+                break;
             }
-            answers.note(*command, start, outcome);
         }
         answers.end_item();
     }
     answers.stop_timing();
+    proposal.hand_back(proposal.answered);
     counters.calls.end();
     give_answers(None);
     proposal.denied = take_denied();
@@ -183,6 +189,9 @@ fn answer(
         note_denied();
     }
     proposal.ran_here = true;
+    if first == 0 {
+        note_turn(proposal, applier.key_changes());
+    }
     let (asked, mut answers) = apart(proposal);
     answers.clock = carried.clock;
     // The key of the first item was prefetched with those of other proposals.
@@ -210,6 +219,9 @@ fn answer(
             }
         }
         answers.item = at;
+        if answers.has_enough() {
+            break;
+        }
         match item {
             Item::Command {
                 request,
@@ -232,7 +244,11 @@ fn answer(
                     }
                 } else {
                     let args = asked.args(*request);
-                    answers.run(applier, *command, *database, args);
+                    if !answers.reply(*command, |out, _| {
+                        applier.answer(command, *database, args, out)
+                    }) {
+                        break;
+                    }
                 }
             }
             Item::Transaction(transaction) => {
@@ -260,6 +276,9 @@ fn answer(
     }
     answers.stop_timing();
     carried.clock = answers.clock;
+    if is_complete && at < proposal.items.len() {
+        proposal.hand_back(at);
+    }
     if proposal.runs_script {
         applier.calls().end();
         give_answers(None);
@@ -270,6 +289,15 @@ fn answer(
     }
     applier.set_author(0);
     is_complete
+}
+
+/// Records where the items of a proposal stand among the changes of keys, if its client cares.
+#[inline]
+fn note_turn(proposal: &Proposal, key_changes: &KeyChanges) {
+    if proposal.listener > 0 {
+        let client = proposal.listener;
+        key_changes.note(0, b"", ChangeKind::Turn { client });
+    }
 }
 
 fn run_transaction(
@@ -317,7 +345,13 @@ fn run_transaction(
                 let args = transaction.arguments.get(*request);
                 answers.run_step(applier, *command, *database, args);
             }
-            TransactionStep::Answered(reply) => answers.out.extend_from_slice(reply),
+            TransactionStep::Answered(reply) => answers.limited(|out| {
+                let start = out.position();
+                out.raw(reply);
+                if out.is_cut() {
+                    replace_reply(out, start, &CommandError::REPLY_DROPPED);
+                }
+            }),
         }
     }
 }
@@ -340,6 +374,9 @@ impl<'a> ProposalRequests<'a> {
 struct Answers<'a> {
     protocol: Protocol,
     out: &'a mut Vec<u8>,
+    room: &'a Reservation,
+    /// See [`Proposal::repeatable_from`].
+    repeatable_from: usize,
     failures: &'a mut Vec<(CommandRef, CommandError)>,
     unserved: &'a mut Vec<Unserved>,
     /// Index of the item that is being run.
@@ -365,6 +402,8 @@ fn apart(proposal: &mut Proposal) -> (ProposalRequests<'_>, Answers<'_>) {
     let answers = Answers {
         protocol: proposal.protocol,
         out: &mut proposal.replies,
+        room: &proposal.room,
+        repeatable_from: proposal.repeatable_from,
         failures: &mut proposal.failures,
         unserved: &mut proposal.unserved,
         item: 0,
@@ -387,19 +426,40 @@ impl Answers<'_> {
         self.encoder().error(&error.to_string());
     }
 
+    /// Calls `write` with an encoder for replies that cannot be made again.
     #[inline(always)]
-    fn run(
+    fn limited<R>(&mut self, write: impl FnOnce(&mut Encoder<'_>) -> R) -> R {
+        let quota = self.room.quota(false);
+        write(&mut Encoder::limited(self.out, self.protocol, &quota))
+    }
+
+    /// Whether the current item is to be handed back; see [`Proposal::has_enough_before`].
+    #[inline]
+    fn has_enough(&self) -> bool {
+        self.out.len() >= HAND_BACK_BYTES && self.item >= self.repeatable_from.max(1)
+    }
+
+    /// Answers the current item by `run`, which gets the position at which its reply begins. False
+    /// if it has found no room, and is to be handed back.
+    #[inline(always)]
+    fn reply(
         &mut self,
-        applier: &mut Applier<'_>,
         command: CommandRef,
-        database: usize,
-        args: Args<'_>,
-    ) {
+        run: impl FnOnce(&mut Encoder<'_>, usize) -> Outcome,
+    ) -> bool {
+        let quota = self.room.quota(self.item >= self.repeatable_from);
         let start = self.out.len();
-        let outcome = applier.command(&command, database, args, self.protocol, self.out);
-        if outcome.is_err() {
-            self.note(command, start, outcome);
+        let out = &mut Encoder::limited(self.out, self.protocol, &quota);
+        let Err(error) = run(out, start) else {
+            return true;
+        };
+        if quota.may_wait() && error == CommandError::REPLY_TOO_LONG {
+            self.room.missing.set(out.last_cut_bytes());
+            out.rewind(start);
+            return false;
         }
+        self.note(command, start, Err(error));
+        true
     }
 
     /// Runs a script unless it takes too long; then it is not counted either.
@@ -409,8 +469,10 @@ impl Answers<'_> {
         (command, database, args): (CommandRef, usize, Args<'_>),
         steps: &mut u64,
     ) -> bool {
-        let (start, out) = (self.out.len(), (self.protocol, &mut *self.out));
-        let Some(outcome) = applier.short_script((&command, database, args), out, steps) else {
+        let start = self.out.len();
+        let run =
+            |out: &mut Encoder<'_>| applier.short_script((&command, database, args), out, steps);
+        let Some(outcome) = self.limited(run) else {
             self.running.take_if(|(timing, _)| {
                 timing.calls -= 1;
                 timing.calls == 0
@@ -430,7 +492,7 @@ impl Answers<'_> {
         database: usize,
         args: Args<'_>,
     ) {
-        if let Err(error) = applier.step(&command, database, args, self.protocol, self.out) {
+        if let Err(error) = self.limited(|out| applier.step(&command, database, args, out)) {
             self.failures.push((command, error));
         }
     }

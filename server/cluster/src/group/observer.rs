@@ -2,8 +2,9 @@
 //! scripts.
 //!
 //! Key changes are collected only while the observer wants them. The thread that applied the
-//! entries hands them over in order, after it released the state and before any client is answered.
-//! So an observer that hears of a write after it was acknowledged is slow itself.
+//! entries hands them over in order, before it wakes a waiting client or releases the state. So no
+//! reply can show a write before the observer has heard of it, and the observer must not lock the
+//! state.
 
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::key_change::KeyChange;
@@ -51,20 +52,14 @@ impl Shared {
         counters
     }
 
-    /// Hands over the calls of scripts, unless that was done before. The observer must know what
-    /// they have read before others can write to it and report that. So a caller that does not
-    /// apply the log itself calls this before it releases the state.
-    pub(super) fn tell_of_calls(&self, group: GroupId, counters: &Counters) {
+    /// Hands over everything that was collected. Call it while holding the lock of the state: the
+    /// observer must know what scripts have read before others can write to it.
+    pub(super) fn tell(&self, group: GroupId, counters: &Counters) {
         if let Some(called) = counters.calls.take()
             && let Some(observer) = &self.hooks.observer
         {
             observer.called(group, &called);
         }
-    }
-
-    /// Hands over everything that was collected.
-    pub(super) fn tell(&self, group: GroupId, counters: &Counters) {
-        self.tell_of_calls(group, counters);
         if counters.key_changes.is_on()
             && let Some(observer) = &self.hooks.observer
             && !counters.key_changes.is_empty()

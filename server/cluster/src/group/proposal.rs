@@ -3,20 +3,28 @@
 //! A proposal takes the connection's read buffer along, so arguments are never copied on the way to
 //! the log, and returns it together with the replies. It is allocated once per connection and
 //! reused.
+//!
+//! **Long replies.** Whoever answers a proposal may *hand back* the reads at its end, when the
+//! replies so far are long or there is no room for the next. The connection sends what it has, and
+//! asks again. So a pipeline of reads pauses for a slow client on every way that it can take.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_frame::{Args, Protocol, RequestBuf, Requests};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf, Requests};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
     Answers, CommandError, CommandRef, DeniedCalls, Flag, Handler,
 };
-use bailiwick_state_machine::state::Watched;
+use bailiwick_state_machine::state::{Watched, replace_reply};
 
 use super::{Mailbox, ROOT_GROUP};
+use crate::client_memory::Reservation;
 use crate::trace::SpanContext;
+
+/// Size of a proposal's replies from which on its last reads are handed back.
+pub(super) const HAND_BACK_BYTES: usize = 1 << 20;
 
 /// Requests of one connection, in pipeline order, and their replies.
 pub struct Proposal {
@@ -29,6 +37,15 @@ pub struct Proposal {
     pub items: Vec<Item>,
     /// Replies are appended here, in order.
     pub replies: Vec<u8>,
+    /// The memory of `replies`.
+    pub room: Reservation,
+    /// Index of the first of the items that may be handed back; beyond the items if none may.
+    pub repeatable_from: usize,
+    /// The first request that was handed back. Its item and the following ones have been removed.
+    pub handed_back: Option<usize>,
+    /// Number of reads that are begun at once where the sizes of their replies are known only
+    /// later; 0 until there is experience.
+    pub read_window: usize,
     /// Number of items that have been answered, counted from the first.
     ///
     /// Invariant: each answered item has exactly one reply for its client; items for which no
@@ -59,6 +76,9 @@ pub struct Proposal {
     pub author: u64,
     /// The client that caches what its scripts read; 0 if it does not, or if there is none.
     pub reader: u64,
+    /// The client, if it gets pushes about keys, which have to keep their order with its replies; 0
+    /// otherwise.
+    pub listener: u64,
     /// True if this node ran it, and so knows what its scripts have read.
     pub ran_here: bool,
     /// True if parts of it may have been executed, or may yet be, although its client gets an
@@ -205,6 +225,56 @@ impl Proposal {
         );
     }
 
+    /// Allows the reads behind the last write, script or transaction to be handed back.
+    #[inline]
+    pub fn allow_hand_back(&mut self) {
+        let is_final = |item: &Item| match item {
+            Item::Command { command, .. } => command.is_write() || command.runs_script(),
+            _ => true,
+        };
+        self.repeatable_from = self.items.iter().rposition(is_final).map_or(0, |at| at + 1);
+    }
+
+    /// Whether the item at this index is to be handed back, because the replies are long enough.
+    #[must_use]
+    pub fn has_enough_before(&self, at: usize) -> bool {
+        at > 0 && at >= self.repeatable_from && self.replies.len() >= HAND_BACK_BYTES
+    }
+
+    /// Removes the items from this index on, which have no replies.
+    pub fn hand_back(&mut self, at: usize) {
+        if let Some(Item::Command { request, .. }) = self.items.get(at) {
+            self.handed_back = Some(*request);
+        }
+        self.items.truncate(at);
+        self.answered = self.answered.min(at);
+    }
+
+    /// Appends the reply to the item at this index, which was made elsewhere. False if there is no
+    /// room for it, and the item has been handed back.
+    pub fn add_reply(&mut self, at: usize, reply: &[u8]) -> bool {
+        let (start, quota) = (
+            self.replies.len(),
+            self.room.quota(at >= self.repeatable_from),
+        );
+        let out = &mut Encoder::limited(&mut self.replies, self.protocol, &quota);
+        out.raw(reply);
+        if !out.is_cut() {
+            return true;
+        }
+        if quota.may_wait() {
+            self.room.missing.set(reply.len());
+            self.hand_back(at);
+            return false;
+        }
+        let error = match &self.items[at] {
+            Item::Command { command, .. } if !command.is_write() => CommandError::REPLY_TOO_LONG,
+            _ => CommandError::REPLY_DROPPED,
+        };
+        replace_reply(out, start, &error);
+        true
+    }
+
     /// Clears the results, so that the same can be asked of another group.
     pub fn ask_again(&mut self) {
         self.answered = 0;
@@ -306,6 +376,10 @@ impl Proposal {
             requests: Requests::default(),
             items: Vec::new(),
             replies: Vec::new(),
+            room: Reservation::default(),
+            repeatable_from: usize::MAX,
+            handed_back: None,
+            read_window: 0,
             answered: 0,
             protocol: Protocol::Resp2,
             failures: Vec::new(),
@@ -318,6 +392,7 @@ impl Proposal {
             ticket,
             author: 0,
             reader: 0,
+            listener: 0,
             ran_here: false,
             is_uncertain: false,
             runs_script: false,

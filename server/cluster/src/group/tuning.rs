@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bailiwick_keyspace::AccessPolicy;
+use bailiwick_state_machine::state::ReplyLimits;
 
 /// The time at which the log is forced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -65,6 +66,8 @@ pub struct Tuning {
     pub thrifty_replication: bool,
     /// Limit for hints, repairs and rebalancing of each open prefix.
     pub open_transfer_bytes_per_s: u64,
+    /// Limits on the replies for other nodes, and on those of open prefixes.
+    pub reply_limits: ReplyLimits,
 }
 
 impl Default for Tuning {
@@ -80,6 +83,7 @@ impl Default for Tuning {
             lease_reads: true,
             thrifty_replication: true,
             open_transfer_bytes_per_s: 64 << 20,
+            reply_limits: ReplyLimits::default(),
         }
     }
 }

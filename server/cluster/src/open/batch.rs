@@ -3,6 +3,9 @@
 //! The *parts* of a batch are its commands, or the steps of its transaction, which is always a
 //! proposal of its own. *Invariant: each part gets one reply, and replies enter the proposal in the
 //! order of the parts.*
+//!
+//! The size of a reply is not known before it has come, maybe from another node. So a batch begins
+//! only as many reads as the connection's last replies suggest, and hands back the rest.
 
 use std::collections::BTreeMap;
 
@@ -18,6 +21,11 @@ use super::plain;
 use super::replica::now;
 use crate::group::{Item, Proposal, Transaction, TransactionStep, Unserved};
 
+/// Number of reads that a connection begins at once at first.
+const FIRST_WINDOW: usize = 16;
+/// Size of the replies that the reads of one batch should have.
+const WINDOW_BYTES: usize = 4 << 20;
+
 const NEEDS_ORDER: CommandError = CommandError::text(
     "ERR WATCH, MIGRATE, scripts and blocking commands need one order of all writes, which an \
      open prefix does not have. Nothing was done",
@@ -28,6 +36,8 @@ pub(super) struct EngineBatch {
     parts: usize,
     /// Number of parts whose replies are in the proposal.
     placed: usize,
+    /// Size of these replies.
+    placed_bytes: usize,
     /// Replies that came before their turn.
     early: BTreeMap<usize, Vec<u8>>,
 }
@@ -39,6 +49,11 @@ impl EngineBatch {
         engine: &mut Engine,
         first_ticket: u64,
     ) -> Self {
+        let window = Some(proposal.read_window).filter(|it| *it > 0);
+        let end = proposal
+            .repeatable_from
+            .saturating_add(window.unwrap_or(FIRST_WINDOW));
+        proposal.hand_back(end);
         let steps = transaction(&proposal).map(|it| it.steps.len());
         if let Some(steps) = steps {
             Encoder::new(&mut proposal.replies, proposal.protocol).array(steps);
@@ -67,6 +82,7 @@ impl EngineBatch {
             proposal,
             parts,
             placed: 0,
+            placed_bytes: 0,
             early,
         };
         batch.place_early(b"");
@@ -93,19 +109,42 @@ impl EngineBatch {
         }
         if self.placed == self.parts {
             self.proposal.answered = self.proposal.items.len();
+            let average = self.placed_bytes / self.parts.max(1);
+            self.proposal.read_window = (WINDOW_BYTES / average.max(1)).max(1);
         }
+    }
+
+    /// Whether the engine has answered all parts, including those that were handed back.
+    pub(super) fn is_done(&self) -> bool {
+        self.placed == self.parts
     }
 
     fn place(&mut self, reply: &[u8], prefix: &[u8]) {
         let (at, proposal) = (self.placed, &mut *self.proposal);
         self.placed += 1;
+        self.placed_bytes += reply.len();
+        let item = if transaction(proposal).is_some() {
+            0
+        } else {
+            at
+        };
+        if item >= proposal.items.len() {
+            // It was handed back meanwhile.
+            return;
+        }
         let Ok((command, ..)) = part(proposal, at) else {
-            return proposal.replies.extend_from_slice(reply);
+            proposal.add_reply(item, reply);
+            return;
         };
         // A read behind a write that has to be repeated must see it, so it is repeated too.
         let is_held =
             reply.starts_with(b"-TRYAGAIN") || !proposal.unserved.is_empty() && !command.is_write();
-        if is_held && transaction(proposal).is_none() {
+        // A read that has found no room cannot be repeated behind a later write.
+        let is_final = ReplyRef::error(reply) == Some(Engine::NO_ROOM.as_bytes())
+            && proposal.items[item..]
+                .iter()
+                .any(|it| matches!(it, Item::Command { command, .. } if command.is_write()));
+        if is_held && !is_final && transaction(proposal).is_none() {
             return hold_item(proposal, at, prefix);
         }
         if let Some(text) = reply.strip_prefix(b"-") {
@@ -117,9 +156,12 @@ impl EngineBatch {
             && let Some(key) = ReplyRef::bulk(reply).and_then(PlainKey::decode)
         {
             let dump = rdb::dump(&plain::to_entry(&key, &Layout::new(0)));
-            return Encoder::new(&mut proposal.replies, proposal.protocol).bulk(&dump);
+            let mut reply = Vec::new();
+            Encoder::new(&mut reply, proposal.protocol).bulk(&dump);
+            proposal.add_reply(item, &reply);
+            return;
         }
-        proposal.replies.extend_from_slice(reply);
+        proposal.add_reply(item, reply);
     }
 }
 

@@ -83,7 +83,7 @@ impl OpenState {
         } else {
             let (slot, ticket) = self.take_slot();
             let batch = EngineBatch::submit(proposal, &mut self.engine, ticket);
-            if !batch.proposal.is_answered() {
+            if !batch.is_done() {
                 self.waiters[slot] = Some(OpenWaiter::Connection(batch));
                 return;
             }
@@ -111,6 +111,8 @@ impl OpenState {
 
     /// Takes the engine's changes and replies. Returns the proposals that are answered by now.
     pub(super) fn collect(&mut self) -> Vec<Box<Proposal>> {
+        let limits = self.tuning.reply_limits;
+        (self.engine).set_reply_limits(limits.each_bytes, limits.total_bytes);
         let flush = self.engine.take_journal(&mut self.unwritten);
         self.position = flush.position;
         self.must_sync |= flush.must_sync;
@@ -119,7 +121,7 @@ impl OpenState {
             let finished = self.waiters[slot].take_if(|waiter| match waiter {
                 OpenWaiter::Connection(batch) => {
                     batch.answer(at, reply, &self.record.prefix);
-                    batch.proposal.is_answered()
+                    batch.is_done()
                 }
                 OpenWaiter::Thread(sender, missing) => {
                     // The thread may have given up after an earlier error.

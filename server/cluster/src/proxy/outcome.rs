@@ -45,16 +45,25 @@ pub(super) fn distribute(
     }
     let mut outcomes = outcomes.into_iter();
     for proposal in proposals {
+        let open = proposal.items[proposal.answered..].iter().filter(has_reply);
+        let mut own = outcomes.by_ref().take(open.count());
         while !proposal.is_answered() {
             let at = proposal.answered;
             if has_reply(&&proposal.items[at]) {
-                let Some(outcome) = outcomes.next() else {
+                let Some(outcome) = own.next() else {
+                    if proposal.has_enough_before(at) {
+                        proposal.hand_back(at);
+                    }
                     return Ok(());
                 };
-                give(outcome, proposal, at);
+                if !give(outcome, proposal, at) {
+                    break;
+                }
             }
             proposal.answered += 1;
         }
+        // These belong to requests that were handed back.
+        own.for_each(drop);
     }
     Ok(())
 }
@@ -66,7 +75,8 @@ fn is_one(bytes: &[u8]) -> bool {
     versions.any(|version| reply::is_one(bytes, version))
 }
 
-fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) {
+/// Gives an item its reply; false if it was handed back instead.
+fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
     let item = &proposal.items[at];
     let reply = match outcome {
         ProxiedReply::NotServed(not_served) => {
@@ -80,7 +90,7 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) {
                 reply,
                 not_served,
             });
-            return;
+            return true;
         }
         ProxiedReply::Discarded(reply) => {
             proposal.is_discarded = true;
@@ -90,11 +100,16 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) {
             if let Item::Command { command, .. } = item {
                 let text = String::from_utf8_lossy(reply.trim_ascii_end());
                 let error = CommandError::composed(text.trim_start_matches('-').to_owned());
+                // It had to share the room with the replies before it, and may fit by itself.
+                if error == CommandError::REPLY_TOO_LONG && at >= proposal.repeatable_from.max(1) {
+                    proposal.hand_back(at);
+                    return false;
+                }
                 proposal.failures.push((*command, error));
             }
             reply
         }
         ProxiedReply::Done(reply) => reply,
     };
-    proposal.replies.extend_from_slice(reply);
+    proposal.add_reply(at, reply)
 }

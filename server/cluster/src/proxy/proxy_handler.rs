@@ -7,28 +7,27 @@
 //!
 //! Answers are limited in size, because messages between nodes are, and they carry the replies of
 //! many clients. If a request batch asks for more, its first requests are answered, and the asking
-//! node asks again for the others. A single reply that is too long to send is replaced by an error.
+//! node asks again for the others. A single reply that exceeds the [`ReplyLimits`] is replaced by
+//! an error, which is an answer like any other: no other member is asked.
 //!
 //! [read]: read
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_frame::{Encoder, Limits, Parser, Protocol};
+use bailiwick_frame::{Encoder, Limits, Parser};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{self, CommandError, Counters, Handler};
-use bailiwick_state_machine::state::{ProxiedReply, State};
+use bailiwick_state_machine::state::{ProxiedReply, ReplyLimits, State, end_reply};
 use bytes::Bytes;
 
+use crate::client_memory::{ClientMemory, MemoryLimits, Reservation};
 use crate::group::proxy_message::{RequestBatch, Section};
 use crate::group::{Item, Mailbox, Proposal};
 
 /// Once an answer has this many bytes, the rest of the request batch is left for another one.
-const ANSWER_TARGET_BYTES: usize = 64 << 20;
-/// The longest reply that is sent. An answer has at most this and twice the target, and stays below
-/// the limit of a message.
-const REPLY_MAX_BYTES: usize = 512 << 20;
+const ANSWER_TARGET_BYTES: usize = 16 << 20;
 
 /// A request batch whose sections were submitted to the group.
 struct SubmittedBatch {
@@ -36,7 +35,8 @@ struct SubmittedBatch {
     request_batch: RequestBatch,
     /// Number of sections that are not answered yet.
     left: usize,
-    outcomes: Vec<Vec<u8>>,
+    /// For each section its outcomes, whether these are all, and their memory.
+    outcomes: Vec<(Vec<u8>, bool, Reservation)>,
 }
 
 /// An answered request batch.
@@ -55,6 +55,8 @@ pub struct ProxyHandler {
     /// Jobs by the ticket of their first section; the tickets of the other sections follow it.
     jobs: BTreeMap<usize, SubmittedBatch>,
     last_ticket: usize,
+    /// The memory of the replies of all jobs.
+    memory: Arc<ClientMemory>,
 }
 
 impl ProxyHandler {
@@ -65,19 +67,31 @@ impl ProxyHandler {
         (from, request_batch): (NodeId, RequestBatch),
         proposals: &mut [Box<Proposal>],
         mailbox: &Arc<Mailbox>,
+        limits: ReplyLimits,
     ) {
+        self.memory.set_limits(MemoryLimits {
+            total_bytes: limits.total_bytes,
+            exempt_bytes: limits.total_bytes,
+            replies_bytes: limits.each_bytes,
+        });
         let first = self.last_ticket + 1;
         for proposal in proposals.iter_mut() {
             self.last_ticket += 1;
             proposal.ticket = self.last_ticket;
             proposal.mailbox = mailbox.clone();
             proposal.group = request_batch.group;
+            proposal.room = Reservation::new(self.memory.account());
+            proposal.allow_hand_back();
+            if proposal.ticket == first {
+                // An answer has at least one outcome.
+                proposal.repeatable_from = proposal.repeatable_from.max(1);
+            }
         }
         let job = SubmittedBatch {
             from,
             request_batch,
             left: proposals.len(),
-            outcomes: vec![Vec::new(); proposals.len()],
+            outcomes: proposals.iter().map(|_| Default::default()).collect(),
         };
         self.jobs.insert(first, job);
     }
@@ -90,21 +104,29 @@ impl ProxyHandler {
     }
 
     /// Notes an answered proposal; returns the request batch if this was its last one.
-    pub fn note_answered(&mut self, proposal: &Proposal) -> Option<Served> {
+    pub fn note_answered(&mut self, proposal: &mut Proposal) -> Option<Served> {
         let (&first, job) = self.jobs.range_mut(..=proposal.ticket).next_back()?;
-        job.outcomes[proposal.ticket - first] = outcomes_of(proposal);
+        let (is_whole, room) = (
+            proposal.handed_back.is_none(),
+            std::mem::take(&mut proposal.room),
+        );
+        job.outcomes[proposal.ticket - first] = (outcomes_of(proposal), is_whole, room);
+        proposal.replies = Vec::new();
         job.left -= 1;
         if job.left > 0 {
             return None;
         }
         let job = self.jobs.remove(&first).expect("it was just found");
         let mut outcomes = Vec::new();
-        for section in &job.outcomes {
-            // A section that was only partly answered was long enough by itself.
-            if is_enough(&outcomes) {
+        for (mut section, is_whole, _room) in job.outcomes {
+            match outcomes.is_empty() {
+                true => outcomes = section,
+                false if outcomes.len() + section.len() > ANSWER_TARGET_BYTES => break,
+                false => outcomes.append(&mut section),
+            }
+            if !is_whole {
                 break;
             }
-            outcomes.extend_from_slice(section);
         }
         Some(Served {
             to: job.from,
@@ -129,7 +151,7 @@ pub fn read(
     state: &State,
     proposals: &[Box<Proposal>],
     (clock, now_ms): (&AccessClock, i64),
-    counters: &Counters,
+    (counters, limits): (&Counters, ReplyLimits),
     outcomes: &mut Vec<u8>,
 ) {
     let mut reply = Vec::new();
@@ -149,7 +171,7 @@ pub fn read(
             let Handler::Read(handler) = command.handler else {
                 continue;
             };
-            if is_enough(outcomes) {
+            if outcomes.len() >= answer_bytes(limits) {
                 return;
             }
             let args = proposal.requests.args(*request, &proposal.buffer);
@@ -158,26 +180,34 @@ pub fn read(
                 continue;
             }
             let context = state.read_context(*database, now_ms, clock, counters);
-            reply.clear();
             if command.runs_script() {
                 counters.calls.begin(0);
             }
-            let done = handler(
-                &context,
-                args,
-                &mut Encoder::new(&mut reply, proposal.protocol),
-            );
-            counters.calls.end();
-            if let Err(CommandError::NotServed(not_served)) = done {
-                // A script has accessed a key that it had not declared.
-                ProxiedReply::NotServed(*not_served).put(outcomes);
-                continue;
-            }
-            if let Err(error) = done {
+            let run = |room: usize, reply: &mut Vec<u8>| {
                 reply.clear();
-                Encoder::new(&mut reply, proposal.protocol).error(&error.to_string());
+                let out = &mut Encoder::limited(reply, proposal.protocol, &room);
+                let done = end_reply(command, handler(&context, args, out), out, 0);
+                (done, out.last_cut_bytes())
+            };
+            // A long reply is measured first, so that one that cannot fit takes no memory.
+            let first_room = match command.runs_script() {
+                true => limits.each_bytes,
+                false => limits.each_bytes.min(ANSWER_TARGET_BYTES),
+            };
+            let (mut done, cut_bytes) = run(first_room, &mut reply);
+            if (first_room + 1..=limits.each_bytes).contains(&cut_bytes) {
+                if !outcomes.is_empty() {
+                    return;
+                }
+                reply.reserve_exact(cut_bytes);
+                done = run(limits.each_bytes, &mut reply).0;
             }
-            put_reply(&reply, proposal.protocol, REPLY_MAX_BYTES, outcomes);
+            counters.calls.end();
+            match done {
+                // A script has accessed a key that it had not declared.
+                Err(CommandError::NotServed(it)) => ProxiedReply::NotServed(*it).put(outcomes),
+                _ => ProxiedReply::of_reply(&reply).put(outcomes),
+            }
         }
     }
 }
@@ -223,39 +253,22 @@ fn unpack_section(section: &Section) -> Result<Box<Proposal>, String> {
     Ok(proposal)
 }
 
-/// Whether the answer is long enough to be sent as it is.
-fn is_enough(outcomes: &[u8]) -> bool {
-    outcomes.len() >= ANSWER_TARGET_BYTES
+/// Returns the size from which an answer is long enough to be sent as it is.
+#[must_use]
+pub fn answer_bytes(limits: ReplyLimits) -> usize {
+    ANSWER_TARGET_BYTES.min(limits.total_bytes / 8).max(1)
 }
 
-/// Appends a reply to the outcomes, or an error in its place if it has more than `max_bytes`.
-fn put_reply(reply: &[u8], protocol: Protocol, max_bytes: usize, outcomes: &mut Vec<u8>) {
-    if reply.len() <= max_bytes {
-        return ProxiedReply::of_reply(reply).put(outcomes);
-    }
-    let mut error = Vec::new();
-    let text = "ERR the reply is too long to be passed on by another node; ask for less at once";
-    Encoder::new(&mut error, protocol).error(text);
-    ProxiedReply::Failed(&error).put(outcomes);
-}
-
-/// The outcomes of the items of an answered proposal: all of them, or as many as make a long
-/// answer.
+/// The outcomes of the items of an answered proposal.
 fn outcomes_of(proposal: &Proposal) -> Vec<u8> {
     let mut outcomes = Vec::new();
     let (mut start, mut unserved) = (0, proposal.unserved.iter().peekable());
     for (at, &end) in proposal.ends.iter().enumerate() {
-        if is_enough(&outcomes) {
-            break;
-        }
         match unserved.next_if(|unserved| unserved.item == at) {
             Some(unserved) => {
                 ProxiedReply::NotServed(unserved.not_served.clone()).put(&mut outcomes)
             }
-            None => {
-                let reply = &proposal.replies[start..end];
-                put_reply(reply, proposal.protocol, REPLY_MAX_BYTES, &mut outcomes);
-            }
+            None => ProxiedReply::of_reply(&proposal.replies[start..end]).put(&mut outcomes),
         }
         start = end;
     }

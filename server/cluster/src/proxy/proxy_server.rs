@@ -2,10 +2,13 @@
 //!
 //! Reads run on this thread if the leader's lease holds; otherwise they go the way of local
 //! clients' reads. Writes go to the replica's thread, which answers by itself. Requests for a group
-//! in which this node has no group replica are answered with `Elsewhere`.
+//! in which this node has no group replica are answered with `Elsewhere`. Reads are put off while
+//! the link to their node has long answers to send, so that these do not pile up.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::NodeId;
@@ -19,6 +22,13 @@ use super::read_traces::ReadTraces;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::group::{Group, Mailbox, Proposal};
 use crate::group_replicas::GroupReplicas;
+
+/// Size from which an answer may keep its link busy.
+const LONG_BYTES: usize = 256 << 10;
+/// Time after which reads that were put off are looked at again.
+const PUT_OFF: Duration = Duration::from_millis(2);
+/// Maximum number of request batches that are put off; their nodes repeat further ones.
+const MAX_PUT_OFF: usize = 256;
 
 /// The work that waits for the thread.
 #[derive(Default)]
@@ -68,6 +78,8 @@ impl ProxyServer {
             traces,
             mailbox: Arc::default(),
             proxy_handler: ProxyHandler::default(),
+            busy_links: BTreeSet::new(),
+            put_off: BTreeMap::new(),
         };
         let waker = Waker::from(self.clone());
         let mut answered = Vec::new();
@@ -75,6 +87,10 @@ impl ProxyServer {
             let asked = {
                 let mut inner = self.inner.lock();
                 while inner.asked.is_empty() && !inner.answered && !inner.closed {
+                    if !service.put_off.is_empty() {
+                        self.filled.wait_for(&mut inner, PUT_OFF);
+                        break;
+                    }
                     self.filled.wait(&mut inner);
                 }
                 if inner.closed {
@@ -83,6 +99,11 @@ impl ProxyServer {
                 inner.answered = false;
                 std::mem::take(&mut inner.asked)
             };
+            for ((from, RequestBatch { group, id, .. }), body) in
+                std::mem::take(&mut service.put_off)
+            {
+                service.serve(from, ProxyMessage::Read { group, id, body });
+            }
             for (from, message) in asked {
                 service.serve(from, message);
             }
@@ -92,8 +113,8 @@ impl ProxyServer {
                 .poll_take(&mut context, &mut answered)
                 .is_ready()
             {
-                for proposal in answered.drain(..) {
-                    service.note_answered(&proposal);
+                for mut proposal in answered.drain(..) {
+                    service.note_answered(&mut proposal);
                 }
             }
         }
@@ -107,6 +128,9 @@ struct Service<'a> {
     traces: &'a ReadTraces,
     mailbox: Arc<Mailbox>,
     proxy_handler: ProxyHandler,
+    /// Nodes that were sent a long answer, which may still wait for the link.
+    busy_links: BTreeSet<NodeId>,
+    put_off: BTreeMap<(NodeId, RequestBatch), Bytes>,
 }
 
 impl Service<'_> {
@@ -151,6 +175,17 @@ impl Service<'_> {
             // The request was repeated because it takes long.
             return;
         }
+        let limits = group.tuning().reply_limits;
+        if self.busy_links.contains(&from) {
+            let queued = self.links.status_of(from).map_or(0, |it| it.queued_bytes);
+            if queued > proxy_handler::answer_bytes(limits) {
+                if self.put_off.len() < MAX_PUT_OFF {
+                    self.put_off.insert((from, request_batch), body.clone());
+                }
+                return;
+            }
+            self.busy_links.remove(&from);
+        }
         let mut proposals = match proxy_handler::unpack(body) {
             Ok(proposals) => proposals,
             Err(error) => {
@@ -167,14 +202,15 @@ impl Service<'_> {
         };
         let mut outcomes = Vec::new();
         if read_now(self.group_replicas, group, &proposals, &mut outcomes) {
-            return self.send(from, &self.done(group, request_batch, outcomes));
+            let done = self.done(group, request_batch, outcomes);
+            return self.send(from, &done);
         }
         self.proxy_handler
-            .defer((from, request_batch), &mut proposals, &self.mailbox);
+            .defer((from, request_batch), &mut proposals, &self.mailbox, limits);
         group.submit(&mut proposals);
     }
 
-    fn note_answered(&mut self, proposal: &Proposal) {
+    fn note_answered(&mut self, proposal: &mut Proposal) {
         let Some(served) = self.proxy_handler.note_answered(proposal) else {
             return;
         };
@@ -201,10 +237,14 @@ impl Service<'_> {
         }
     }
 
-    fn send(&self, to: NodeId, message: &ProxyMessage) {
+    fn send(&mut self, to: NodeId, message: &ProxyMessage) {
         self.traces.note_answer(to, message);
         // A message that is lost with the link is asked for again.
-        self.links.send(to, message.frame());
+        let frame = message.frame();
+        if frame.payload.len() >= LONG_BYTES {
+            self.busy_links.insert(to);
+        }
+        self.links.send(to, frame);
     }
 }
 
@@ -230,8 +270,15 @@ fn read_now(
     let counters = Counters::default();
     counters.calls.prepare(group_replicas.wants_calls());
     let clock = AccessClock::new(group.tuning().access, now_ms, fastrand::u64(..));
+    let limits = group.tuning().reply_limits;
     let done = within(QUICK_STEPS, || {
-        proxy_handler::read(&state, proposals, (&clock, now_ms), &counters, outcomes);
+        proxy_handler::read(
+            &state,
+            proposals,
+            (&clock, now_ms),
+            (&counters, limits),
+            outcomes,
+        );
     });
     drop(state);
     if done.is_none() {

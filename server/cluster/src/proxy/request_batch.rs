@@ -124,6 +124,7 @@ mod tests {
     use bailiwick_frame::RequestBuf;
     use bailiwick_keyspace::AccessPolicy;
     use bailiwick_replication::{GroupId, Level, LogIndex};
+    use bailiwick_state_machine::commands::key_change::ChangeKind;
     use bailiwick_state_machine::commands::{Counters, lookup};
     use bailiwick_state_machine::state::{EntryHead, EntryWriter, PROXIED, Replay, State};
 
@@ -172,7 +173,10 @@ mod tests {
             .apply(&mut state, LogIndex(1), &entry, policy, &counters)
             .expect("applies");
         let key_changes = counters.key_changes.take();
-        let numbers = key_changes.iter().map(|touch| touch.author.number);
+        let numbers = key_changes
+            .iter()
+            .filter(|it| it.what != ChangeKind::Announced)
+            .map(|touch| touch.author.number);
         assert_eq!(numbers.collect::<Vec<_>>(), [0, 5, 5, 0, 6]);
     }
 }

@@ -120,9 +120,7 @@ fn merge_each(
     let whole: Option<Vec<&[u8]>> = by_key.into_iter().collect();
     let whole = whole.ok_or(UNEXPECTED_REPLY)?;
     out.array(whole.len());
-    whole
-        .iter()
-        .for_each(|element| out.buffer().extend_from_slice(element));
+    whole.iter().for_each(|element| out.raw(element));
     Ok(())
 }
 

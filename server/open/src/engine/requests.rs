@@ -2,6 +2,10 @@
 //!
 //! The coordinator is this node if it owns the key, otherwise the nearest owner. A forwarded write
 //! is never sent twice, because a second coordinator would execute it again.
+//!
+//! **Limits.** Between two calls of [`Engine::drain_replies`], the engine makes only so many bytes
+//! of replies. Further reads are refused with [`Engine::NO_ROOM`]. Writes still run, but a long
+//! reply is replaced by an error that says so.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,6 +21,13 @@ use crate::wire::Message;
 
 /// Most requests that wait for other nodes.
 const MAX_WAITING: usize = 1 << 20;
+
+/// Size up to which the reply of a write is kept even if there is no room.
+const SHORT_BYTES: usize = 1024;
+const TOO_LONG: &str = "OOM The reply is too long for the memory that a node has for replies. Ask \
+                        for less at once, or raise maxmemory-clients and client-output-buffer-limit";
+const DROPPED: &str = "UNCERTAIN The command was executed, but its reply was too long for the memory \
+                       that a node has for replies; see maxmemory-clients";
 
 /// Who gets a reply.
 #[derive(Clone, Copy)]
@@ -44,6 +55,8 @@ struct Gathering {
     protocol: Protocol,
     parts: Vec<Vec<u8>>,
     missing: usize,
+    /// Size of all parts so far, including those that were not kept.
+    bytes: usize,
 }
 
 #[derive(Default)]
@@ -57,12 +70,51 @@ pub(super) struct Requests {
     /// Tickets, with the place of their reply in `reply_bytes`.
     replies: Vec<(u64, std::ops::Range<usize>)>,
     reply_bytes: Vec<u8>,
+    /// Limits of one reply, and of all that are made between two drains.
+    reply_limits: Option<(usize, usize)>,
+    made_bytes: usize,
     /// These two are queued so that no handler runs inside another.
     to_listings: VecDeque<(u64, usize, Vec<u8>)>,
     pub to_self: VecDeque<(Message, u64, Vec<u8>)>,
 }
 
 impl Engine {
+    /// The error for a read that can be repeated when other replies have been sent.
+    pub const NO_ROOM: &str = "TRYAGAIN the node has no room for more replies at the moment";
+
+    /// Limits the size of one reply, and of all that are made at a time.
+    pub fn set_reply_limits(&mut self, each_bytes: usize, total_bytes: usize) {
+        self.requests.reply_limits = Some((each_bytes, total_bytes));
+    }
+
+    /// Returns the room for the reply to a request; `None` if it has to be refused.
+    pub(super) fn reply_room(&self, request: &Request) -> Option<usize> {
+        match self.requests.reply_limits {
+            // A move or a backup must not fail because of clients.
+            Some((each_bytes, total_bytes)) if request.command.name != EXPORT => {
+                match self.requests.made_bytes < total_bytes {
+                    true => Some(each_bytes),
+                    false => request.command.is_write.then_some(SHORT_BYTES),
+                }
+            }
+            _ => Some(usize::MAX),
+        }
+    }
+
+    /// Counts a reply that was made, or puts an error in its place if it was cut.
+    pub(super) fn end_reply(&mut self, request: &Request, reply: &mut Vec<u8>, is_cut: bool) {
+        if is_cut {
+            *reply = Vec::new();
+            let error = if request.command.is_write {
+                DROPPED
+            } else {
+                TOO_LONG
+            };
+            Encoder::new(reply, request.protocol).error(error);
+        }
+        self.requests.made_bytes += reply.len();
+    }
+
     /// Executes a command whose keys are all in this prefix. Every ticket gets one reply. Commands
     /// for the same key take effect in the order of submission.
     pub fn submit(&mut self, ticket: u64, db: u32, args: Args<'_>, protocol: Protocol) {
@@ -79,6 +131,7 @@ impl Engine {
                     protocol,
                     parts: vec![Vec::new(); missing],
                     missing,
+                    bytes: 0,
                 };
                 self.requests.gatherings.insert(id, gathering);
                 for index in 0..missing {
@@ -125,6 +178,7 @@ impl Engine {
         for (ticket, place) in self.requests.replies.drain(..) {
             each(ticket, &self.requests.reply_bytes[place]);
         }
+        self.requests.made_bytes = 0;
         self.requests.reply_bytes.clear();
         self.requests.reply_bytes.shrink_to(super::BATCH_BYTES);
     }
@@ -165,15 +219,25 @@ impl Engine {
                     .gatherings
                     .get_mut(&id)
                     .expect("each part is answered once");
-                whole.parts[index] = reply.to_vec();
+                whole.bytes += reply.len();
+                let is_too_long = !matches!(whole.split.part, "set" | "del")
+                    && (requests.reply_limits).is_some_and(|(each, _)| whole.bytes >= each);
+                match is_too_long {
+                    true => whole.parts.fill(Vec::new()),
+                    false => whole.parts[index] = reply.to_vec(),
+                }
                 whole.missing -= 1;
                 if whole.missing == 0
                     && let Some(whole) = requests.gatherings.remove(&id)
                 {
+                    if is_too_long {
+                        return self.refuse(Origin::Client(whole.ticket), TOO_LONG);
+                    }
                     let mut reply = Vec::new();
                     whole
                         .split
                         .reply(&whole.parts, &mut Encoder::new(&mut reply, whole.protocol));
+                    drop(whole.parts);
                     self.reply(Origin::Client(whole.ticket), &reply);
                 }
             }

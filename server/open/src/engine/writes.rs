@@ -66,14 +66,18 @@ impl Engine {
             self.refuse(request.origin, &error);
             return Ok(());
         }
+        let Some(room) = self.reply_room(request) else {
+            self.refuse(request.origin, Self::NO_ROOM);
+            return Ok(());
+        };
         let (mut reply, mut delta) = std::mem::take(&mut self.writes.buffers);
+        let mut out = Encoder::limited(&mut reply, request.protocol, &room);
         let mut outcome = Ok(());
         self.edit(key, &mut delta, &mut |edit| {
-            outcome =
-                request
-                    .command
-                    .run(edit, args, &mut Encoder::new(&mut reply, request.protocol));
+            outcome = request.command.run(edit, args, &mut out);
         });
+        let is_cut = out.is_cut();
+        self.end_reply(request, &mut reply, is_cut);
         let is_write = outcome.is_ok() && request.command.is_write;
         if is_write && !delta.is_empty() && !self.is_quorum(key, &[self.me()], quorum) {
             self.await_copies(request, quorum, &reply, &delta);

@@ -27,7 +27,7 @@ use super::flags::{DENYOOM, INTERNAL, WRITE};
 use super::parse::integer;
 use super::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, Timeout,
-    WriteContext, effects, is_option, lookup_logged,
+    WriteContext, effects, events, is_option, lookup_logged,
 };
 use crate::waiters::{AwaitedType, Awaits, Waiter, WaiterId};
 
@@ -124,12 +124,14 @@ pub fn run_waiting(
 ) -> Outcome {
     super::check_writable(ctx.upstream.mode, &command)?;
     ctx.may_wait = true;
+    let first_change = ctx.counters.key_changes.len();
     let outcome = match command.handler {
         Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
     };
     ctx.may_wait = false;
+    events::name(&command, request, &ctx.counters.key_changes, first_change);
     outcome
 }
 
@@ -348,7 +350,7 @@ fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 fn look(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let id = waiter_id(args)?;
     if let Some(reply) = ctx.waiters.fetch(id) {
-        out.buffer().extend_from_slice(&reply);
+        out.raw(&reply);
     } else if let Some(waiter) = ctx.waiters.get(id) {
         out.simple(&Blocked::of(waiter));
     } else {
@@ -360,7 +362,7 @@ fn look(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 fn unblock(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let id = waiter_id(args)?;
     if let Some(reply) = ctx.waiters.fetch(id) {
-        out.buffer().extend_from_slice(&reply);
+        out.raw(&reply);
     } else if ctx.waiters.give_up(id, &mut ctx.keyspace.awaited) {
         out.simple("REMOVED");
     } else {

@@ -71,6 +71,19 @@ impl CommandError {
          time: it may have been done, or be done yet. Read the keys before repeating it",
     );
 
+    /// The reply of a read does not fit into the memory for replies.
+    pub const REPLY_TOO_LONG: Self = Self::text(
+        "OOM The reply is too long for the memory that a node has for replies. Ask for less at \
+         once, or raise maxmemory-clients and client-output-buffer-limit",
+    );
+
+    /// The reply of a write or a script does not fit. This is no refusal, and has the code of
+    /// errors after which a command must not simply be repeated.
+    pub const REPLY_DROPPED: Self = Self::text(
+        "UNCERTAIN The command was executed, but its reply was too long for the memory that a node \
+         has for replies; see maxmemory-clients. Read the keys before repeating it",
+    );
+
     /// Returns the reply of EXEC if one of its commands is refused with this error just before it
     /// runs.
     #[must_use]

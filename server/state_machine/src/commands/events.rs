@@ -43,9 +43,29 @@ fn name_all(command: &Command, args: Args<'_>, list: &mut Vec<KeyChange>, from: 
     }
     match name {
         "lmove" | "rpoplpush" | "blmove" | "brpoplpush" => reorder_move(name, args, list, from),
-        "rename" | "renamenx" | "move" => announce_target(list, from),
+        "rename" | "renamenx" | "move" => {
+            announce_target(list, from);
+            report_overwrite_last(list, from);
+        }
+        "copy" | "restore" => report_overwrite_last(list, from),
+        // These store a whole value here, but change the old one in Redis.
+        "incr" | "decr" | "incrby" | "decrby" | "incrbyfloat" | "increx" => {
+            list.extract_if(from.., |it| is_overwrite(it))
+                .for_each(drop);
+        }
         _ => {}
     }
+}
+
+fn is_overwrite(change: &KeyChange) -> bool {
+    matches!(
+        change.event,
+        Some((class::OVERWRITTEN | class::TYPE_CHANGED, _))
+    )
+}
+
+fn report_overwrite_last(list: &mut [KeyChange], from: usize) {
+    list[from..].sort_by_key(is_overwrite);
 }
 
 fn event_of(
@@ -76,7 +96,8 @@ fn changed(
     args: Args<'_>,
     change: &KeyChange,
 ) -> (u32, Option<&'static str>) {
-    let has = |option| (1..args.len()).any(|index| is_option(args, index, option));
+    // The direction follows the keys, which may have any name.
+    let last = |option| (1..args.len()).rfind(|index| is_option(args, *index, option));
     let is_source = || args.get(1) == Some(&*change.key);
     let own = match name {
         "setnx" | "setex" | "psetex" | "getset" | "mset" | "msetnx" | "msetex" | "bitop" => {
@@ -89,7 +110,7 @@ fn changed(
         "rpushx" => Some("rpush"),
         "blpop" => Some("lpop"),
         "brpop" => Some("rpop"),
-        "lmpop" | "blmpop" if has("left") => Some("lpop"),
+        "lmpop" | "blmpop" if last("left") > last("right") => Some("lpop"),
         "lmpop" | "blmpop" => Some("rpop"),
         "rpoplpush" | "brpoplpush" if is_source() => Some("rpop"),
         "rpoplpush" | "brpoplpush" => Some("lpush"),
@@ -101,7 +122,7 @@ fn changed(
         "zincrby" => Some("zincr"),
         "xdelex" | "xackdel" => Some("xdel"),
         "geoadd" => Some("zadd"),
-        "zmpop" | "bzmpop" if has("min") => Some("zpopmin"),
+        "zmpop" | "bzmpop" if last("min") > last("max") => Some("zpopmin"),
         "zmpop" | "bzmpop" => Some("zpopmax"),
         "bzpopmin" => Some("zpopmin"),
         "bzpopmax" => Some("zpopmax"),
@@ -234,8 +255,8 @@ mod tests {
         fixture.counters.key_changes.switch_on();
         for (line, expected) in [
             ("SET a 1 EX 10", "new:a set:a expire:a"),
-            ("SET a 2", "set:a"),
-            ("MSET a 1 b 2", "set:a new:b set:b"),
+            ("SET a 2", "overwritten:a set:a"),
+            ("MSET a 1 b 2", "overwritten:a set:a new:b set:b"),
             ("DEL a zzz", "del:a"),
             ("DECR b", "incrby:b"),
             ("RENAME b c", "new:c rename_from:b rename_to:c"),
@@ -252,6 +273,18 @@ mod tests {
             ("ZADD z INCR 1 x", "zincr:z"),
             ("ZMPOP 1 z MIN", "zpopmin:z del:z"),
             ("GET nope", "keymiss:nope"),
+            ("SET t 1", "overwritten:t type_changed:t set:t"),
+            ("INCRBYFLOAT t 0.5", "incrbyfloat:t"),
+            (
+                "COPY t m REPLACE",
+                "new:m copy_to:m overwritten:m type_changed:m",
+            ),
+            (
+                "RENAME t m",
+                "new:m rename_from:t rename_to:m overwritten:m",
+            ),
+            ("RPUSH left x", "new:left rpush:left"),
+            ("LMPOP 1 left RIGHT", "rpop:left del:left"),
         ] {
             run(&mut fixture, line);
             assert_eq!(events(&fixture), expected, "{line}");

@@ -166,7 +166,27 @@ fn hrandfield(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         out.array(0);
         return Ok(());
     };
-    let pairs = chosen_fields(ctx, hash, wanted);
+    match wanted {
+        SampleSize::Repeated(count) if count > hash.len() => {
+            let mut all = Vec::new();
+            hash.visit_live(ctx.now_ms, |field| all.push(field));
+            let fields = random::repeated(all, count, || ctx.random());
+            write_fields(fields, with_values, out);
+        }
+        _ => write_fields(
+            chosen_fields(ctx, hash, wanted).into_iter(),
+            with_values,
+            out,
+        ),
+    }
+    Ok(())
+}
+
+fn write_fields<'a>(
+    pairs: impl ExactSizeIterator<Item = HashField<'a>>,
+    with_values: bool,
+    out: &mut Encoder<'_>,
+) {
     let nested = with_values && out.protocol() == Protocol::Resp3;
     let parts = if with_values && !nested { 2 } else { 1 };
     out.array(parts * pairs.len());
@@ -179,7 +199,6 @@ fn hrandfield(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
             out.bulk(field.value);
         }
     }
-    Ok(())
 }
 
 fn chosen_fields<'a>(

@@ -42,7 +42,11 @@ pub mod class {
     pub const NEW: u32 = 1 << 12;
     /// `d`: events of modules, which do not exist here.
     pub const MODULE: u32 = 1 << 13;
-    /// `A`: all classes but `m` and `n`.
+    /// `o`
+    pub const OVERWRITTEN: u32 = 1 << 14;
+    /// `c`
+    pub const TYPE_CHANGED: u32 = 1 << 15;
+    /// `A`: all classes but `m`, `n`, `o` and `c`.
     pub const ALL: u32 =
         GENERIC | STRING | LIST | SET | HASH | SORTED_SET | EXPIRED | EVICTED | STREAM | MODULE;
 
@@ -65,6 +69,8 @@ pub mod class {
             'm' => MISSED,
             'n' => NEW,
             'd' => MODULE,
+            'o' => OVERWRITTEN,
+            'c' => TYPE_CHANGED,
             _ => 0,
         };
         letters
@@ -110,6 +116,12 @@ pub enum ChangeKind {
     Cleared,
     /// All keys with this prefix are, or will be, served by another group.
     HandedOut,
+    /// No change: here begin the requests of this client of the node. It gets the pushes about
+    /// earlier changes before its replies.
+    Turn {
+        /// The number of the connection.
+        client: u64,
+    },
 }
 
 impl ChangeKind {
@@ -123,7 +135,7 @@ impl ChangeKind {
             Self::Expired => Some((class::EXPIRED, "expired")),
             Self::Evicted => Some((class::EVICTED, "evicted")),
             Self::Missed => Some((class::MISSED, "keymiss")),
-            Self::Cleared | Self::HandedOut => Some((0, "")),
+            Self::Cleared | Self::HandedOut | Self::Turn { .. } => Some((0, "")),
         }
     }
 }

@@ -9,7 +9,7 @@ use super::CommandError;
 use super::parse::integer;
 
 /// Maximum number of elements selected with repetitions. A client can ask for any number of them,
-/// however few there are, and the reply is built in memory.
+/// however few there are, and others wait meanwhile.
 const REPEATED_MAX: u64 = 1 << 24;
 
 /// Number of elements requested by a client.
@@ -39,6 +39,16 @@ impl SampleSize {
             )),
         }
     }
+}
+
+/// Draws `count` times from `all`. Nothing is collected, since there may be far more draws than
+/// elements.
+pub(super) fn repeated<T: Copy>(
+    all: Vec<T>,
+    count: usize,
+    mut random: impl FnMut() -> u64,
+) -> impl ExactSizeIterator<Item = T> {
+    (0..count).map(move |_| all[below(random(), all.len())])
 }
 
 /// Converts a random number to one below `len`, which must not be 0.

@@ -69,6 +69,12 @@ fn srandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     };
     let numbers = match wanted {
         SampleSize::Different(count) => random::different(count, set.len(), || ctx.random()),
+        SampleSize::Repeated(count) if count > set.len() => {
+            out.array(count);
+            let members = random::repeated(set.iter_from(0).collect(), count, || ctx.random());
+            members.for_each(|member| write_member(member, out));
+            return Ok(());
+        }
         SampleSize::Repeated(count) => (0..count)
             .map(|_| random::below(ctx.random(), set.len()))
             .collect(),

@@ -98,15 +98,15 @@ fn write(
     key: &[u8],
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let mut shown = Vec::new();
-    output(ctx, options, key, |element| shown.push(element))?;
-    out.array(shown.len());
-    for element in shown {
+    let (list, mut len) = (out.deferred_array(), 0);
+    output(ctx, options, key, |element| {
+        len += 1;
         match element {
             Some(bytes) => out.bulk(&bytes),
             None => out.null(),
         }
-    }
+    })?;
+    out.finish_array(list, len);
     Ok(())
 }
 

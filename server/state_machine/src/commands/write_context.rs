@@ -11,7 +11,7 @@ use bailiwick_keyspace::{
 use bailiwick_replication::Level;
 
 use super::context::{held, next_random};
-use super::key_change::ChangeKind;
+use super::key_change::{ChangeKind, class};
 use super::{CommandError, Counters, ReadContext, Scripts, StringRef, expired};
 use crate::authority::Authority;
 use crate::node_numbers::NodeNumbers;
@@ -132,7 +132,14 @@ impl WriteContext<'_> {
     #[inline]
     pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry) {
         self.drop_if_expired(self.database, key);
-        self.note_change(self.database, key, matches!(expiry, Expiry::At(_)));
+        if self.counters.key_changes.is_on() {
+            let kind = match &value {
+                NewValue::Object(object) => ValueRef::Object(object.view()).type_name(),
+                _ => ValueRef::Int(0).type_name(),
+            };
+            self.record_overwrite(self.database, key, kind);
+            self.record_change(self.database, key, matches!(expiry, Expiry::At(_)));
+        }
         self.keyspace
             .set(self.database, key, value, expiry, self.clock.fresh());
         Counters::add(&self.counters.changes, 1);
@@ -162,7 +169,10 @@ impl WriteContext<'_> {
     /// existing value.
     pub fn put(&mut self, database: usize, key: &[u8], entry: &Entry) {
         self.drop_if_expired(database, key);
-        self.note_change(database, key, false);
+        if self.counters.key_changes.is_on() {
+            self.record_overwrite(database, key, entry.value().type_name());
+            self.record_change(database, key, false);
+        }
         self.keyspace.put(database, key, entry, entry.access());
         Counters::add(&self.counters.changes, 1);
     }
@@ -376,6 +386,19 @@ impl WriteContext<'_> {
     fn record_change(&self, database: usize, key: &[u8], expires: bool) {
         let is_new = self.keyspace.entry(database, key).is_none();
         self.note(database, key, ChangeKind::Changed { is_new, expires });
+    }
+
+    /// Records the events of a key that is about to get a whole new value of this type.
+    #[inline(never)]
+    fn record_overwrite(&self, database: usize, key: &[u8], kind: &str) {
+        let Some(entry) = self.keyspace.entry(database, key) else {
+            return;
+        };
+        let key_changes = &self.counters.key_changes;
+        key_changes.announce(database, key, (class::OVERWRITTEN, "overwritten"));
+        if entry.value().type_name() != kind {
+            key_changes.announce(database, key, (class::TYPE_CHANGED, "type_changed"));
+        }
     }
 
     /// Returns the layout of values in the keyspace.

@@ -36,7 +36,6 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::{AccessClock, Keyspace};
 use bailiwick_replication::consensus::Mark;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
-use bytes::Bytes;
 
 pub use crate::record::MovedKey;
 pub use bailiwick_replication::consensus::Member;
@@ -52,13 +51,13 @@ pub use examine::{examine_proposal, is_of_clients};
 pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
-pub use proxied::{ProxiedReply, decode_replies};
+pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
 pub use replay::{Replay, ReplayError};
 pub use suspend::Suspension;
 
 use crate::author::Author;
 use crate::authority::{Authority, NotServed, Place};
-use crate::commands::key_change::ChangeKind;
+use crate::commands::key_change::{ChangeKind, KeyChanges};
 use crate::commands::{
     Calls, Command, CommandError, Counters, Flag, Group, Handler, NO_MIGRATE, NodeCommand, Outcome,
     ReadContext, Scripts, WriteContext, check_writable, effects, events, not_served_of,
@@ -143,11 +142,31 @@ fn random_of(seed: u64, ordinal: u64) -> u64 {
     seed ^ ordinal.wrapping_mul(0xa076_1d64_78bd_642f)
 }
 
-/// Writes an error in place of the reply that begins at `start`.
+/// Writes an error in place of the reply that begins at `start`, whatever the encoder's quota.
 #[cold]
-fn replace_reply(out: &mut Vec<u8>, start: usize, protocol: Protocol, error: &CommandError) {
-    out.truncate(start);
-    Encoder::new(out, protocol).error(&error.to_string());
+pub fn replace_reply(out: &mut Encoder<'_>, start: usize, error: &CommandError) {
+    out.rewind(start);
+    let protocol = out.protocol();
+    Encoder::new(out.buffer(), protocol).error(&error.to_string());
+}
+
+/// Ends the reply that begins at `start`: an error takes its place if the command has failed, or
+/// if the reply did not fit.
+#[inline(always)]
+pub fn end_reply(
+    command: &Command,
+    outcome: Outcome,
+    out: &mut Encoder<'_>,
+    start: usize,
+) -> Outcome {
+    let error = match outcome {
+        Ok(()) if !out.is_cut() => return Ok(()),
+        Ok(()) if command.is_write() => CommandError::REPLY_DROPPED,
+        Ok(()) => CommandError::REPLY_TOO_LONG,
+        Err(error) => error,
+    };
+    replace_reply(out, start, &error);
+    Err(error)
 }
 
 impl State {
@@ -372,14 +391,7 @@ impl Applier<'_> {
         self.state.origins.admit(origin, sequence, floor)
     }
 
-    /// Keeps the reply to a proposal that [`Applier::admit`] has just admitted.
-    pub(super) fn keep_reply(&mut self, origin: Origin, sequence: u64, reply: Bytes) {
-        self.state.origins.keep_reply(origin, sequence, reply);
-    }
-
-    /// Runs a command and writes its reply, which may be an error. The error is also returned, for
-    /// statistics. A command whose keys are not served is not run.
-    #[inline(always)]
+    /// Like [`Applier::answer`], without a limit on the reply.
     pub fn command(
         &mut self,
         command: &Command,
@@ -388,7 +400,21 @@ impl Applier<'_> {
         protocol: Protocol,
         out: &mut Vec<u8>,
     ) -> Outcome {
-        let start = out.len();
+        self.answer(command, database, args, &mut Encoder::new(out, protocol))
+    }
+
+    /// Runs a command and writes its reply, which may be an error. The error is also returned, for
+    /// statistics. A command whose keys are not served is not run. What a command does to the state
+    /// does not depend on the quota of `out`.
+    #[inline(always)]
+    pub fn answer(
+        &mut self,
+        command: &Command,
+        database: usize,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let start = out.position();
         let key_changes = self.counters.key_changes.is_on();
         let first_change = if key_changes {
             self.counters.key_changes.len()
@@ -403,15 +429,12 @@ impl Applier<'_> {
         };
         let outcome = match self.state.not_served_by(level, command, args) {
             Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
-            None => self.run(command, database, args, &mut Encoder::new(out, protocol)),
+            None => self.run(command, database, args, out),
         };
         if key_changes {
             events::name(command, args, &self.counters.key_changes, first_change);
         }
-        if let Err(error) = &outcome {
-            replace_reply(out, start, protocol, error);
-        }
-        outcome
+        end_reply(command, outcome, out, start)
     }
 
     /// Runs a command of a transaction after all its keys were found to be served here. Only a
@@ -422,11 +445,10 @@ impl Applier<'_> {
         command: &Command,
         database: usize,
         args: Args<'_>,
-        protocol: Protocol,
-        out: &mut Vec<u8>,
+        out: &mut Encoder<'_>,
     ) -> Outcome {
-        let start = out.len();
-        let error = match self.command(command, database, args, protocol, out) {
+        let start = out.position();
+        let error = match self.answer(command, database, args, out) {
             Err(CommandError::NotServed(not_served)) => match *not_served {
                 NotServed::Held { .. } | NotServed::Asks { .. } => {
                     CommandError::composed(not_served.to_string())
@@ -435,8 +457,7 @@ impl Applier<'_> {
             },
             outcome => return outcome,
         };
-        out.truncate(start);
-        Encoder::new(out, protocol).error(&error.to_string());
+        replace_reply(out, start, &error);
         Err(error)
     }
 
@@ -453,6 +474,13 @@ impl Applier<'_> {
     #[must_use]
     pub fn calls(&self) -> &Calls {
         &self.counters.calls
+    }
+
+    /// Returns the record of the changes to keys.
+    #[must_use]
+    #[inline]
+    pub fn key_changes(&self) -> &KeyChanges {
+        &self.counters.key_changes
     }
 
     /// Sets the author of the following items of this proposal, a client of its node

@@ -10,7 +10,9 @@
 //! **Replies.** A node that has a proposal executed by a group of which it is not a member learns
 //! the outcome only from the group. Such an origin is marked ([`Origin::is_proxied`]), and the
 //! window keeps its replies, on every replica, until the floor sent by the origin has passed them.
-//! So whichever replica leads can answer a retry with the result of the first execution.
+//! So whichever replica leads can answer a retry with the result of the first execution. An origin
+//! that falls silent sends no floor, so long replies give way to newer ones when memory is short;
+//! a retry then goes unanswered, and its clients are told `-UNCERTAIN`.
 //!
 //! A higher incarnation resets the window: after a restart a node knows nothing of its earlier
 //! proposals and repeats none. Late proposals of an earlier incarnation are dropped, because nobody
@@ -22,6 +24,9 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 
 use super::entry::{MAX_OPEN_PROPOSALS, Origin};
+
+/// Size from which the replies of a proposal count as long.
+const LONG_BYTES: usize = 64 << 10;
 
 /// Decision whether a proposal is to be applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +95,30 @@ impl Origins {
             && sequence > window.told
         {
             window.replies.insert(sequence, reply);
+        }
+    }
+
+    /// Drops long replies, the longest first, until those that remain and a new one of `bytes` have
+    /// at most `max_bytes`.
+    pub(super) fn make_room(&mut self, bytes: usize, max_bytes: usize) {
+        if bytes < LONG_BYTES {
+            return;
+        }
+        let mut long = Vec::new();
+        for (&node, window) in &self.windows {
+            let replies = window.replies.iter();
+            let sizes = replies.map(|(&sequence, reply)| (reply.len(), node, sequence));
+            long.extend(sizes.filter(|(len, ..)| *len >= LONG_BYTES));
+        }
+        long.sort_unstable();
+        let mut total = bytes;
+        for (len, node, sequence) in long {
+            total += len;
+            if total > max_bytes
+                && let Some(window) = self.windows.get_mut(&node)
+            {
+                window.replies.remove(&sequence);
+            }
         }
     }
 

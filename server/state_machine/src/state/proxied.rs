@@ -9,6 +9,11 @@
 //!
 //! with one entry for each item of the proposal; bodies are preceded by their length. The client's
 //! node puts the replies in order, and sends items that were not served to another group.
+//!
+//! **Limits.** Replies are no part of what replicas must agree on, so each node keeps as much as
+//! its own [`ReplyLimits`] allow. Every command runs, whatever the limits. A reply that does not fit
+//! is replaced by an error, which for a write says that it was executed. Short replies always fit,
+//! since the items may come from many clients.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
@@ -17,13 +22,43 @@ use super::{Applier, ProxiedStep, Watched};
 use crate::authority::NotServed;
 use crate::commands::{Command, CommandError, CommandRef};
 
-/// Size of a proposal's replies beyond which no more are kept. Every replica has them in memory
-/// until the requesting node has received them.
-pub(super) const KEPT_BYTES: usize = if cfg!(test) { 1 << 16 } else { 64 << 20 };
-const NOT_READ: &str = "ERR not run: the replies of this pipeline are too long to be passed on \
-                        together; ask for less at once";
-const NOT_KEPT: &str = "ERR done, but the replies of this pipeline are too long to be passed on \
-                        together, and this one is left out";
+/// Size up to which a reply is kept even if there is no room.
+const SHORT_BYTES: usize = 1024;
+/// The longest string, with room for a header and for replies before it.
+const LONGEST_BYTES: usize = 513 << 20;
+
+/// Limits on the replies that a node makes for the clients of other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyLimits {
+    /// Bytes of one reply; at most `total_bytes`.
+    pub each_bytes: usize,
+    /// Bytes of the replies that are made at a time.
+    pub total_bytes: usize,
+}
+
+impl ReplyLimits {
+    /// Returns these limits, or lower ones that a message between nodes can carry.
+    #[must_use]
+    pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
+        let total_bytes = total_bytes.min(LONGEST_BYTES);
+        Self {
+            each_bytes: each_bytes.min(total_bytes),
+            total_bytes,
+        }
+    }
+
+    /// Returns the room for a reply behind `used` bytes of others.
+    fn room(self, used: usize) -> usize {
+        let left = self.total_bytes.saturating_sub(used);
+        left.min(self.each_bytes).max(SHORT_BYTES)
+    }
+}
+
+impl Default for ReplyLimits {
+    fn default() -> Self {
+        Self::new(usize::MAX, usize::MAX)
+    }
+}
 
 const DONE: u8 = 0;
 const FAILED: u8 = 1;
@@ -109,29 +144,23 @@ impl<'a> KnownStep<'a> {
 }
 
 /// Runs a proxied command and appends the outcome to `replies`.
-///
-/// The results of reads may differ in length between replicas. So when the replies are too long,
-/// only commands that change nothing are skipped.
 pub(super) fn run_command(
     applier: &mut Applier<'_>,
     command: &Command,
     (protocol, database): (Protocol, usize),
     args: Args<'_>,
-    replies: &mut Vec<u8>,
+    (replies, limits): (&mut Vec<u8>, ReplyLimits),
 ) {
     let mut body = Vec::new();
     if applier.lacks_memory_for(command) {
         Encoder::new(&mut body, protocol).error(&CommandError::OUT_OF_MEMORY.to_string());
         return put(replies, FAILED, &body);
     }
-    let is_full = replies.len() > KEPT_BYTES;
-    if is_full && !command.is_write() {
-        Encoder::new(&mut body, protocol).error(NOT_READ);
-        return put(replies, FAILED, &body);
-    }
+    let room = limits.room(replies.len());
+    let out = &mut Encoder::limited(&mut body, protocol, &room);
     applier.is_proxied = true;
     applier.calls().begin_for_others();
-    let outcome = applier.command(command, database, args, protocol, &mut body);
+    let outcome = applier.answer(command, database, args, out);
     applier.calls().end();
     applier.is_proxied = false;
     let status = match outcome {
@@ -143,11 +172,6 @@ pub(super) fn run_command(
         }
         Err(_) => FAILED,
     };
-    if is_full && status == DONE {
-        body.clear();
-        Encoder::new(&mut body, protocol).error(NOT_KEPT);
-        return put(replies, FAILED, &body);
-    }
     put(replies, status, &body);
 }
 
@@ -157,7 +181,7 @@ pub(super) fn run_transaction(
     protocol: Protocol,
     watched: &[Watched],
     steps: &[KnownStep<'_>],
-    replies: &mut Vec<u8>,
+    (replies, limits): (&mut Vec<u8>, ReplyLimits),
 ) {
     let mut body = Vec::new();
     let commands = steps.iter().filter_map(|step| match step {
@@ -182,27 +206,24 @@ pub(super) fn run_transaction(
         return put(replies, DISCARDED, &body);
     }
     Encoder::new(&mut body, protocol).array(steps.len());
+    let (room, mut reply) = (limits.room(replies.len()), Vec::new());
     for step in steps {
         match step {
             KnownStep::Command(command, database, args) => {
-                let start = body.len();
-                let is_full = replies.len() + start > KEPT_BYTES;
-                if is_full && !command.is_write() {
-                    Encoder::new(&mut body, protocol).error(NOT_READ);
-                    continue;
-                }
-                // The command's error is part of its reply.
+                let left = room.saturating_sub(body.len()).max(SHORT_BYTES);
+                reply.clear();
+                reply.shrink_to(SHORT_BYTES);
+                let out = &mut Encoder::limited(&mut reply, protocol, &left);
                 applier.calls().begin_for_others();
-                let outcome = applier.step(command, *database, *args, protocol, &mut body);
+                // The command's error is part of its reply.
+                let _ = applier.step(command, *database, *args, out);
                 applier.calls().end();
-                if is_full && outcome.is_ok() {
-                    body.truncate(start);
-                    Encoder::new(&mut body, protocol).error(NOT_KEPT);
-                }
+                body.extend_from_slice(&reply);
             }
             KnownStep::Answered(reply) => body.extend_from_slice(reply),
         }
     }
+    drop(reply);
     put(replies, DONE, &body);
 }
 

@@ -1,16 +1,18 @@
 //! Consecutive calls of one writing command, as pipelines have them.
 //!
-//! Most of what [`Applier::command`] checks and sets up is the same for all of them, and costs as
+//! Most of what [`Applier::answer`] checks and sets up is the same for all of them, and costs as
 //! much as a small command. Calls that also have the same key, such as pushes to a queue, form a
 //! *streak*, which some commands [run together](crate::commands::StreakHandler).
 //!
-//! Invariant: each call has the effects and the reply that [`Applier::command`] would give it.
+//! Invariant: each call has the effects and the reply that [`Applier::answer`] would give it.
 
-use bailiwick_frame::{Args, Encoder, Protocol};
+use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{LOOK_AHEAD, same_bytes};
 
-use super::{Applier, random_of, replace_reply};
-use crate::commands::{Command, Flag, Handler, Outcome, check_writable, not_served_of};
+use super::{Applier, end_reply, random_of, replace_reply};
+use crate::commands::{
+    Command, CommandError, Flag, Handler, Outcome, check_writable, not_served_of,
+};
 
 impl Applier<'_> {
     /// Runs calls of a command in one database, if that needs nothing but its handler. Stops before
@@ -22,8 +24,7 @@ impl Applier<'_> {
         &mut self,
         (command, database): (&Command, usize),
         calls: impl Iterator<Item = Args<'r>>,
-        protocol: Protocol,
-        out: &mut Vec<u8>,
+        encoder: &mut Encoder<'_>,
     ) -> (usize, Outcome) {
         let Handler::Write(handler) = command.handler else {
             return (0, Ok(()));
@@ -35,7 +36,6 @@ impl Applier<'_> {
         let is_open = self.state.authority.is_open();
         let (mut count, mut outcome) = (0, Ok(()));
         let context = &mut self.write_context(database);
-        let encoder = &mut Encoder::new(out, protocol);
         for args in calls {
             if !is_open && not_served_of(context.authority, command, args).is_some() {
                 break;
@@ -43,8 +43,8 @@ impl Applier<'_> {
             count += 1;
             context.random = random_of(seed, first + count);
             let start = encoder.position();
-            if let Err(error) = handler(context, args, encoder) {
-                replace_reply(encoder.buffer(), start, protocol, &error);
+            if let Err(error) = end_reply(command, handler(context, args, encoder), encoder, start)
+            {
                 outcome = Err(error);
                 break;
             }
@@ -63,8 +63,7 @@ impl Applier<'_> {
         &mut self,
         (command, database): (&Command, usize),
         mut calls: impl Iterator<Item = Args<'r>>,
-        protocol: Protocol,
-        out: &mut Vec<u8>,
+        encoder: &mut Encoder<'_>,
     ) -> usize {
         let (Some(handler), Some(first)) = (command.streak, calls.next()) else {
             return 0;
@@ -83,9 +82,15 @@ impl Applier<'_> {
         for (place, args) in streak[1..].iter_mut().zip(alike) {
             (*place, len) = (args, len + 1);
         }
-        let encoder = &mut Encoder::new(out, protocol);
+        let start = encoder.position();
         let count = handler(&mut self.write_context(database), &streak[..len], encoder);
         self.ordinal += count as u64;
+        if encoder.is_cut() {
+            encoder.rewind(start);
+            for _ in 0..count {
+                replace_reply(encoder, encoder.position(), &CommandError::REPLY_DROPPED);
+            }
+        }
         count
     }
 

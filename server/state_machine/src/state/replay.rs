@@ -6,7 +6,7 @@
 //!
 //! Every error is a fault: the entry is partly applied, and the node must stop.
 
-use bailiwick_frame::{Args, Protocol};
+use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{AccessClock, AccessPolicy, Keyspace};
@@ -15,7 +15,7 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use super::proxied::KnownStep;
 use super::{
     Admission, Applier, Divergence, EntryVisitor, MAX_DATABASES, Member, Origin, ProxiedStep,
-    State, Watched, decode, decode_head, proxied,
+    ReplyLimits, State, Watched, decode, decode_head, proxied,
 };
 use crate::commands::{self, Command, CommandRef, Counters};
 
@@ -23,9 +23,16 @@ use crate::commands::{self, Command, CommandRef, Counters};
 /// order.
 pub type TakeOver<'a> = dyn FnMut(&mut Applier<'_>, Origin, u64) -> bool + 'a;
 
+/// Size beyond which the replies that nobody gets are not even written.
+const DISCARDED_BYTES: usize = 4096;
+/// The same while Redis replicas follow, since some effects are taken from replies.
+const RECORDED_BYTES: usize = 32 << 20;
+
 /// Applies entries to a state.
 #[derive(Default)]
 pub struct Replay {
+    /// Limits on the replies that are kept for other nodes.
+    pub limits: ReplyLimits,
     replies: Vec<u8>,
     proxied: Vec<(Origin, u64)>,
 }
@@ -126,6 +133,7 @@ impl Replay {
             replies: &mut self.replies,
             proxied: &mut self.proxied,
             kept: Vec::new(),
+            limits: self.limits,
             keeps: None,
             take_over,
             fault: None,
@@ -178,6 +186,7 @@ struct Visitor<'a, 'b> {
     proxied: &'a mut Vec<(Origin, u64)>,
     /// Replies of the current proxied proposal.
     kept: Vec<u8>,
+    limits: ReplyLimits,
     /// The current proxied proposal.
     keeps: Option<(Origin, u64)>,
     take_over: &'a mut TakeOver<'b>,
@@ -202,17 +211,23 @@ impl Visitor<'_, '_> {
 
     fn run(&mut self, command: &Command, database: usize, args: Args<'_>) {
         self.replies.clear();
+        self.replies.shrink_to(DISCARDED_BYTES);
+        let room = match self.applier.counters.effects.is_on() {
+            true => &RECORDED_BYTES,
+            false => &DISCARDED_BYTES,
+        };
+        let out = &mut Encoder::limited(self.replies, Protocol::Resp2, room);
         // A command that was refused at first is refused again here.
-        let _ = self
-            .applier
-            .command(command, database, args, Protocol::Resp2, self.replies);
+        let _ = self.applier.answer(command, database, args, out);
     }
 
     /// Keeps the replies of a proxied proposal after its last item.
     fn end_proposal(&mut self) {
         let kept = std::mem::take(&mut self.kept);
         if let Some((origin, sequence)) = self.keeps.take() {
-            self.applier.keep_reply(origin, sequence, kept.into());
+            let origins = &mut self.applier.state.origins;
+            origins.make_room(kept.len(), self.limits.total_bytes);
+            origins.keep_reply(origin, sequence, kept.into_boxed_slice().into());
         }
     }
 
@@ -298,7 +313,8 @@ impl EntryVisitor for Visitor<'_, '_> {
             && let Some(command) = self.find(args)
         {
             let at = (protocol, database);
-            proxied::run_command(&mut self.applier, &command, at, args, &mut self.kept);
+            let kept = (&mut self.kept, self.limits);
+            proxied::run_command(&mut self.applier, &command, at, args, kept);
             self.applier.serve();
         }
     }
@@ -324,7 +340,7 @@ impl EntryVisitor for Visitor<'_, '_> {
                 None => return,
             }
         }
-        let (applier, kept) = (&mut self.applier, &mut self.kept);
+        let (applier, kept) = (&mut self.applier, (&mut self.kept, self.limits));
         proxied::run_transaction(applier, protocol, watched, &known, kept);
         self.applier.serve();
     }

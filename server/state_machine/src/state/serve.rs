@@ -9,14 +9,22 @@
 //!
 //! A waiter whose keys have moved to another group is dismissed, and its node sends the request
 //! there. While a key is frozen its waiters wait.
+//!
+//! **Limits.** Every replica makes the replies of all waiters, and one entry of a stream can go to
+//! any number of them. From [`Level::V7`] on, a step makes only so many bytes of replies. Waiters
+//! beyond that are dismissed, too: their requests come again, under the limits of their own nodes.
 
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::Level;
 
-use super::Applier;
+use super::{Applier, ReplyLimits, end_reply};
 use crate::authority::NotServed;
 use crate::commands::{CommandError, CommandRef, Outcome, lookup_logged, run_waiting};
 use crate::waiters::{AwaitedType, QueuePosition, Waiter, WaiterId};
+
+/// Bytes of replies after which a step serves no more waiters.
+const STEP_BYTES: usize = if cfg!(test) { 1 << 16 } else { 16 << 20 };
 
 impl Applier<'_> {
     /// Serves the waiters of all touched keys. Must be called after each item of a proposal.
@@ -33,15 +41,19 @@ impl Applier<'_> {
             self.dismiss_unserved();
             self.state.keyspace.awaited.note_all();
         }
+        let mut left_bytes = match self.rules() >= Level::V7 {
+            true => STEP_BYTES,
+            false => usize::MAX,
+        };
         while self.state.keyspace.awaited.has_touched() {
             for (database, key) in self.state.keyspace.awaited.take_touched() {
-                self.serve_key(database, &key);
+                self.serve_key(database, &key, &mut left_bytes);
             }
         }
     }
 
     /// Serves the clients that are blocked on a key (in BLPOP, for example), in order of arrival.
-    fn serve_key(&mut self, database: usize, key: &[u8]) {
+    fn serve_key(&mut self, database: usize, key: &[u8], left_bytes: &mut usize) {
         let mut after: Option<QueuePosition> = None;
         loop {
             // An earlier waiter may have taken everything.
@@ -57,13 +69,13 @@ impl Applier<'_> {
             after = Some(place);
             let waiter = self.state.waiters.get(id);
             if let Some(waiter) = waiter.filter(|waiter| waiter.cares_for(kind)).cloned() {
-                self.have_a_look(id, &waiter);
+                self.have_a_look(id, &waiter, left_bytes);
             }
         }
     }
 
     /// Runs a waiter's request again.
-    fn have_a_look(&mut self, id: WaiterId, waiter: &Waiter) {
+    fn have_a_look(&mut self, id: WaiterId, waiter: &Waiter, left_bytes: &mut usize) {
         let args = waiter.request();
         let Ok(command) = lookup_logged(args) else {
             return;
@@ -71,16 +83,29 @@ impl Applier<'_> {
         if self.state.not_served(&command, args).is_some() {
             return;
         }
-        let mut reply = Vec::new();
-        let mut encoder = Encoder::new(&mut reply, waiter.protocol);
-        match self.run_again(command, (id, waiter), &mut encoder) {
-            Err(CommandError::Blocks(_)) => return,
-            Err(error) => {
-                reply.clear();
-                Encoder::new(&mut reply, waiter.protocol).error(&error.to_string());
-            }
-            Ok(()) => {}
+        if *left_bytes == 0 {
+            let awaited = &mut self.state.keyspace.awaited;
+            return self.state.waiters.dismiss(id, awaited);
         }
+        // A read can be made again, whereas a write has taken what it replies with.
+        let is_repeatable = !command.is_write() && self.rules() >= Level::V7;
+        let room = match is_repeatable {
+            true => *left_bytes,
+            false => ReplyLimits::default().each_bytes,
+        };
+        let mut reply = Vec::new();
+        let out = &mut Encoder::limited(&mut reply, waiter.protocol, &room);
+        let outcome = self.run_again(command, (id, waiter), out);
+        if matches!(outcome, Err(CommandError::Blocks(_))) {
+            return;
+        }
+        if is_repeatable && out.is_cut() {
+            let awaited = &mut self.state.keyspace.awaited;
+            return self.state.waiters.dismiss(id, awaited);
+        }
+        // An error is the waiter's reply.
+        let _ = end_reply(&command, outcome, out, 0);
+        *left_bytes = left_bytes.saturating_sub(reply.len());
         let awaited = &mut self.state.keyspace.awaited;
         self.state.waiters.finish(id, reply.into(), awaited);
     }

@@ -4,7 +4,7 @@
 //! Invariant: state, replies and counters are the same as if the entry had been applied at once. The
 //! log does not record a suspension, so a replay knows nothing of it.
 
-use bailiwick_frame::{Args, Protocol};
+use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::AccessClock;
 
 use super::{Applier, EntryHead, State};
@@ -22,13 +22,13 @@ pub struct Suspension {
 }
 
 impl Applier<'_> {
-    /// Like [`Applier::command`] for a command that runs a script, and deducts its steps from
+    /// Like [`Applier::answer`] for a command that runs a script, and deducts its steps from
     /// `steps_left`. `None` if none are left, or if the script runs so long that an observer would
     /// be told of it; nothing has happened then.
     pub fn short_script(
         &mut self,
         (command, database, args): (&Command, usize, Args<'_>),
-        (protocol, out): (Protocol, &mut Vec<u8>),
+        out: &mut Encoder<'_>,
         steps_left: &mut u64,
     ) -> Option<Outcome> {
         if *steps_left == 0 {
@@ -45,15 +45,13 @@ impl Applier<'_> {
         } = self.counters;
         let counts = [hits, misses, expired, expired_fields, changes].map(|it| (it, it.get()));
         let (ordinal, start, mark, denied) =
-            (self.ordinal, out.len(), effects.mark(), denied_len());
-        let outcome = within(LOOK_STEPS, || {
-            self.command(command, database, args, protocol, out)
-        });
+            (self.ordinal, out.position(), effects.mark(), denied_len());
+        let outcome = within(LOOK_STEPS, || self.answer(command, database, args, out));
         *steps_left = steps_left.saturating_sub(spent_steps());
         if outcome.is_none() {
             // The script has undone the rest itself.
             self.ordinal = ordinal;
-            out.truncate(start);
+            out.rewind(start);
             effects.roll_back(mark);
             forget_denied(denied);
             counts.iter().for_each(|(count, before)| count.set(*before));

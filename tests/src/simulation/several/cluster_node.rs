@@ -181,8 +181,8 @@ impl SimClusterNode {
             }
             Delivery::Called(group) => self.publisher.note_called(group),
             Delivery::Proposal(proposal) => self.request_sender.submit([proposal], moment.clock),
-            Delivery::Answered(proposal) => {
-                if let Some(served) = self.proxy_handler.note_answered(&proposal) {
+            Delivery::Answered(mut proposal) => {
+                if let Some(served) = self.proxy_handler.note_answered(&mut proposal) {
                     let group_replica = group_replicas.get(&served.request_batch.group);
                     let group_replica = group_replica
                         .filter(|group_replica| group_replica.shared.standing().takes_part());
@@ -281,6 +281,7 @@ impl SimClusterNode {
         out: &mut Outbox,
     ) -> Result<(), String> {
         let mut proposals = proxy_handler::unpack(body)?;
+        let limits = group_replica.shared.tuning().reply_limits;
         if let Some(state) = group_replica.shared.linearizable(|| moment.clock) {
             let now_ms = group_replica.shared.time_ms(&state, moment.clock);
             let clock = AccessClock::new(AccessPolicy::Recency, now_ms, now_ms as u64);
@@ -289,7 +290,7 @@ impl SimClusterNode {
                 &state,
                 &proposals,
                 (&clock, now_ms),
-                &counters,
+                (&counters, limits),
                 &mut outcomes,
             );
             drop(state);
@@ -297,8 +298,12 @@ impl SimClusterNode {
             out.frames.push((from, done.frame()));
             return Ok(());
         }
-        self.proxy_handler
-            .defer((NodeId(from), request_batch), &mut proposals, proxy_server);
+        self.proxy_handler.defer(
+            (NodeId(from), request_batch),
+            &mut proposals,
+            proxy_server,
+            limits,
+        );
         group_replica.proposals.append(&mut proposals);
         out.woken.push(request_batch.group);
         Ok(())

@@ -55,7 +55,7 @@ impl Answers<'_> {
             return 0;
         };
         let calls = asked.calls(items, (command, database));
-        let (count, outcome) = applier.repeat((&command, database), calls, self.protocol, self.out);
+        let (count, outcome) = self.limited(|out| applier.repeat((&command, database), calls, out));
         if count > 0 {
             self.count_repeated(count);
             self.failures.extend(outcome.err().map(|it| (command, it)));
@@ -77,7 +77,7 @@ impl Answers<'_> {
             return 0;
         };
         let calls = asked.calls(at..asked.items.len(), (command, database));
-        let count = applier.streak((&command, database), calls, self.protocol, self.out);
+        let count = self.limited(|out| applier.streak((&command, database), calls, out));
         self.count_repeated(count);
         count
     }

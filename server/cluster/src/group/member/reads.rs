@@ -122,7 +122,6 @@ impl Member {
         answer_all(&mut applier, proposals, &Refusals::default());
         applier.finish();
         self.shared.totals.add(&counters);
-        drop(state);
         self.shared.tell(self.options.group, &counters);
     }
 }

@@ -1,6 +1,6 @@
 //! Tests the proxy handler with more replies than fit into an answer.
 
-use bailiwick_frame::put_request;
+use bailiwick_frame::{Protocol, put_request};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::decode_replies;
 
@@ -37,15 +37,18 @@ fn answer(proposal: &mut Proposal, bytes: usize) {
 
 #[test]
 fn an_answer_that_is_long_enough_leaves_the_later_requests_out() {
-    // The first section has two of the three that make a long answer; the other one is cut by
-    // itself.
     let third = ANSWER_TARGET_BYTES / 3 + 1;
-    for (bytes, expected) in [(3, 8), (third, 5), (2 * ANSWER_TARGET_BYTES, 1)] {
+    for (bytes, expected) in [(3, 8), (third, 2)] {
         let get: [&[u8]; 2] = [b"GET", b"k"];
         let body = [section(2, &get), section(6, &get)].concat();
         let mut proposals = unpack(&body.into()).unwrap();
         let mut proxy_handler = ProxyHandler::default();
-        proxy_handler.defer((NodeId(2), REQUEST_BATCH), &mut proposals, &Arc::default());
+        proxy_handler.defer(
+            (NodeId(2), REQUEST_BATCH),
+            &mut proposals,
+            &Arc::default(),
+            ReplyLimits::default(),
+        );
         let mut served = None;
         for proposal in proposals.iter_mut().rev() {
             assert_eq!(served, None, "one section is not answered");
@@ -59,14 +62,21 @@ fn an_answer_that_is_long_enough_leaves_the_later_requests_out() {
 }
 
 #[test]
-fn a_reply_too_long_to_travel_is_an_error_and_one_at_the_bound_is_not() {
-    let mut outcomes = Vec::new();
-    for reply in [&b"$1\r\nA\r\n"[..], b"$2\r\nAA\r\n"] {
-        put_reply(reply, Protocol::Resp2, 7, &mut outcomes);
-    }
-    let replies = decode_replies(&outcomes).unwrap();
-    assert_eq!(replies[0], ProxiedReply::Done(b"$1\r\nA\r\n"));
-    assert!(matches!(replies[1], ProxiedReply::Failed(text) if text.starts_with(b"-ERR ")));
+fn an_answer_ends_with_a_section_that_was_handed_back() {
+    let get: [&[u8]; 2] = [b"GET", b"k"];
+    let mut proposals = unpack(&[section(3, &get), section(2, &get)].concat().into()).unwrap();
+    let (mut proxy_handler, limits) = (ProxyHandler::default(), ReplyLimits::default());
+    proxy_handler.defer(
+        (NodeId(2), REQUEST_BATCH),
+        &mut proposals,
+        &Arc::default(),
+        limits,
+    );
+    proposals[0].hand_back(1);
+    proposals.iter_mut().for_each(|it| answer(it, 1));
+    assert_eq!(proxy_handler.note_answered(&mut proposals[0]), None);
+    let served = proxy_handler.note_answered(&mut proposals[1]).unwrap();
+    assert_eq!(decode_replies(&served.outcomes).unwrap().len(), 1);
 }
 
 #[test]
@@ -81,10 +91,15 @@ fn a_request_of_more_words_than_a_client_may_send_by_default_is_understood() {
 fn a_request_batch_that_waits_is_known_until_it_is_answered() {
     let mut proposals = unpack(&section(1, &[b"GET", b"k"]).into()).unwrap();
     let mut proxy_handler = ProxyHandler::default();
-    proxy_handler.defer((NodeId(2), REQUEST_BATCH), &mut proposals, &Arc::default());
+    proxy_handler.defer(
+        (NodeId(2), REQUEST_BATCH),
+        &mut proposals,
+        &Arc::default(),
+        ReplyLimits::default(),
+    );
     assert!(proxy_handler.serves(NodeId(2), REQUEST_BATCH));
     assert!(!proxy_handler.serves(NodeId(1), REQUEST_BATCH));
     answer(&mut proposals[0], 1);
-    assert!(proxy_handler.note_answered(&proposals[0]).is_some());
+    assert!(proxy_handler.note_answered(&mut proposals[0]).is_some());
     assert!(!proxy_handler.serves(NodeId(2), REQUEST_BATCH));
 }

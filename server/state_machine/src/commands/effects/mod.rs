@@ -23,7 +23,7 @@ use bailiwick_frame::{Args, Encoder};
 
 pub use recording::{Effects, EntryEffects};
 
-use super::{Command, Outcome, WriteContext, WriteHandler};
+use super::{Command, Group, Outcome, WriteContext, WriteHandler};
 use rules::Executed;
 
 /// Number of keys up to which a flush of one group among several is sent key by key.
@@ -62,11 +62,20 @@ fn run_recorded(
     let outcome = handler(ctx, args, out);
     let changes = unaccounted().wrapping_sub(before);
     counters.effects.account_for(changes);
+    let reply = match (out.is_cut(), command.group) {
+        (false, _) => &out.buffer()[start..],
+        // What was popped, added or claimed is taken from the reply.
+        (true, Group::List | Group::Set | Group::SortedSet | Group::Stream) => {
+            counters.effects.lose();
+            return outcome;
+        }
+        (true, _) => &[],
+    };
     let executed = Executed {
         ctx,
         command,
         args,
-        reply: &out.buffer()[start..],
+        reply,
         changes,
     };
     executed.record(outcome.is_ok(), adds_consumer);

@@ -72,10 +72,9 @@ fn write_position(position: Position, out: &mut Encoder<'_>) {
         match out.protocol() {
             Protocol::Resp2 => out.bulk(text.as_bytes()),
             Protocol::Resp3 => {
-                let buffer = out.buffer();
-                buffer.push(b',');
-                buffer.extend_from_slice(text.as_bytes());
-                buffer.extend_from_slice(b"\r\n");
+                out.raw(b",");
+                out.raw(text.as_bytes());
+                out.raw(b"\r\n");
             }
         }
     }

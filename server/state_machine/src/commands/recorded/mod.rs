@@ -10,7 +10,7 @@ pub(super) fn take_events(fixture: &Fixture) -> String {
     let changes = fixture.counters.key_changes.take();
     let names = changes.iter().flat_map(events::of).map(|(_, name)| name);
     names
-        .filter(|name| !["new", "keymiss"].contains(name))
+        .filter(|name| !["new", "keymiss", "overwritten", "type_changed"].contains(name))
         .flat_map(|name| [" !", name])
         .collect()
 }

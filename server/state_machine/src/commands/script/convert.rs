@@ -226,7 +226,7 @@ pub(super) unsafe fn write_reply(
     wants: Protocol,
     out: &mut Encoder<'_>,
 ) -> mlua::Result<()> {
-    let start = out.buffer().len();
+    let start = out.position();
     let mut writer = Writer {
         state,
         wants,
@@ -256,7 +256,7 @@ impl Writer<'_, '_> {
                 ffi::LUA_TSTRING => text_at(state, -1),
                 _ => b"",
             };
-            bounds::element(self.out.buffer().len() - self.start, text.len())?;
+            bounds::element(self.out.position() - self.start, text.len())?;
             let out = &mut *self.out;
             if depth > MAX_DEPTH {
                 out.error(TOO_DEEP);

@@ -53,9 +53,11 @@ fn zrandmember(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     };
     let ranks = match wanted {
         SampleSize::Different(count) => random::different(count, set.len(), || ctx.random()),
-        SampleSize::Repeated(count) => (0..count)
-            .map(|_| random::below(ctx.random(), set.len()))
-            .collect(),
+        SampleSize::Repeated(count) => {
+            let members = (0..count).map(|_| at(set, random::below(ctx.random(), set.len())));
+            write_members(members, count, with_scores, out);
+            return Ok(());
+        }
     };
     let members = ranks.iter().map(|&rank| at(set, rank));
     write_members(members, ranks.len(), with_scores, out);

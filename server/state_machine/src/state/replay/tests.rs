@@ -357,34 +357,50 @@ fn when_memory_is_short_a_script_may_do_what_needs_none() {
 }
 
 #[test]
-fn of_many_long_replies_to_a_node_outside_the_first_ones_are_kept() {
+fn long_replies_to_a_node_outside_stop_at_the_limit_and_every_write_is_told_of() {
     use super::super::ProxiedStep;
-    use super::super::proxied::KEPT_BYTES;
-    let mut state = begun();
-    let entry = proxied(1, 0, |out| {
-        let long = format!("SETRANGE long {} x", KEPT_BYTES / 2);
-        with_words(&long, |args| out.proxied(Protocol::Resp2, 0, args));
-        for _ in 0..3 {
-            with_words("GET long", |args| out.proxied(Protocol::Resp2, 0, args));
-        }
-        with_words("GET long", |get| {
-            with_words("INCR n", |incr| {
-                let steps = [get, incr].map(|args| ProxiedStep::Command(0, args));
-                out.proxied_transaction(Protocol::Resp2, &[], steps.into_iter());
+    const LIMIT: usize = 200_000;
+    let (mut state, counters) = (begun(), Counters::default());
+    let mut replay = Replay {
+        limits: ReplyLimits::new(LIMIT, LIMIT),
+        ..Replay::default()
+    };
+    let mut apply = |state: &mut State, sequence| {
+        let entry = proxied(sequence, 0, |out| {
+            let many = format!("MGET{}", " long".repeat(100));
+            for line in ["SETRANGE long 120000 x", &many, "GET long", "GETEX long"] {
+                with_words(line, |args| out.proxied(Protocol::Resp2, 0, args));
+            }
+            with_words("GET long", |get| {
+                with_words("INCR n", |incr| {
+                    let steps = [get, incr].map(|args| ProxiedStep::Command(0, args));
+                    out.proxied_transaction(Protocol::Resp2, &[], steps.into_iter());
+                });
             });
+            with_words("INCR n", |args| out.proxied(Protocol::Resp2, 0, args));
         });
-        with_words("INCR n", |args| out.proxied(Protocol::Resp2, 0, args));
-    });
-    apply_proxied(&mut state, &entry);
+        let (index, policy) = (state.applied.next(), AccessPolicy::default());
+        replay
+            .apply(state, index, &entry, policy, &counters)
+            .expect("applies");
+    };
+    apply(&mut state, 1);
     let kept = state.origins.reply(OUTSIDE, 1).expect("kept");
-    assert!(kept.len() < 2 * KEPT_BYTES, "{} bytes", kept.len());
+    assert!(kept.len() < LIMIT, "{} bytes", kept.len());
     let replies = replies(&state, 1);
+    let too_long = format!("-{}\r\n", commands::CommandError::REPLY_TOO_LONG);
+    let dropped = format!("-{}\r\n", commands::CommandError::REPLY_DROPPED);
+    assert_eq!(replies[1], shown("Failed", &too_long));
     assert!(replies[2].starts_with("Done"));
-    assert!(replies[3].starts_with("Failed"), "not even read");
-    assert!(replies[4].starts_with("Done"), "a transaction has a reply");
-    assert!(replies[5].starts_with("Failed"), "done and not told");
-    // Writes are still executed, as the lengths of replies are not part of the state.
-    assert_eq!(number(&state), Some(2));
+    let expected = [
+        shown("Failed", &dropped),
+        shown("Done", &format!("*2\r\n{too_long}:1\r\n")),
+        shown("Done", ":2\r\n"),
+    ];
+    assert_eq!(replies[3..], expected);
+    apply(&mut state, 2);
+    let is_kept = [1, 2].map(|sequence| state.origins.reply(OUTSIDE, sequence).is_some());
+    assert_eq!(is_kept, [false, true], "the older replies give way");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::super::{
     decode_replies,
 };
 use crate::commands::Counters;
-use crate::commands::key_change::KeyChange;
+use crate::commands::key_change::{ChangeKind, KeyChange};
 use crate::waiters::{WaiterId, Woken};
 
 /// A replica, and a second one that is restored from a checkpoint before each step.
@@ -165,6 +165,7 @@ fn what_is_done_for_a_waiter_is_its_own_doing() {
     let authors: Vec<_> = replicas
         .key_changes
         .iter()
+        .filter(|change| change.what != ChangeKind::Announced)
         .map(|change| {
             let author = change.author;
             (&*change.key, author.node, author.incarnation, author.number)
@@ -405,3 +406,51 @@ fn a_node_that_is_no_member_any_more_has_its_replies_kept() {
 }
 
 mod streams;
+
+#[test]
+fn a_blocking_pop_has_the_events_of_the_plain_one_whether_it_waits_or_not() {
+    let events = |replicas: &Replicas| {
+        let events = replicas
+            .key_changes
+            .iter()
+            .flat_map(crate::commands::events::of);
+        let names: Vec<_> = events
+            .map(|(_, name)| name)
+            .filter(|it| *it != "new")
+            .collect();
+        names.join(" ")
+    };
+    for (request, write, expected) in [
+        ("BLPOP k 0", "RPUSH k 1 2", "lpop"),
+        ("BRPOP k 0", "RPUSH k 1", "rpop del"),
+        ("BLMPOP 0 1 k LEFT", "RPUSH k 1 2", "lpop"),
+        ("BLMOVE k to LEFT RIGHT 0", "RPUSH k 1 2", "rpush lpop"),
+        ("BRPOPLPUSH k to 0", "RPUSH k 1 2", "lpush rpop"),
+        ("BZPOPMIN k 0", "ZADD k 1 a 2 b", "zpopmin"),
+        ("BZMPOP 0 1 k MAX", "ZADD k 1 a", "zpopmax del"),
+    ] {
+        let mut replicas = Replicas::new();
+        replicas.run(&[write]);
+        let written = events(&replicas);
+        replicas.wait(1, request);
+        assert_eq!(events(&replicas), expected, "{request} at once");
+        let mut replicas = Replicas::new();
+        replicas.wait(1, request);
+        replicas.run(&[write]);
+        assert_eq!(
+            events(&replicas),
+            format!("{written} {expected}"),
+            "{request}"
+        );
+    }
+}
+
+#[test]
+fn waiters_beyond_the_replies_of_a_step_ask_again() {
+    let mut replicas = Replicas::new();
+    (1..=5).for_each(|number| replicas.wait(number, "XREAD BLOCK 0 STREAMS s $"));
+    let value = "v".repeat(super::STEP_BYTES * 2 / 5);
+    let woken = replicas.run(&[&format!("XADD s 1-0 f {value}")]);
+    let again: Vec<_> = woken.iter().map(|(_, reply)| reply == "Again").collect();
+    assert_eq!(again, [false, false, true, true, true]);
+}

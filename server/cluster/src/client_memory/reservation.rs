@@ -1,0 +1,174 @@
+//! [`Reservation`]: the memory that is counted for one buffer.
+
+use std::cell::Cell;
+use std::sync::Arc;
+
+use bailiwick_frame::Quota;
+
+use super::{MemoryAccount, Urgency};
+
+/// Capacity up to which a buffer of replies grows without being counted.
+const FREE_BYTES: usize = 64 << 10;
+/// Other buffers are counted in whole steps of this size, so that few changes need the lock.
+const STEP_BYTES: usize = 16 << 10;
+/// Length beyond which a read does not let its buffer grow, but is measured and made again. Growing
+/// copies the buffer, and so takes twice its memory for a moment.
+const COPIED_BYTES: usize = 16 << 20;
+
+/// A part of an account, which is given back when this is dropped. Without an account, everything
+/// is granted.
+#[derive(Default)]
+pub struct Reservation {
+    account: Option<Arc<MemoryAccount>>,
+    bytes: Cell<usize>,
+    /// Size of the buffer that a read has found no room for; 0 if none has.
+    pub missing: Cell<usize>,
+    /// True after a wait for room, so that the next read does not wait again.
+    has_waited: Cell<bool>,
+}
+
+/// Lets a buffer of replies grow as far as its reservation can.
+pub struct ReplyQuota<'a> {
+    reservation: &'a Reservation,
+    may_wait: bool,
+}
+
+impl Reservation {
+    /// Creates an empty reservation.
+    #[must_use]
+    pub fn new(account: Arc<MemoryAccount>) -> Self {
+        let mut reservation = Self::default();
+        reservation.account = Some(account);
+        reservation
+    }
+
+    /// Returns the number of reserved bytes.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Returns the quota for the next reply. `is_repeatable` is true for a read that can be made
+    /// again later.
+    #[must_use]
+    #[inline]
+    pub fn quota(&self, is_repeatable: bool) -> ReplyQuota<'_> {
+        ReplyQuota {
+            reservation: self,
+            may_wait: is_repeatable && !self.has_waited.get(),
+        }
+    }
+
+    /// Returns a quota that evicts nobody.
+    #[must_use]
+    #[inline]
+    pub fn patient_quota(&self) -> ReplyQuota<'_> {
+        ReplyQuota {
+            reservation: self,
+            may_wait: true,
+        }
+    }
+
+    /// Follows the size of a buffer that cannot wait. If there is no room, the client is evicted,
+    /// and the result is false.
+    #[inline]
+    pub fn resize(&self, bytes: usize) -> bool {
+        let counted = bytes - bytes % STEP_BYTES;
+        counted == self.bytes() || self.set(counted, Urgency::Pressing) || self.give_up(0)
+    }
+
+    /// Tries to reserve the room that a read is waiting for.
+    pub fn try_resize(&self, bytes: usize) -> bool {
+        self.has_waited.set(self.set(bytes, Urgency::Waiting));
+        self.has_waited.get()
+    }
+
+    /// Gives everything back.
+    #[inline]
+    pub fn release(&self) {
+        self.has_waited.set(false);
+        if self.bytes() > 0 {
+            self.set(0, Urgency::Modest);
+        }
+    }
+
+    #[cold]
+    fn set(&self, bytes: usize, urgency: Urgency) -> bool {
+        let before = self.bytes();
+        match &self.account {
+            Some(account) if bytes < before => account.give_back(before - bytes),
+            Some(account) if bytes > before && !account.take(bytes - before, urgency) => {
+                return false;
+            }
+            _ => {}
+        }
+        self.bytes.set(bytes);
+        true
+    }
+
+    #[cold]
+    fn give_up(&self, bytes: usize) -> bool {
+        if let Some(account) = &self.account {
+            account.give_up(bytes);
+        }
+        false
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+impl ReplyQuota<'_> {
+    /// Whether a reply that does not fit is to be made again, after a wait for room. If not, its
+    /// client has been evicted, or gets an error if it cannot be.
+    #[must_use]
+    pub fn may_wait(&self) -> bool {
+        self.may_wait
+    }
+}
+
+impl Quota for ReplyQuota<'_> {
+    fn grant(&self, len: usize, needed: usize, wanted: usize) -> Option<usize> {
+        let reservation = self.reservation;
+        let counted = FREE_BYTES.max(reservation.bytes());
+        let Some(account) = &reservation.account else {
+            return Some(wanted);
+        };
+        if needed <= counted {
+            return Some(wanted.min(counted));
+        }
+        let max = account.max_replies(account.memory.limits());
+        let wanted = wanted.min(max);
+        let is_granted = match self.may_wait {
+            _ if needed > max => false,
+            true => len <= COPIED_BYTES && reservation.set(wanted, Urgency::Modest),
+            false => {
+                // Near the limit, doubling would evict clients for memory that may not be used.
+                let modest = wanted.min(needed + len / 4);
+                if reservation.set(wanted, Urgency::Modest) {
+                    return Some(wanted);
+                }
+                reservation.set(modest, Urgency::Pressing)
+            }
+        };
+        if !is_granted && !self.may_wait {
+            reservation.give_up(needed);
+        }
+        is_granted.then(|| reservation.bytes())
+    }
+}
+
+/// For replies that are short as a rule, and are counted only when they wait for their client.
+impl Quota for MemoryAccount {
+    fn grant(&self, _: usize, needed: usize, wanted: usize) -> Option<usize> {
+        if needed <= FREE_BYTES || self.could_hold(needed) {
+            return Some(wanted);
+        }
+        self.give_up(needed);
+        None
+    }
+}
