@@ -2,14 +2,17 @@
 //!
 //! This is not part of the replicated state: each node has what the others told it last, and no
 //! entry of the log may depend on it. It is kept beside the state so that commands that read the
-//! state can use it (`_COPIES`, for `WAIT`).
+//! state can use it (`_COPIES` for `WAIT`, `_ISMEMBER` for `CLUSTER FORGET`).
 //!
 //! Applied entries are on the disks of a majority, whatever the members have reported, so nobody
 //! has to wait for reports about those.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
-use bailiwick_replication::LogIndex;
+use arc_swap::ArcSwap;
+use bailiwick_replication::consensus::Configuration;
+use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
 use crate::configuration::MAX_MEMBERS;
 
@@ -20,6 +23,9 @@ pub struct Copies {
     members: AtomicU64,
     /// Last entry that each member has on disk.
     durable: [AtomicU64; MAX_MEMBERS],
+    /// The members themselves, as of the configuration with that number.
+    nodes: ArcSwap<Vec<NodeId>>,
+    configuration: AtomicU32,
 }
 
 impl Copies {
@@ -31,6 +37,21 @@ impl Copies {
             members += 1;
         }
         self.members.store(members, Ordering::Release);
+    }
+
+    /// Records the configuration with this number, which is only fetched if it is new.
+    pub fn note_members(&self, id: ConfigurationId, fetch: impl FnOnce() -> Configuration) {
+        if self.configuration.load(Ordering::Relaxed) != id.0 {
+            let nodes = fetch().members.into_iter().map(|member| member.node);
+            self.nodes.store(Arc::new(nodes.collect()));
+            self.configuration.store(id.0, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether a node is one of the members.
+    #[must_use]
+    pub fn has_member(&self, node: NodeId) -> bool {
+        self.nodes.load().contains(&node)
     }
 
     /// Returns the number of members other than the one that a client counts as its own.

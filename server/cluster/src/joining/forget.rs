@@ -1,16 +1,23 @@
 //! `CLUSTER FORGET`: removes a node that holds nothing, for good.
 //!
-//! The root group refuses a member of any group. It hears of changes a moment after they are made,
-//! so the order first waits for a report that may be on its way.
+//! The root group refuses a member of any group, as far as it has heard. But a group changes its
+//! members by itself, also while it is cut off from the root group.
+//!
+//! **Invariant: a node is forgotten only after every group that owns a prefix has said, with a
+//! majority, that the node is no member.** Silence is no answer. A group that is lost for good
+//! ceases to count when its prefixes are reclaimed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::{GroupId, NodeId};
 
 use super::{JoinError, RosterService};
+use crate::group::ROOT_GROUP;
 use crate::open::OpenSettings;
-use crate::routing::internal_request::Reply;
+use crate::routing::internal_request::{self, Reply};
+use crate::routing::listing::{self, ListingAnswer, ListingVerdict};
 
 /// Time in which the leader of a group has usually reported its members to the root group.
 const REPORT_DELAY: Duration = Duration::from_millis(500);
@@ -21,13 +28,19 @@ impl RosterService {
     /// Makes the cluster forget another node. Blocks.
     ///
     /// # Errors
-    /// The node holds something, or the root group does not answer.
+    /// The node holds something, or a group does not answer.
     pub fn forget(&self, node: NodeId) -> Result<(), JoinError> {
         assert_ne!(node, self.host.me().node);
         let (until, number) = (Instant::now() + PATIENCE, node.to_string());
         loop {
             thread::sleep(REPORT_DELAY);
-            let reason = match self.holdings(node) {
+            let holdings = match self.holdings(node) {
+                None => self
+                    .ask_groups(node)?
+                    .map(|group| self.is_member(node, group)),
+                known => known,
+            };
+            let reason = match holdings {
                 Some(reason) => reason,
                 None => match self.decide(&[b"_NODEFORGET", number.as_bytes()])? {
                     Reply::Integer(group) => self.is_member(node, GroupId(group as u32)),
@@ -43,6 +56,63 @@ impl RosterService {
             exchange.forget(node);
         });
         Ok(())
+    }
+
+    /// Asks all groups at once, and returns one that has the node as a member.
+    fn ask_groups(&self, node: NodeId) -> Result<Option<GroupId>, JoinError> {
+        let number = node.to_string();
+        let ask =
+            |group| internal_request::send(&self.core, group, &[b"_ISMEMBER", number.as_bytes()]);
+        let asked = self.owners()?.into_iter().map(|group| (group, ask(group)));
+        for (group, sent) in Vec::from_iter(asked) {
+            let answer = sent
+                .wait()
+                .or_else(|failure| match failure.is_unsupported() {
+                    // An earlier build can only show that it is there, and so has made its report.
+                    true => internal_request::run(&self.core, group, &[b"_OWNS", b""])
+                        .map(|_| Reply::Integer(0)),
+                    false => Err(failure),
+                });
+            match answer {
+                Ok(Reply::Integer(0)) => {}
+                Ok(_) => return Ok(Some(group)),
+                Err(_) => return Err(self.is_silent(group)),
+            }
+        }
+        Ok(None)
+    }
+
+    /// The groups that own prefixes, from the root group down. The directory may not know them all.
+    fn owners(&self) -> Result<BTreeSet<GroupId>, JoinError> {
+        let (mut shares, mut ask) = (BTreeMap::new(), BTreeSet::from([ROOT_GROUP]));
+        loop {
+            let send = |&group| {
+                (
+                    group,
+                    internal_request::send(&self.core, group, &[b"_COUNT"]),
+                )
+            };
+            for (group, sent) in Vec::from_iter(ask.iter().map(send)) {
+                let answer = match sent.wait() {
+                    Ok(Reply::Bulk(Some(bytes))) => ListingAnswer::read(&bytes),
+                    _ => None,
+                };
+                shares.insert(group, answer.ok_or_else(|| self.is_silent(group))?.share);
+            }
+            match listing::judge(shares.iter().map(|(group, share)| (*group, share))) {
+                ListingVerdict::Ask(more) => ask = more,
+                // If a prefix is changing hands, both groups have been named.
+                _ => return Ok(shares.into_keys().collect()),
+            }
+        }
+    }
+
+    fn is_silent(&self, group: GroupId) -> JoinError {
+        JoinError::Unavailable(format!(
+            "group '{}' does not answer, and may have taken the node in; repeat this when it is \
+             back, or after PREFIX RECLAIM if it is lost for good",
+            self.core.group_name(group)
+        ))
     }
 
     /// Describes what the node holds, as far as this one knows without the root group.

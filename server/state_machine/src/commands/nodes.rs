@@ -1,9 +1,10 @@
 //! The internal commands with which the root group numbers and forgets nodes.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::NodeId;
 
 use super::parse;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, WriteContext};
+use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
 
 const FLAGS: u32 = Flag::Internal as u32 | Flag::Write as u32 | Flag::Level6 as u32;
 
@@ -22,6 +23,14 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: 2,
         flags: FLAGS,
         handler: Handler::Write(forget),
+        ..DEFAULT
+    },
+    // number -> 1 if the node is a member of this group, which may be any; otherwise 0.
+    Command {
+        name: "_ismember",
+        arity: 2,
+        flags: Flag::Internal as u32 | Flag::Readonly as u32 | Flag::Level7 as u32,
+        handler: Handler::Read(is_member),
         ..DEFAULT
     },
 ];
@@ -54,6 +63,14 @@ fn forget(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
             out.ok();
         }
     }
+    Ok(())
+}
+
+fn is_member(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let number = parse::integer(args.arg(1))?.unsigned_abs();
+    let in_log = CommandError::text("ERR this command does not run in the log");
+    let (_, copies) = ctx.copies.ok_or(in_log)?;
+    out.integer(copies.has_member(NodeId(number)).into());
     Ok(())
 }
 

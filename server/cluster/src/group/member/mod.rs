@@ -441,6 +441,8 @@ impl Member {
         let standing = &self.shared.standing;
         standing.publish(replica.decided(), replica.lease_until());
         self.shared.copies.note(replica.durable_copies());
+        let configuration = || replica.configuration();
+        (self.shared.copies).note_members(replica.configuration_id(), configuration);
         standing.set_leader(replica.leader(), replica.leadership(), replica.is_member());
     }
 

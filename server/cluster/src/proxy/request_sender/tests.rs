@@ -696,3 +696,20 @@ fn links_that_rest_are_no_outage_until_they_have_been_needed_for_a_timeout() {
     assert_eq!(write_at(&mut request_sender, 65_000 * MS).1, 2);
     assert_eq!(write_at(&mut request_sender, 80_000 * MS).1, 0);
 }
+
+#[test]
+fn a_command_that_earlier_builds_lack_travels_alone() {
+    let mut request_sender = request_sender_without(&[]);
+    let mut recent = proposal(&["GET", "b"]);
+    let words = bailiwick_frame::RequestBuf::of([&b"_ISMEMBER"[..], b"1"]);
+    recent.items[0] = Item::Command {
+        request: 0,
+        database: 0,
+        command: commands::lookup_logged(words.get(0)).unwrap(),
+    };
+    request_sender.submit(
+        [proposal(&["GET", "a"]), recent, proposal(&["GET", "c"])],
+        0,
+    );
+    assert_eq!(step(&mut request_sender, 0).len(), 3);
+}
