@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::net::TcpStream;
@@ -69,8 +69,9 @@ impl Hub {
             names: Arc::default(),
         };
         // Links that are started twice in one incarnation must not repeat an epoch, so it starts
-        // from the clock.
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        // from the age of the process.
+        static FIRST_START: OnceLock<Instant> = OnceLock::new();
+        let age = FIRST_START.get_or_init(Instant::now).elapsed();
         Ok(Hub {
             hello: Hello {
                 cluster: config.cluster,
@@ -88,7 +89,7 @@ impl Hub {
             events,
             rejected: AtomicU64::new(0),
             closing: Notify::new(),
-            first_epoch: now.map_or(1, |now| now.as_micros() as u64),
+            first_epoch: 1 + age.as_micros() as u64,
             peers: RwLock::default(),
             requests: Mutex::new(vec![Request::SetPeers(config.peers)]),
             pending: AtomicBool::new(false),

@@ -65,6 +65,7 @@ pub use call::{CallError, CallMessage, IncomingCall, call};
 pub use certificates::Certificates;
 use hub::Hub;
 pub use key::KEY_BYTES;
+pub use peer::newer_incarnation;
 pub use policy::{PeerEncryption, Protection};
 pub use status::{Cuts, LinkState, LinkStatus, Traffic};
 pub use types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, LinkSecurity, Peer};

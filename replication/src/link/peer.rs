@@ -163,7 +163,8 @@ impl PeerLink {
         self.state.lock().removed
     }
 
-    /// Refuses a stamp whose incarnation is older than the newest one seen.
+    /// Refuses a stamp whose incarnation is older than the newest one seen. The peer reads the
+    /// reason with [`newer_incarnation`].
     pub(super) fn check_incarnation(&self, stamp: Stamp) -> Result<(), String> {
         match self.state.lock().session.incarnation_of(stamp.disk) {
             Some(newest) if stamp.incarnation < newest => Err(format!(
@@ -460,4 +461,11 @@ impl Counters {
         self.cuts.count(ended.cause);
         self.last_error = Some(ended.reason.clone());
     }
+}
+
+/// The incarnation that a peer has seen of this node, if that is its reason to refuse a link.
+#[must_use]
+pub fn newer_incarnation(reason: &str) -> Option<u64> {
+    let (_, rest) = reason.split_once(" is over, ")?;
+    rest.split_once(" has been seen")?.0.parse().ok()
 }

@@ -8,6 +8,7 @@ use std::process::Command;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::{Launch, directory, wait_until};
+use bailiwick_replication::DataDir;
 
 use super::{connect, expect, expect_error};
 
@@ -220,4 +221,47 @@ fn a_group_with_one_member_restored_and_one_lost_can_be_recovered() {
     expect(&cluster, 1, "GROUP ADD root 2", &Value::ok());
     cluster.wait_until_ready(2).unwrap();
     expect(&cluster, 2, "GET late", &Value::bytes("2"));
+}
+
+/// Makes the next start of a node count on from a time that no clock has reached, as if its clock
+/// had been far ahead at one start.
+fn put_ahead(cluster: &Cluster, node: u32) {
+    let data = DataDir::open_existing(cluster.launch(node).data_path()).unwrap();
+    data.next_incarnation(1 << 43).unwrap();
+}
+
+#[test]
+fn a_node_can_write_with_a_directory_that_lacks_a_start_with_a_wrong_clock() {
+    let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let copies = directory().unwrap();
+    let old = copies.path().join("old");
+    let write = |cluster: &Cluster| {
+        wait_until("node 3 writes", || {
+            let reply = cluster.connect(3).and_then(|mut it| it.run("SET k v"));
+            reply.is_ok_and(|reply| reply == Value::ok())
+        })
+        .unwrap();
+    };
+    cluster.kill(3).unwrap();
+    copy(cluster.launch(3).data_path(), &old);
+    put_ahead(&cluster, 3);
+    cluster.restart(3).unwrap();
+    write(&cluster);
+    // Links refuse the older copy.
+    cluster.kill(3).unwrap();
+    restore(&mut cluster, 3, &old);
+    cluster.spawn(3).unwrap();
+    write(&cluster);
+    // After a restart of all nodes, only the group's state remembers.
+    kill_all(&mut cluster);
+    cluster.wipe(3).unwrap();
+    (1..=3).for_each(|node| cluster.spawn(node).unwrap());
+    wait_until("node 3 is replaced", || {
+        let reply = cluster
+            .connect(1)
+            .and_then(|mut it| it.run("GROUP REPLACE root 3"));
+        reply.is_ok_and(|reply| reply == Value::ok())
+    })
+    .unwrap();
+    write(&cluster);
 }

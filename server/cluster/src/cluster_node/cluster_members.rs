@@ -88,6 +88,12 @@ impl ClusterMembers {
         self.gossip.lock().counters()
     }
 
+    /// The incarnation by which others know an earlier run of this node, if it hides this one.
+    pub(super) fn earlier_run(&self) -> Option<u64> {
+        let by_gossip = self.gossip.lock().earlier_run();
+        by_gossip.max(self.bulletins.lock().earlier_run())
+    }
+
     pub(super) fn link_up(&self, node: NodeId) {
         let is_mesh = self.is_mesh.load(Ordering::Relaxed);
         self.peers.lock().insert(node, is_mesh);

@@ -15,7 +15,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members};
-use super::{DIRECTORY_SERVICE, GOSSIP_SERVICE, OwnPorts};
+use super::{DIRECTORY_SERVICE, GOSSIP_SERVICE, OwnPorts, earlier_runs};
 use crate::cluster_file::Address;
 use crate::directory::membership::{NodeFacts, ReplicaFacts};
 use crate::directory::record::GroupRecord;
@@ -47,6 +47,7 @@ pub(super) enum SyncEvent {
     Gossip(NodeId, Vec<Bytes>),
     Ring(NodeId, Vec<Frame>),
     CalledFor(GroupId),
+    EarlierRun(Bytes),
 }
 
 /// The directory sync's interface for other threads.
@@ -219,6 +220,9 @@ impl SyncWorker<'_> {
                 }
             }
             SyncEvent::CalledFor(group) => self.publisher.note_called(group),
+            SyncEvent::EarlierRun(payload) => {
+                earlier_runs::receive(&self.directory_sync.host, &payload)
+            }
         }
     }
 
@@ -249,6 +253,8 @@ impl SyncWorker<'_> {
             return;
         }
         self.gossiped_at = now;
+        let sync = self.directory_sync;
+        earlier_runs::check(&sync.host, &sync.cluster_members, self.group_replicas);
         let facts = self.facts(now);
         let is_mesh = self.directory_sync.host.links().is_mesh();
         let is_idle = !is_mesh && facts.group_replicas.is_empty();

@@ -10,6 +10,7 @@
 
 mod cluster_members;
 mod directory_sync;
+mod earlier_runs;
 pub mod publisher;
 
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use crate::threads::spawn_early;
 use crate::trace::{TRACE_SERVICE, TraceNotice};
 pub use cluster_members::ClusterMembers;
 use directory_sync::{DirectorySync, SyncEvent};
+use earlier_runs::INCARNATION_SERVICE;
 
 /// The node service number of the directory's records.
 pub const DIRECTORY_SERVICE: ConfigurationId = ConfigurationId(2);
@@ -182,6 +184,10 @@ impl NodeServices for ClusterNode {
                 DIRECTORY_SERVICE => records.push(frame.payload),
                 GOSSIP_SERVICE => gossip.push(frame.payload),
                 RING_SERVICE | NEIGHBOUR_SERVICE => ring.push(frame),
+                INCARNATION_SERVICE => {
+                    let event = SyncEvent::EarlierRun(frame.payload);
+                    self.directory_sync.push(event);
+                }
                 // At once, because a notice has to arrive before its requests.
                 TRACE_SERVICE => match TraceNotice::decode(&frame.payload) {
                     Some(notice) if notice.reads => self.proxy.trace_reads(from, &notice),

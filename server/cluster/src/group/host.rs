@@ -7,6 +7,8 @@
 //! missing within a session. If too many have come, the session is ended when the group replica is
 //! created.
 
+mod incarnation;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::sync::mpsc::SyncSender;
@@ -23,7 +25,6 @@ use bailiwick_replication::link::{
 use bailiwick_replication::{DataDir, Error, GroupId, Level, NodeId, Wal, WalOptions};
 use parking_lot::{Mutex, RwLock};
 
-use super::clock::clock_ms;
 use super::inbox::{Event, Inbox};
 use super::proxy_message::PROXY_SERVICE;
 use super::recovery::report_cuts;
@@ -32,6 +33,7 @@ use crate::cluster_file::Cluster;
 use crate::node_key::{KeyError, NodeKey, PublicKey};
 use crate::peer_keys::PeerKeys;
 use crate::threads;
+use incarnation::LinkRefusals;
 
 /// The identity of this node and the settings of its groups.
 #[derive(Clone, Debug)]
@@ -118,10 +120,7 @@ impl Host {
         listener: Option<TcpListener>,
     ) -> Result<Arc<Self>, RecoverError> {
         let key = open_key(&data, &config, new_key)?;
-        // A node whose directory was emptied must not reuse the numbers of its earlier
-        // incarnations, by which others know its proposals. So they follow the clock.
-        let now_ms = u64::try_from(clock_ms()).unwrap_or(0);
-        let incarnation = data.next_incarnation(now_ms)?;
+        let incarnation = incarnation::begin(&data)?;
         let options = WalOptions {
             reserve_bytes: config.reserve_bytes,
             ..WalOptions::default()
@@ -172,6 +171,7 @@ impl Host {
             services: OnceLock::new(),
             early: Mutex::new(Some(HeldFrames::default())),
             calls: OnceLock::new(),
+            refusals: LinkRefusals::default(),
         });
         let links = start_links(&config, (me, incarnation), &key, router.clone(), listener)?;
         keep_place(&data);
@@ -268,6 +268,11 @@ impl Host {
         self.router.table.read().up.get(&node).copied()
     }
 
+    /// The identities of all nodes whose links are up.
+    pub(crate) fn all_linked(&self) -> Vec<Hello> {
+        self.router.table.read().up.values().copied().collect()
+    }
+
     /// Like [`Host::linked`], but opens the link if it is closed, and waits for it until `deadline`.
     #[must_use]
     pub fn reach(&self, node: NodeId, deadline: Instant) -> Option<Hello> {
@@ -359,6 +364,7 @@ pub(super) struct FrameRouter {
     /// session, such as which channels it listens to.
     early: Mutex<Option<HeldFrames>>,
     calls: OnceLock<SyncSender<IncomingCall>>,
+    refusals: LinkRefusals,
 }
 
 #[derive(Default)]
@@ -519,6 +525,7 @@ impl LinkEvents for FrameRouter {
     }
 
     fn up(&self, peer: NodeId, hello: &Hello) {
+        self.refusals.note_up(peer);
         let trust = self.keys.trust(peer, hello.protection);
         match hello.protection {
             Protection::Plain => tracing::warn!(
@@ -572,6 +579,7 @@ impl LinkEvents for FrameRouter {
 
     fn refused(&self, peer: NodeId, reason: &str) {
         tracing::warn!(peer = peer.0, reason, "the other node refuses the link");
+        self.refusals.note_refused(peer, reason);
     }
 }
 

@@ -61,6 +61,8 @@ pub struct Bulletins {
     /// Time since which this node has had no neighbour to tell it who is down.
     alone_since_ms: Option<u64>,
     generation: u64,
+    /// The highest incarnation in bulletins of this node that this run has not issued.
+    earlier_run: Option<u64>,
 }
 
 impl Bulletins {
@@ -86,6 +88,7 @@ impl Bulletins {
             known: BTreeMap::from([(me, (own, now_ms))]),
             alone_since_ms: None,
             generation: 0,
+            earlier_run: None,
         }
     }
 
@@ -114,6 +117,11 @@ impl Bulletins {
         self.generation
     }
 
+    /// The incarnation by which others know an earlier run of this node, if it hides this one.
+    pub fn earlier_run(&self) -> Option<u64> {
+        self.earlier_run
+    }
+
     /// Issues a new bulletin of this node.
     pub fn issue(&mut self, statement: Statement, now_ms: u64) {
         let (node, mut edition) = (self.me, self.own().edition);
@@ -140,6 +148,8 @@ impl Bulletins {
                 })
             {
                 self.issue(own.statement.clone(), now_ms);
+            } else if bulletin.edition > own.edition {
+                self.earlier_run = self.earlier_run.max(Some(bulletin.edition.incarnation));
             }
             return false;
         }

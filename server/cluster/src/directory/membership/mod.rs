@@ -126,6 +126,8 @@ pub struct Gossip {
     /// The last incarnation of nodes that were silent for too long: hearsay must not bring them
     /// back.
     forgotten: BTreeMap<NodeId, HeartbeatState>,
+    /// The highest incarnation in news of this node that this run has not issued.
+    earlier_run: Option<u64>,
     peers: BTreeSet<NodeId>,
     outbox: Vec<(NodeId, Bytes)>,
     counters: GossipCounters,
@@ -156,6 +158,7 @@ impl Gossip {
             generation: 0,
             known: BTreeMap::from([(config.node, me)]),
             forgotten: BTreeMap::new(),
+            earlier_run: None,
             peers: BTreeSet::new(),
             outbox: Vec::new(),
             counters: GossipCounters::default(),
@@ -263,6 +266,11 @@ impl Gossip {
         self.generation
     }
 
+    /// The incarnation by which others know an earlier run of this node, if it hides this one.
+    pub fn earlier_run(&self) -> Option<u64> {
+        self.earlier_run
+    }
+
     /// Counters for INFO.
     pub fn counters(&self) -> GossipCounters {
         self.counters
@@ -271,6 +279,9 @@ impl Gossip {
     fn handle(&mut self, from: NodeId, message: GossipMessage) {
         match message {
             GossipMessage::Tell(summaries) => {
+                // A node's own word is no hearsay, whatever its incarnation.
+                self.forgotten.remove(&from);
+                summaries.iter().for_each(|it| self.look_for_self(it));
                 let wanted = self.hear(&summaries);
                 let news = self.news_for(&summaries);
                 if !wanted.is_empty() || !news.is_empty() {
@@ -278,6 +289,7 @@ impl Gossip {
                 }
             }
             GossipMessage::Answer { news, wanted } => {
+                news.iter().for_each(|(it, _)| self.look_for_self(it));
                 news.into_iter()
                     .for_each(|(summary, facts)| self.learn(summary, facts));
                 let news = self.facts_of(wanted.into_iter());
@@ -291,6 +303,15 @@ impl Gossip {
                     );
                 }
             }
+        }
+    }
+
+    fn look_for_self(&mut self, summary: &Summary) {
+        if summary.node == self.config.node
+            && summary.heartbeat_state > self.known[&summary.node].heartbeat_state
+        {
+            let incarnation = summary.heartbeat_state.incarnation;
+            self.earlier_run = self.earlier_run.max(Some(incarnation));
         }
     }
 

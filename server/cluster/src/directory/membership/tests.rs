@@ -397,3 +397,28 @@ fn a_node_refutes_the_report_that_it_is_down() {
     a.set_alone(true, 0);
     assert_eq!((a.alive().count(), a.digest()), (1, b.digest()));
 }
+
+#[test]
+fn a_node_with_a_lower_incarnation_hears_of_the_higher_one_or_is_believed() {
+    let mut network = Network::new(3, 1);
+    network.start(3, 9);
+    network.run(5 * SECOND);
+    assert_eq!(network.get(3).earlier_run(), None);
+    network.start(3, 4);
+    network.run(5 * SECOND);
+    assert_eq!(network.get(3).earlier_run(), Some(9));
+    network.isolated.insert(NodeId(3));
+    network.run(700 * SECOND);
+    network.isolated.clear();
+    network.start(3, 5);
+    network.run(10 * SECOND);
+    assert_eq!(network.get(3).earlier_run(), None);
+    assert_eq!(network.status(3, 1).incarnation, 5);
+
+    let earlier = Bulletins::new((NodeId(3), 9), facts(3), 0);
+    let mut present = Bulletins::new((NodeId(3), 4), facts(3), 0);
+    present.learn(&present.own().clone(), 0);
+    assert_eq!(present.earlier_run(), None);
+    present.learn(earlier.own(), 0);
+    assert_eq!(present.earlier_run(), Some(9));
+}
