@@ -86,6 +86,20 @@ async function changesPrefixes() {
   await button("Drop café:").waitFor({ state: "detached" });
 }
 
+async function knowsOpenPrefixes() {
+  await call(eu, "PREFIX", "CREATE", "cart:", "OPEN");
+  for (let key = 0; key < 7; key++) await call(eu, "SADD", `cart:${key}`, "book");
+  await shows(`${row("cart:")} [data-label=Home]`, /^opencopies 3/);
+  await shows(`${row("cart:")} [data-label=Keys]`, /^7/);
+  for (const region of ["eu", "us", "ap"]) await shows(`${row("cart:")} [data-label="From ${region}"] .cost.good`, "/");
+  await screenshot("open");
+  for (const action of ["Make strong cart:", "Drop cart:"]) {
+    await button(action).click();
+    await shows("dialog", "will be strong");
+    await button("Cancel").click();
+  }
+}
+
 async function browsesKeys() {
   const commands = ["set/eu:%ff/%00%fe", "hset/eu:h/f/hv", "rpush/eu:l/lv", "sadd/eu:s/sv", "zadd/eu:z/1/zv", "xadd/eu:x/*/f/xv"];
   for (const command of commands) assert.ok((await fetch(`${eu}/${command}`)).ok);
@@ -172,6 +186,7 @@ async function asksForAPassword() {
 try {
   await showsTheClusterLive();
   await changesPrefixes();
+  await knowsOpenPrefixes();
   await browsesKeys();
   await tellsALostRegionOnAPhone();
   await foreignPagesChangeNothing();

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 
 use bailiwick_cluster::cluster_file::{Cluster, NodeEntry, Port};
+use bailiwick_cluster::open::OpenSettings;
 use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::acl::User;
+use bailiwick_state_machine::authority::OpenStage;
 use serde_json::{Value, json};
 
 use super::auth::check_permission;
-use super::health::working_leader;
 use super::peer::HttpPeer;
 use super::request::HttpRequest;
 use super::response::{self, HttpResult, JSON, check_method};
@@ -31,13 +32,40 @@ pub(super) async fn respond(peer: &HttpPeer, user: &User, request: &HttpRequest)
         Some(((cluster, _), topology)) => of_cluster(&cluster, &topology, &reports),
         None => of_single_node(node, &reports),
     };
-    let prefix = |(prefix, group): &(Vec<u8>, GroupId)| json!({ "id": prefix_id(prefix), "group": node.core.group_name(*group) });
+    let prefix = |(prefix, group): &(Vec<u8>, GroupId)| {
+        let mut entry = json!({ "id": prefix_id(prefix), "group": node.core.group_name(*group) });
+        if let Some(open) = of_open_prefix(node, prefix) {
+            entry["open"] = open;
+        }
+        entry
+    };
     let cluster_node = node.core.cluster_node();
     let count = cluster_node.map_or(1, |it| it.directory.view().prefix_count());
     body["node"] = own_id(node).0.into();
     body["prefix_count"] = count.into();
     body["prefixes"] = listed_prefixes(node).iter().map(prefix).collect();
     Ok(response::ok(JSON, body.to_string()))
+}
+
+/// Describes the settings of a prefix that is open, or is being opened.
+fn of_open_prefix(node: &Node, prefix: &[u8]) -> Option<Value> {
+    let view = node.core.cluster_node()?.directory.view();
+    let record = view.open().record(prefix)?;
+    let stage = match record.stage {
+        OpenStage::Closed => return None,
+        OpenStage::Open => "open",
+        OpenStage::Filling | OpenStage::Frozen => "opening",
+        OpenStage::Draining | OpenStage::Sealed => "closing",
+    };
+    let settings = OpenSettings::of(record)?;
+    let nodes = settings.nodes.iter().filter(|node| node.weight > 0);
+    Some(json!({
+        "stage": stage,
+        "nodes": nodes.map(|node| node.id.0).collect::<Value>(),
+        "copies": settings.copies,
+        "read": settings.read,
+        "write": settings.write,
+    }))
 }
 
 fn of_cluster(cluster: &Cluster, topology: &Topology, reports: &BTreeMap<NodeId, Value>) -> Value {
@@ -55,7 +83,7 @@ fn of_cluster(cluster: &Cluster, topology: &Topology, reports: &BTreeMap<NodeId,
         json!({
             "name": group.name,
             "members": group.members.iter().map(|id| id.0).collect::<Value>(),
-            "leader": working_leader(topology, group).map(|id| id.0),
+            "leader": topology.working_leader(group).map(|id| id.0),
         })
     };
     json!({

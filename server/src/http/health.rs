@@ -1,8 +1,7 @@
 //! `/healthz` and `/readyz`. Anybody may ask, so they name nothing of the cluster.
 
 use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
-use bailiwick_replication::NodeId;
+use bailiwick_cluster::routing::topology::Topology;
 use hyper::StatusCode;
 
 use super::response::{self, HttpError, HttpResponse, HttpResult, TEXT};
@@ -30,18 +29,8 @@ pub(super) fn ready(node: &Node) -> HttpResult {
 /// Whether all groups of this node have a leader; for a node without groups, whether any has. The
 /// loss of a distant region must not take all other nodes out of service.
 fn has_leaders(topology: &Topology) -> bool {
-    let is_led = |group| working_leader(topology, group).is_some();
+    let is_led = |group| topology.working_leader(group).is_some();
     let groups = || topology.groups.values();
     let mut own = groups().filter(|group| group.members.contains(&topology.me));
     own.all(is_led) && groups().any(is_led)
-}
-
-/// Returns the leader of a group, if this node reaches it and a majority. A leader that is cut off
-/// may believe for long that it still leads.
-pub(super) fn working_leader(topology: &Topology, group: &GroupInfo) -> Option<NodeId> {
-    let is_reached = |id: &NodeId| topology.nodes.get(id).is_some_and(|node| node.is_connected);
-    let reached = group.members.iter().filter(|id| is_reached(id)).count();
-    group
-        .leader
-        .filter(|leader| is_reached(leader) && reached > group.members.len() / 2)
 }

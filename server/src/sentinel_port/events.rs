@@ -1,13 +1,13 @@
-//! The subscriptions of a client of Sentinel, and the one event that it gets: `+switch-master`.
+//! The subscriptions of a client of Sentinel, and its events: `+switch-master`, `+slave`, `+sdown`
+//! and `-sdown`. They are the differences between what the client has seen and the present view.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches};
 
 use crate::node::commands::SentinelView;
 
-const CHANNEL: &[u8] = b"+switch-master";
 /// Maximum number of subscriptions; Sentinel has about fifty channels.
 const SUBSCRIPTIONS_MAX: usize = 128;
 /// Maximum length of a channel or pattern.
@@ -20,6 +20,10 @@ pub(super) struct SentinelEvents {
     subscriptions: BTreeSet<(bool, Vec<u8>)>,
     /// The master that the client is taken to know.
     known: Option<(String, u16)>,
+    /// True if it was told that this master is down.
+    is_master_down: bool,
+    /// The replicas that it is taken to know, and whether each is up.
+    replicas: BTreeMap<(String, u16), bool>,
 }
 
 impl SentinelEvents {
@@ -31,6 +35,7 @@ impl SentinelEvents {
     pub(super) fn note_seen(&mut self, view: &SentinelView) {
         if !self.is_subscribed() && self.known.is_none() {
             self.known = view.master_address();
+            self.replicas = view.replica_states().collect();
         }
     }
 
@@ -78,26 +83,65 @@ impl SentinelEvents {
         }
     }
 
-    /// Writes the messages about a master that the client does not know yet.
+    /// Writes the messages about what the client does not know yet.
     pub(super) fn report(&mut self, view: &SentinelView, out: &mut Encoder<'_>) {
-        let Some(new) = view
-            .master_address()
-            .filter(|it| Some(it) != self.known.as_ref())
-        else {
+        let Some(new) = view.master_address() else {
+            if let Some((host, port)) = self.known.clone()
+                && !std::mem::replace(&mut self.is_master_down, true)
+            {
+                self.publish(
+                    "+sdown",
+                    view,
+                    |name| format!("master {name} {host} {port}"),
+                    out,
+                );
+            }
             return;
         };
-        let old = self
-            .known
-            .replace(new.clone())
-            .unwrap_or_else(|| new.clone());
-        for name in &view.names {
-            let text = format!("{name} {} {} {} {}", old.0, old.1, new.0, new.1);
+        let was_down = std::mem::take(&mut self.is_master_down);
+        let old = self.known.replace(new.clone());
+        let master = |name: &str| format!("{name} {} {}", new.0, new.1);
+        if old.as_ref() != Some(&new) {
+            let (host, port) = old.unwrap_or_else(|| new.clone());
+            let text = |name: &str| format!("{name} {host} {port} {} {}", new.0, new.1);
+            self.publish("+switch-master", view, text, out);
+        } else if was_down {
+            self.publish(
+                "-sdown",
+                view,
+                |name| format!("master {}", master(name)),
+                out,
+            );
+        }
+        let before = std::mem::replace(&mut self.replicas, view.replica_states().collect());
+        for (address @ (host, port), &is_up) in &self.replicas {
+            let text = |name: &str| format!("slave {host}:{port} {host} {port} @ {}", master(name));
+            let was_up = before.get(address);
+            if was_up.is_none() {
+                self.publish("+slave", view, text, out);
+            }
+            if *was_up.unwrap_or(&true) != is_up {
+                self.publish(if is_up { "-sdown" } else { "+sdown" }, view, text, out);
+            }
+        }
+    }
+
+    /// Writes an event, with its text for each name of the master.
+    fn publish(
+        &self,
+        channel: &str,
+        view: &SentinelView,
+        text: impl Fn(&str) -> String,
+        out: &mut Encoder<'_>,
+    ) {
+        let channel = channel.as_bytes();
+        for text in view.names.iter().map(|name| text(name)) {
             for (is_pattern, wanted) in &self.subscriptions {
                 let words: &[&[u8]] = match is_pattern {
-                    true if glob_matches(wanted, CHANNEL) => {
-                        &[b"pmessage", wanted, CHANNEL, text.as_bytes()]
+                    true if glob_matches(wanted, channel) => {
+                        &[b"pmessage", wanted, channel, text.as_bytes()]
                     }
-                    false if wanted == CHANNEL => &[b"message", CHANNEL, text.as_bytes()],
+                    false if wanted == channel => &[b"message", channel, text.as_bytes()],
                     _ => continue,
                 };
                 out.push(words.len());

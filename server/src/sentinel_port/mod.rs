@@ -26,7 +26,7 @@ use session::SentinelSession;
 const REQUEST_MAX_BYTES: usize = 16 * 1024;
 /// Maximum time for a TLS handshake, and for a client to take a reply.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Interval at which a subscriber's connection looks for a new master.
+/// Interval at which a subscriber's connection looks for changes.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 /// First byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -101,7 +101,7 @@ async fn serve(
                 buffer.drain(..consumed);
             }
         }
-        session.report_switch(&mut out);
+        session.report_changes(&mut out);
         timeout(PATIENCE, socket.write_all(&out)).await??;
         timeout(PATIENCE, socket.flush()).await??;
     }

@@ -56,8 +56,8 @@ impl<'a> SentinelSession<'a> {
         }
     }
 
-    /// Tells a subscriber of a new master.
-    pub(super) fn report_switch(&mut self, out: &mut Vec<u8>) {
+    /// Tells a subscriber of what has changed.
+    pub(super) fn report_changes(&mut self, out: &mut Vec<u8>) {
         if self.is_subscribed() {
             let view = self.view();
             self.events

@@ -57,7 +57,21 @@ pub(super) fn of(node: &Node) -> Value {
         "round_trip_us": round_trips(node),
         "traffic": traffic(node, &prefixes),
         "groups": groups,
+        "open": of_open_prefixes(node),
     })
+}
+
+/// Returns this node's copies of each open prefix.
+fn of_open_prefixes(node: &Node) -> Value {
+    let mut all = json!({});
+    for (prefix, report) in node.open_prefixes.own_reports() {
+        all[prefix_id(&prefix)] = json!({
+            "keys": report.figure("keys"),
+            "bytes": report.figure("memory_bytes"),
+            "share_permille": report.figure("share_permille"),
+        });
+    }
+    all
 }
 
 fn round_trips(node: &Node) -> Value {

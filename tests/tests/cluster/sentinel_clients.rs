@@ -81,8 +81,11 @@ fn libraries_find_the_leader_and_subscribers_hear_of_the_next() {
     client.run("PSUBSCRIBE *").unwrap();
     cluster.lines(leader).call("PUBLISH private news");
     cluster.kill(leader).unwrap();
-    let message = client.read().unwrap();
-    assert_eq!(message.list()[2].text(), "+switch-master");
+    let mut message = client.read().unwrap();
+    while message.list()[2].text() != "+switch-master" {
+        assert!(message.list()[2].text().ends_with("sdown"), "{message:?}");
+        message = client.read().unwrap();
+    }
     let switch = |node| {
         format!(
             "shop 127.0.0.1 {old} 127.0.0.1 {}",
@@ -123,4 +126,36 @@ fn a_node_alone_names_itself_and_its_sentinel_port_has_no_data() {
     data.run("CONFIG SET sentinel-announce db:7").unwrap();
     let expected = format!("mymaster 127.0.0.1 {} db 7", server.port());
     assert_eq!(sentinel.read().unwrap().list()[2].text(), expected);
+}
+
+#[test]
+fn a_leader_without_a_majority_names_no_master_and_says_who_is_down() {
+    let options = Options {
+        sentinel: true,
+        ..Options::direct(3)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    let (leader, others) = super::leader_and_others(&cluster);
+    let port = super::connect(&cluster, leader).run("CONFIG GET sentinel-port");
+    let address = format!("127.0.0.1:{}", port.unwrap().list()[1].text());
+    let connect = || Client::connect(&Address::Tcp(address.parse().unwrap())).unwrap();
+    let (mut asker, mut listener) = (connect(), connect());
+    let quorum = |client: &mut Client| client.run("SENTINEL CKQUORUM mymaster").unwrap().text();
+    wait_until("all are up", || quorum(&mut asker).contains("OK 3")).unwrap();
+    listener.run("PSUBSCRIBE *").unwrap();
+    let mut hear = |channel: &str, text: &str| loop {
+        let message = listener.read().unwrap();
+        if message.list()[2].text() == channel && message.list()[3].text().starts_with(text) {
+            break;
+        }
+    };
+    let replica = format!("slave {}", cluster.address(others[0]));
+    cluster.kill(others[0]).unwrap();
+    hear("+sdown", &replica);
+    cluster.restart(others[0]).unwrap();
+    hear("-sdown", &replica);
+    others.iter().for_each(|node| cluster.kill(*node).unwrap());
+    hear("+sdown", "master mymaster 127.0.0.1");
+    wait_until("no quorum", || quorum(&mut asker).contains("NOQUORUM")).unwrap();
+    assert_eq!(master_port(&mut asker, "mymaster"), None);
 }

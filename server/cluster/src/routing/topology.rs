@@ -95,6 +95,17 @@ impl NodeInfo {
 }
 
 impl Topology {
+    /// The leader of a group, if this node reaches it and a majority. A leader that is cut off may
+    /// believe for long that it still leads.
+    #[must_use]
+    pub fn working_leader(&self, group: &GroupInfo) -> Option<NodeId> {
+        let is_reached = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.is_connected);
+        let reached = group.members.iter().filter(|id| is_reached(id)).count();
+        group
+            .leader
+            .filter(|leader| is_reached(leader) && reached > group.members.len() / 2)
+    }
+
     /// A node's address for clients that came in by this port. If it has none, this node's address
     /// stands in, since any node answers for any key.
     #[must_use]

@@ -14,15 +14,16 @@ export function showCluster(model) {
   render(byId("groups"), table(["Group", "Leader", "Keys", "Size", "Members"], model.groups.map(groupRow)));
 }
 
-function totals({ nodes, regions, groups, prefix_count: prefixes, rate, history }) {
+function totals({ nodes, regions, groups, prefixes: listed, prefix_count: prefixes, rate, history }) {
   const tile = (name, value, detail) => h("div.card", {}, h("span.muted", {}, name), h("strong", {}, value), h("small", {}, detail));
   const share = (items, test) => [items.filter(test).length, h("span.muted", {}, ` / ${items.length}`)];
-  const memory = size(sum(groups, ({ report }) => report?.bytes));
+  const parts = [...groups.map(({ report }) => report), ...listed.map(({ open }) => open?.stage === "open" ? open : undefined)];
+  const memory = size(sum(parts, (part) => part?.bytes));
   const isComplete = groups.every(({ report }) => report?.keys != null);
   return [
     tile("Nodes up", share(nodes, (node) => node.connected), `in ${plural(regions.length, "region")}`),
     tile("Groups with a leader", share(groups, (group) => group.leader), `for ${count(prefixes)} prefix${prefixes === 1 ? "" : "es"}`),
-    tile("Keys", count(sum(groups, ({ report }) => report?.keys)), isComplete ? memory : `${memory} in groups that answer`),
+    tile("Keys", count(sum(parts, (part) => part?.keys)), isComplete ? memory : `${memory} in groups that answer`),
     tile("Commands / s", count(rate), sparkline(history)),
   ];
 }

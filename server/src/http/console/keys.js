@@ -99,8 +99,8 @@ async function describe(key) {
   const [type, ttl, owner] = await Promise.all([call("TYPE", key), call("TTL", key), call("PREFIX", "OWNER", key).catch(() => [])]);
   if (type === "none") return h("p.empty", {}, "This key no longer exists.");
   const { length, shown, unit, view } = await (type === "string" ? readString(key) : readCollection(key, type));
-  const { group } = Object.fromEntries(pairs(owner));
-  const facts = { Type: type, Length: plural(length, unit), Expires: ttl < 0 ? "never" : `in ${duration(ttl)}`, Group: group ?? "–" };
+  const { group, kind } = Object.fromEntries(pairs(owner));
+  const facts = { Type: type, Length: plural(length, unit), Expires: ttl < 0 ? "never" : `in ${duration(ttl)}`, Group: kind === "open" ? "none, its prefix is open" : (group ?? "–") };
   return [
     h("dl", {}, Object.entries(facts).map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value)))),
     view,

@@ -59,20 +59,32 @@ function groupOf(group, nodes) {
   return { ...group, members, leader, regions, report, color: regions.length === 1 ? members[0].color : "" };
 }
 
-function prefixOf({ id, group: groupName }, { nodes, regions, groups }) {
+function prefixOf({ id, group: groupName, open: settings }, { nodes, regions, groups }) {
   const group = groups.find(({ name }) => name === groupName) ?? { name: groupName, regions: [], members: [], color: "" };
   const traffic = (from, field) => sum(from, (node) => rate(node, (report) => report.traffic[id]?.[field]));
   // Each of the groups concerned knows a part: the size, the destination, the keys that have arrived.
   const facts = Object.assign({}, ...groups.map(({ report }) => report?.prefixes[id]));
+  const open = settings && openOf(id, settings, nodes);
+  // While it is being opened, its group still serves it.
+  if (open && open.stage !== "opening") Object.assign(facts, { keys: open.keys, bytes: open.bytes });
   const [bytes, total] = [atob(id), traffic(nodes, "requests")];
   return {
-    id, bytes, group, facts,
+    id, bytes, group, facts, open,
     name: printable(bytes),
     rate: total,
     byteRate: traffic(nodes, "bytes"),
     sources: regions.map((region) => ({ region, rate: traffic(region.nodes, "requests") })),
     history: extend(lastModel?.prefixes.find((prefix) => prefix.id === id), total),
   };
+}
+
+/** Adds its nodes to the settings of an open prefix, and the size of one copy as far as they tell. */
+function openOf(id, settings, nodes) {
+  const members = settings.nodes.map((own) => nodes.find((node) => node.id === own) ?? { id: own, region: "?" });
+  const held = members.map(({ report }) => report?.open?.[id]).filter(Boolean);
+  const copies = held.length === members.length ? settings.copies : sum(held, (it) => it.share_permille) / 1000;
+  const perCopy = (field) => (copies > 0 ? Math.round(sum(held, (it) => it[field]) / copies) : undefined);
+  return { ...settings, members, keys: perCopy("keys"), bytes: perCopy("bytes") };
 }
 
 /** Returns the shortest recent round trip between two sets of nodes in ms; Infinity if there is none. */
@@ -91,13 +103,24 @@ export function cost(region, { leader, members }) {
   return { read, write: read + copies[Math.floor(members.length / 2)] };
 }
 
+/** Estimates the time to the copies that a read and a write wait for, of the key that is furthest away. */
+export function openCost(region, { members, copies, read, write }) {
+  const furthestFirst = (a, b) => (a === b ? 0 : b - a);
+  const byRegion = [...new Set(members.map((node) => node.region))].map((name) =>
+    members.filter((node) => node.region === name).map((node) => distance(region.nodes, [node])).sort(furthestFirst));
+  // Each region gets a copy before any gets a second one.
+  const rounds = members.flatMap((_, round) => byRegion.flatMap((times) => times[round] ?? []).sort(furthestFirst));
+  const times = rounds.slice(0, copies).sort(furthestFirst).reverse();
+  return { read: times[read - 1], write: times[write - 1] };
+}
+
 /** Returns what an operator should know, the worst first. */
 export function problems({ regions, groups, prefixes }) {
   const found = [];
   const add = (level, text) => found.push({ level, text });
   for (const region of regions.filter(({ up }) => up === 0)) add("bad", `Region ${region.name} is unreachable.`);
   for (const group of groups.filter(({ leader }) => !leader)) {
-    const names = prefixes.filter((prefix) => prefix.group === group).map(({ name }) => name || "all other keys");
+    const names = prefixes.filter((prefix) => prefix.group === group && !prefix.open).map(({ name }) => name || "all other keys");
     const shown = names.slice(0, 5).join(", ") + (names.length > 5 ? ", …" : "");
     add("bad", `Group ${group.name} has no leader within reach.${shown && ` Requests wait or fail for ${shown}`}`);
   }

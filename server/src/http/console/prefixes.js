@@ -4,12 +4,13 @@ import { call } from "./api.js";
 import { groupTag } from "./cluster.js";
 import { ask, toast } from "./dialog.js";
 import { byId, h, render, sparkline, table } from "./dom.js";
-import { count, millis, size, toBytes } from "./format.js";
-import { cost } from "./model.js";
+import { count, millis, plural, size, toBytes } from "./format.js";
+import { cost, openCost } from "./model.js";
 
 const ROWS_MAX = 100;
 /** Time in ms below which a command counts as local. */
 const NEAR_MS = 10;
+const CLOSING = "It is open, and will be strong: a region that is cut off from its group can then neither read nor write it, and others pay the way there.";
 
 export function showPrefixes(model) {
   const filter = byId("prefix-filter");
@@ -27,18 +28,29 @@ export function showPrefixes(model) {
 }
 
 function row(prefix, model) {
-  const { id, name, facts, group } = prefix;
-  const action = (label, open) =>
-    h("button", { "aria-label": `${label} ${name}`, disabled: Boolean(facts.moving_to), onclick: () => open(prefix, model) }, label);
+  const { id, name, facts, group, open } = prefix;
+  const isMoving = Boolean(facts.moving_to) || (open !== undefined && open.stage !== "open");
+  const action = (label, show) =>
+    h("button", { "aria-label": `${label} ${name}`, disabled: isMoving, onclick: () => show(prefix, model) }, label);
   return h("tr", { "data-key": id },
     h("td.name", {}, id ? h("a", { href: `#keys/${id}`, title: "Browse its keys" }, h("code", {}, name)) : h("span.muted", {}, "all other keys")),
-    h("td", {}, groupTag(group), facts.moving_to ? transfer(prefix, model) : !group.leader && h("small.state.bad", {}, "unavailable")),
+    h("td", {}, open ? openHome(open)
+      : [groupTag(group), facts.moving_to ? transfer(prefix, model) : !group.leader && h("small.state.bad", {}, "unavailable")]),
     h("td.number", {}, count(facts.keys), h("small", {}, facts.bytes != null && size(facts.bytes))),
     h("td", {}, h("div.traffic", {}, sparkline(prefix.history),
       h("div", {}, `${count(prefix.rate)}/s`, h("small", {}, `${size(prefix.byteRate)}/s`)))),
     prefix.sources.map(({ region, rate }) => h("td", {},
-      costTag(region, group), rate > 0 && h("small.share", {}, `${Math.round((100 * rate) / prefix.rate)} %`))),
-    h("td.actions", {}, id !== "" && [action("Move", move), action("Drop", drop)]));
+      costTag(open && open.stage !== "opening" ? openCost(region, open) : cost(region, group)), rate > 0 && h("small.share", {}, `${Math.round((100 * rate) / prefix.rate)} %`))),
+    h("td.actions", {}, id !== "" && [action(open ? "Make strong" : "Move", move), action("Drop", drop)]));
+}
+
+function openHome({ stage, members, copies, read, write }) {
+  const away = members.filter((node) => !node.connected).length;
+  return [
+    h("span.tag", { title: `Nodes ${members.map(({ id }) => id).join(", ")}` }, stage),
+    h("small", {}, `copies ${copies}, read ${read}, write ${write}`),
+    away > 0 && h("small.state.warn", {}, `${plural(away, "node")} away`),
+  ];
 }
 
 function transfer({ facts, group }, { groups }) {
@@ -51,10 +63,10 @@ function transfer({ facts, group }, { groups }) {
   ];
 }
 
-function costTag(region, group, label) {
-  const { read, write } = cost(region, group);
+function costTag({ read, write }, label) {
   if (!Number.isFinite(read)) return h("span.cost", {}, label, "–");
-  return h(`span.cost.${write < NEAR_MS ? "good" : ""}`, {}, label, `${millis(read)} / ${millis(write)}`);
+  const shown = `${millis(read)} / ${Number.isFinite(write) ? millis(write) : "–"}`;
+  return h(`span.cost.${Math.max(read, write) < NEAR_MS ? "good" : ""}`, {}, label, shown);
 }
 
 /** Offers groups, each with what commands would cost there. */
@@ -62,7 +74,7 @@ function groupChoice({ groups, regions }, current) {
   const option = (group) => h("label.option", {},
     h("input", { type: "radio", name: "group", value: group.name, required: true, "aria-label": group.name, disabled: group === current }),
     h("span", {}, groupTag(group), h("span.muted", {}, group === current ? " its home now" : ` in ${group.regions.join(", ")}`)),
-    h("span.costs", {}, regions.map((region) => costTag(region, group, h("b", {}, `${region.name} `)))));
+    h("span.costs", {}, regions.map((region) => costTag(cost(region, group), h("b", {}, `${region.name} `)))));
   return h("fieldset", {}, h("legend", {}, "Group, with ms for a read / a write from each region"), groups.map(option));
 }
 
@@ -83,14 +95,15 @@ function create(model) {
 }
 
 function move(prefix, model) {
+  const { name, open } = prefix;
   ask({
-    title: `Move ${prefix.name}`,
-    text: "Its keys are copied while clients use them. Requests wait only for a moment at the end.",
-    fields: groupChoice(model, prefix.group),
-    verb: "Move",
+    title: open ? `Make ${name} strong` : `Move ${name}`,
+    text: open ? CLOSING : "Its keys are copied while clients use them. Requests wait only for a moment at the end.",
+    fields: groupChoice(model, open ? undefined : prefix.group),
+    verb: open ? "Make strong" : "Move",
     async submit({ group }) {
       await call("PREFIX", "MOVE", prefix.bytes, "GROUP", group);
-      toast(`${prefix.name} moves to group ${group}`);
+      toast(`${name} ${open ? "becomes a strong prefix of" : "moves to"} group ${group}`);
     },
   });
 }
@@ -99,7 +112,7 @@ function drop(prefix, { prefixes }) {
   const parent = prefixes.findLast((other) => other !== prefix && prefix.bytes.startsWith(other.bytes));
   ask({
     title: `Drop ${prefix.name}`,
-    text: `No key is deleted. They join ${parent.name || "all other keys"} in group ${parent.group.name}.`,
+    text: `No key is deleted. They join ${parent.name || "all other keys"} in group ${parent.group.name}. ${prefix.open ? CLOSING : ""}`,
     verb: "Drop",
     async submit() {
       await call("PREFIX", "DROP", prefix.bytes);

@@ -146,7 +146,7 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
     context.blocking(move |out| {
         let to = order::group_named(&node.core, &name)?;
         match open::order::is_open(&node.core, &prefix) {
-            true => open::order::close(&node.core, &prefix, AfterClosing::Move(to), keeps_newest)?,
+            true => close(&node, &prefix, AfterClosing::Move(to), keeps_newest)?,
             false => order::decide(&node.core, &prefix, Decision::Move(to))?,
         }
         out.ok();
@@ -162,7 +162,7 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node.clone();
     context.blocking(move |out| {
         match open::order::is_open(&node.core, &prefix) {
-            true => open::order::close(&node.core, &prefix, AfterClosing::Drop, keeps_newest)?,
+            true => close(&node, &prefix, AfterClosing::Drop, keeps_newest)?,
             false => order::decide(&node.core, &prefix, Decision::Drop)?,
         }
         out.ok();
@@ -292,6 +292,15 @@ pub(super) fn only_row() -> Row {
         epoch: ONLY_EPOCH,
         group: ROOT_GROUP,
     }
+}
+
+/// Makes an open prefix strong. The reply is that of any move, so the log says what is different.
+fn close(node: &Node, prefix: &[u8], after: AfterClosing, keeps_newest: bool) -> Outcome {
+    tracing::warn!(
+        prefix = %prefix.escape_ascii(),
+        "an open prefix is ordered to become strong; it will need a majority of its group"
+    );
+    open::order::close(&node.core, prefix, after, keeps_newest)
 }
 
 /// Logs a command that changes prefixes.

@@ -1,7 +1,8 @@
 //! SENTINEL: the root group as Redis Sentinel would describe it.
 //!
 //! The master is the leader, because clients check the answer with ROLE or INFO. An answer that is
-//! out of date does no harm: any node runs any command.
+//! out of date does no harm: any node runs any command. A node that reaches no majority names no
+//! master, so that clients ask the next Sentinel.
 
 use std::net::SocketAddr;
 
@@ -16,7 +17,7 @@ use crate::node::Node;
 
 const NO_MASTER: CommandError = CommandError::text("ERR No such master with that name");
 const NO_LEADER: CommandError =
-    CommandError::text("NOQUORUM This node knows no leader at the moment; see GROUP INFO");
+    CommandError::text("NOQUORUM This node reaches no leader with a majority; see GROUP INFO");
 const NO_ORDERS: CommandError = CommandError::text(
     "ERR groups watch and replace their leaders themselves; see GROUP HELP on the port for clients",
 );
@@ -28,7 +29,7 @@ const HELP: &[&str] = &[
     "GET-MASTER-ADDR-BY-NAME <name>: host and port of the root group's leader.",
     "MASTER <name>, MASTERS: the leader, under each of sentinel-master-names.",
     "REPLICAS <name>, SENTINELS <name>: the other members.",
-    "CKQUORUM <name>: whether there is a leader.",
+    "CKQUORUM <name>: whether this node reaches a leader and a majority.",
     "MYID: the id of this node.",
 ];
 
@@ -84,6 +85,7 @@ impl SentinelView {
         };
         let root = topology.groups.get(&ROOT_GROUP);
         (view.master, view.epoch) = (None, root.map_or(0, |root| root.configuration));
+        let leader = root.and_then(|root| topology.working_leader(root));
         for (id, info) in &topology.nodes {
             let address = topology.address(info, port);
             let instance = Instance {
@@ -99,9 +101,7 @@ impl SentinelView {
                 view.others.push(instance.clone());
             }
             match group {
-                Some(root) if root.leader == Some(*id) && instance.is_up => {
-                    view.master = Some(instance)
-                }
+                Some(_) if leader == Some(*id) => view.master = Some(instance),
                 Some(_) => view.replicas.push(instance),
                 None => {}
             }
@@ -113,6 +113,12 @@ impl SentinelView {
     #[must_use]
     pub fn master_address(&self) -> Option<(String, u16)> {
         self.master.as_ref().map(|it| (it.host.clone(), it.port))
+    }
+
+    /// Returns host and port of each replica, and whether it is up.
+    pub fn replica_states(&self) -> impl Iterator<Item = ((String, u16), bool)> {
+        let replicas = self.replicas.iter();
+        replicas.map(|it| ((it.host.clone(), it.port), it.is_up))
     }
 
     /// Returns the section Sentinel of INFO.
