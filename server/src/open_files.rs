@@ -25,6 +25,10 @@ const PER_THREAD: u64 = 4;
 /// Connections with another node, two of which are for large transfers.
 const PER_NODE: u64 = 4;
 
+/// Connections beyond `max-clients` that the Unix socket and the HTTP port each take, so that a full
+/// node does not seem dead to health checks. They are among the various descriptors.
+pub const PROBES: usize = 4;
+
 /// Total needs of the nodes in this process.
 static WANTED: Mutex<Needs> = Mutex::new(Needs { clients: 0, own: 0 });
 /// Maximum number of clients of this process.

@@ -78,6 +78,11 @@ impl Bridge {
             && unasked.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
+    /// The connection at the other end.
+    pub(super) fn client(&self) -> &Arc<Client> {
+        &self.client
+    }
+
     /// Sets the trace that the next commands belong to.
     pub(super) fn set_traceparent(&self, traceparent: Option<Traceparent>) {
         *self.client.traceparent.lock() = traceparent;

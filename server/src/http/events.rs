@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bailiwick_frame::{Args, ReplyRef};
+use bailiwick_frame::ReplyRef;
 use bailiwick_state_machine::acl::User;
 use bytes::Bytes;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -19,29 +19,24 @@ use super::response::{HttpResponse, HttpResult, ResponseBody, check_reply, set_h
 /// Interval between comments that keep proxies from closing a quiet stream.
 const KEEP_ALIVE: Duration = Duration::from_secs(20);
 
-/// Whether the command of this name replies without end.
-pub(super) fn is_stream(name: &[u8]) -> bool {
-    let streams = ["subscribe", "psubscribe", "ssubscribe", "monitor"];
-    streams
-        .iter()
-        .any(|stream| name.eq_ignore_ascii_case(stream.as_bytes()))
-}
-
-/// Runs such a command until either side disconnects.
-pub(super) async fn respond(peer: &HttpPeer, user: &Arc<User>, args: Args<'_>) -> HttpResult {
+/// Runs a command that replies without end, until either side disconnects.
+pub(super) async fn respond(peer: &HttpPeer, user: &Arc<User>, batch: &CommandBatch) -> HttpResult {
     let max_bytes = peer.max_response_bytes();
     let mut bridge = peer.take_bridge(user)?;
-    let batch = CommandBatch::of(&args.iter().collect::<Vec<_>>());
-    let mut first = bridge.exchange(&batch, max_bytes).await?.pop();
+    let mut first = bridge.exchange(batch, max_bytes).await?.pop();
     check_reply(first.as_deref().unwrap_or_default())?;
     let mut keep_alive = interval_at(Instant::now() + KEEP_ALIVE, KEEP_ALIVE);
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let transport = peer.transport.clone();
     let next = move |context: &mut Context<'_>| {
         if let Some(reply) = first.take() {
             return Poll::Ready(Some(event(&reply)));
         }
         if let Poll::Ready(reply) = bridge.poll_reply(context, max_bytes) {
             return Poll::Ready(reply.ok().map(|reply| event(&reply)));
+        }
+        if transport.poll_end(context).is_ready() {
+            return Poll::Ready(None);
         }
         keep_alive.poll_tick(context).map(|_| Some(":\n\n".into()))
     };

@@ -1,8 +1,11 @@
 //! Commands from JSON, and replies to JSON.
 
-use bailiwick_frame::{ReplyRef, RequestBuf};
+use std::borrow::Cow;
+
+use bailiwick_frame::ReplyRef;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde_json::Deserializer;
 use serde_json::value::RawValue;
 
 use super::response::HttpError;
@@ -15,25 +18,56 @@ pub(super) enum Strings {
     Base64,
 }
 
-/// Splits a JSON array into its elements.
-pub(super) fn parse_array(json: &[u8]) -> Result<Vec<&RawValue>, HttpError> {
-    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    serde_json::from_slice(json).map_err(malformed)
+/// The elements of a JSON array, one at a time: a list of them could take eight times its size.
+pub(super) struct Elements<'j> {
+    /// What follows the opening bracket, or the last element.
+    rest: &'j [u8],
+    is_first: bool,
 }
 
-/// Parses a command. Arguments other than strings stay as they are written, so that numbers lose
-/// no digits.
-pub(super) fn parse_command(json: &[u8]) -> Result<RequestBuf, HttpError> {
-    let word = |element: &RawValue| match element.get() {
-        "null" => Err(HttpError::bad_request("ERR null cannot be an argument")),
-        text if text.starts_with('"') => serde_json::from_slice(text.as_bytes()).map_err(malformed),
-        text => Ok(text.to_owned()),
-    };
-    let words: Result<Vec<String>, _> = parse_array(json)?.into_iter().map(word).collect();
-    Ok(RequestBuf::of(words?.iter().map(String::as_bytes)))
+impl<'j> Elements<'j> {
+    pub(super) fn of(json: &'j [u8]) -> Result<Self, HttpError> {
+        let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
+        let rest = json.trim_ascii_start().strip_prefix(b"[");
+        Ok(Self {
+            rest: rest.ok_or_else(|| malformed("expected ["))?,
+            is_first: true,
+        })
+    }
+
+    /// Returns the text of the next element. Only `None` says that the whole array is well formed.
+    pub(super) fn take(&mut self) -> Result<Option<&'j str>, HttpError> {
+        let text = match (self.rest.trim_ascii_start(), self.is_first) {
+            ([b']', behind @ ..], _) if behind.trim_ascii().is_empty() => return Ok(None),
+            (text, true) | ([b',', text @ ..], false) => text,
+            _ => return Err(malformed("expected a comma, or ] and the end")),
+        };
+        let mut values = Deserializer::from_slice(text).into_iter::<&RawValue>();
+        let value = values.next().ok_or_else(|| malformed("expected a value"))?;
+        let value = value.map_err(malformed)?;
+        (self.rest, self.is_first) = (&text[values.byte_offset()..], false);
+        Ok(Some(value.get()))
+    }
 }
 
-fn malformed(error: serde_json::Error) -> HttpError {
+/// Returns the argument that an element stands for. Those other than strings stay as they are
+/// written, so that numbers lose no digits.
+pub(super) fn argument(element: &str) -> Result<Cow<'_, str>, HttpError> {
+    let quoted = element
+        .strip_prefix('"')
+        .and_then(|it| it.strip_suffix('"'));
+    match quoted {
+        None if element == "null" => Err(HttpError::bad_request("ERR null cannot be an argument")),
+        None => Ok(element.into()),
+        Some(text) if !text.contains('\\') => Ok(text.into()),
+        Some(_) => {
+            let text = serde_json::from_slice::<String>(element.as_bytes());
+            text.map(Cow::Owned).map_err(malformed)
+        }
+    }
+}
+
+fn malformed(error: impl ToString) -> HttpError {
     HttpError::bad_request(format!(
         "ERR a command is a JSON array such as [\"GET\", \"key\"], and several commands are an \
          array of these: {:.200}",
@@ -115,4 +149,32 @@ fn write_string(bytes: &[u8], strings: Strings, out: &mut Vec<u8>) {
         Strings::Base64 => STANDARD.encode(bytes).into(),
     };
     serde_json::to_writer(out, &*text).expect("writing a string to memory cannot fail");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(json: &str) -> Option<Vec<&str>> {
+        let (mut elements, mut all) = (Elements::of(json.as_bytes()).ok()?, Vec::new());
+        while let Some(element) = elements.take().ok()? {
+            all.push(element);
+        }
+        Some(all)
+    }
+
+    #[test]
+    fn arrays_are_split_and_refused_as_by_a_parser_of_the_whole() {
+        let pieces = ["[", "]", ",", " ", "1", "\"a,\\\"\"", "{}", "true"];
+        for mut number in 0..pieces.len().pow(5) {
+            let mut json = "[".to_owned();
+            while number > 0 {
+                json += pieces[number % pieces.len()];
+                number /= pieces.len();
+            }
+            let whole = serde_json::from_slice::<Vec<&RawValue>>(json.as_bytes()).ok();
+            let whole = whole.map(|all| all.iter().map(|it| it.get()).collect());
+            assert_eq!(split(&json), whole, "{json}");
+        }
+    }
 }

@@ -16,8 +16,9 @@ use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 use super::batch::CommandBatch;
+use super::body::RequestBody;
 use super::peer::HttpPeer;
-use super::request::{HttpRequest, TOKEN_PARAMETER, decode, header, query, read_body};
+use super::request::{HttpRequest, TOKEN_PARAMETER, decode, header, query};
 use super::response::{
     self, BINARY, HttpError, HttpResult, JSON, check_method, check_reply, set_header,
 };
@@ -71,11 +72,11 @@ pub(super) async fn respond(
     let ttl = ttl_parameter(request)?;
     match *request.method() {
         Method::PUT => {
-            let value = read_body(peer, request).await?;
+            let body = RequestBody::read(peer, request).await?;
             if header(request, "content-type").is_some_and(is_json_type) {
-                check_json(&value)?;
+                check_json(&body.bytes)?;
             }
-            resource.put(&value, ttl.as_deref()).await
+            resource.put(&body.bytes, ttl.as_deref()).await
         }
         Method::DELETE => resource.delete().await,
         _ => resource.get(header(request, "accept").unwrap_or("")).await,

@@ -14,6 +14,7 @@
 
 mod auth;
 mod batch;
+mod body;
 mod bridge;
 mod cluster;
 mod console;
@@ -28,6 +29,7 @@ mod request;
 mod response;
 mod router;
 mod server;
+mod transport;
 mod upstash;
 
 pub(crate) use server::acceptor;

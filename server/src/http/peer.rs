@@ -1,6 +1,7 @@
 //! The state that an HTTP connection keeps between requests.
 
 use std::cell::Cell;
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,15 +10,27 @@ use std::time::Duration;
 use bailiwick_cluster::trace::Traceparent;
 use bailiwick_state_machine::acl::User;
 use bytes::Bytes;
+use hyper::StatusCode;
 
 use super::batch::CommandBatch;
+use super::body::BodyRoom;
 use super::bridge::Bridge;
 use super::request::{HttpRequest, header};
 use super::response::{HttpError, check_reply};
+use super::transport::Transport;
 use crate::connection::Ends;
 use crate::node::Node;
+use crate::node::clients::ClientFlag;
 use crate::status::StatusService;
 use crate::worker::Worker;
+
+/// Interval at which a command whose client has closed its side is checked for whether it waits.
+const BLOCKED_POLL: Duration = Duration::from_millis(2);
+
+const ABANDONED: HttpError = HttpError::fixed(
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "UNCERTAIN a command waited while the client had closed its side; others may have been executed",
+);
 
 /// The client at the other end of an HTTP connection.
 ///
@@ -26,6 +39,8 @@ use crate::worker::Worker;
 pub(super) struct HttpPeer {
     pub(super) worker: Rc<Worker>,
     pub(super) status: Arc<StatusService>,
+    pub(super) room: Arc<BodyRoom>,
+    pub(super) transport: Transport,
     pub(super) address: SocketAddr,
     pub(super) local_address: SocketAddr,
     /// Common name of the client's certificate.
@@ -39,13 +54,15 @@ pub(super) struct HttpPeer {
 impl HttpPeer {
     pub(super) fn new(
         worker: Rc<Worker>,
-        status: Arc<StatusService>,
-        address: SocketAddr,
-        local_address: SocketAddr,
+        (status, room): (Arc<StatusService>, Arc<BodyRoom>),
+        transport: Transport,
+        (address, local_address): (SocketAddr, SocketAddr),
     ) -> Self {
         Self {
             worker,
             status,
+            room,
+            transport,
             address,
             local_address,
             common_name: None,
@@ -73,15 +90,26 @@ impl HttpPeer {
         self.traceparent.set(Traceparent::parse(text.as_bytes()));
     }
 
-    /// Runs commands, and returns one reply in RESP2 for each. If the client disconnects, the
-    /// bridge is dropped with this future, which ends a command that waits for keys.
+    /// Runs commands, and returns one reply in RESP2 for each. If the client disconnects while a
+    /// command waits for keys, the bridge is dropped, which ends it.
     pub(super) async fn run(
         &self,
         user: &Arc<User>,
         batch: &CommandBatch,
     ) -> Result<Vec<Bytes>, HttpError> {
         let mut bridge = self.take_bridge(user)?;
-        let replies = bridge.exchange(batch, self.max_response_bytes()).await?;
+        let client = bridge.client().clone();
+        let is_abandoned = async {
+            poll_fn(|context| self.transport.poll_end(context)).await;
+            while !client.has(ClientFlag::Blocked) {
+                tokio::time::sleep(BLOCKED_POLL).await;
+            }
+        };
+        let replies = tokio::select! {
+            biased;
+            replies = bridge.exchange(batch, self.max_response_bytes()) => replies?,
+            () = is_abandoned, if batch.may_block() => return Err(ABANDONED),
+        };
         self.keep_bridge(bridge, batch);
         Ok(replies)
     }

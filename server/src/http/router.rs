@@ -16,10 +16,21 @@ const NOT_FOUND: HttpError = HttpError::fixed(
     "ERR there is no such path; keys are at /v1/keys/KEY",
 );
 
-/// Answers a request.
-pub(super) async fn respond(peer: &HttpPeer, mut request: HttpRequest) -> HttpResponse {
+const NO_ROOM: HttpError = HttpError::fixed(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "ERR max number of clients reached",
+);
+
+/// Answers a request. A probe gets nothing but health checks.
+pub(super) async fn respond(
+    peer: &HttpPeer,
+    mut request: HttpRequest,
+    is_probe: bool,
+) -> HttpResponse {
     let routed = match route_public(peer, &request) {
+        _ if is_probe && !matches!(request.uri().path(), "/healthz" | "/readyz") => Err(NO_ROOM),
         Some(routed) => routed,
+        None if is_probe => Err(NO_ROOM),
         None => route(peer, &mut request).await,
     };
     let mut response = routed.unwrap_or_else(HttpError::into_response);

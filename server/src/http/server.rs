@@ -11,15 +11,17 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use super::body::BodyRoom;
 use super::peer::HttpPeer;
 use super::router;
+use super::transport::Transport;
 use crate::node::Shutdown;
-use crate::open_files::Descriptor;
+use crate::open_files::{Descriptor, PROBES};
 use crate::status::StatusService;
 use crate::tls;
 use crate::worker::{Acceptor, Worker};
@@ -28,6 +30,8 @@ use crate::worker::{Acceptor, Worker};
 const HEAD_MAX_BYTES: usize = 64 * 1024;
 /// Maximum time for which the rest of a refused request is read.
 const LINGER: Duration = Duration::from_secs(2);
+/// Maximum time for which a connection beyond `max-clients` is waited for.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// First byte of a TLS handshake.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -36,60 +40,73 @@ const NO_ROOM: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r
 const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n\
     {\"error\":\"ERR this port uses TLS: connect with https://, or see http-tls\"}";
 
-/// A socket with or without TLS. It is boxed, so that hyper is compiled only once.
-trait Transport: AsyncRead + AsyncWrite + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Unpin> Transport for T {}
-
 /// Returns the function that serves the HTTP connections of one node.
 pub(crate) fn acceptor(status: Arc<StatusService>) -> Acceptor {
-    // Each connection holds a reference, which counts them.
-    let connections = Arc::new(());
+    // Each connection holds a reference to one of them, which counts it.
+    let (connections, probes) = (Arc::new(()), Arc::new(()));
+    let room = Arc::<BodyRoom>::default();
     Arc::new(move |worker, stream| {
         let settings = worker.node.settings.load();
         let has_room = Arc::strong_count(&connections) <= settings.max_clients;
-        let Some(descriptor) = Descriptor::reserve().filter(|_| has_room) else {
+        let descriptor = Descriptor::reserve().filter(|_| has_room);
+        let is_probe = descriptor.is_none();
+        if is_probe && Arc::strong_count(&probes) > PROBES {
             if !settings.http_uses_tls() {
                 // Best effort: the refused client may have disconnected.
                 let _ = SockRef::from(&stream).send(NO_ROOM);
             }
             return;
-        };
-        let held = (connections.clone(), descriptor);
-        let (worker, status) = (worker.clone(), status.clone());
+        }
+        let counter = if is_probe { &probes } else { &connections };
+        let held = (counter.clone(), descriptor);
+        let (worker, shared) = (worker.clone(), (status.clone(), room.clone()));
         tokio::task::spawn_local(async move {
             // The end is not logged: clients come and go.
-            let _ = run(worker, status, stream).await;
+            let _ = run(worker, shared, stream, is_probe).await;
             drop(held);
         });
     })
 }
 
+/// Serves a connection. One that `is_probe` is beyond `max-clients`, and gets one health check.
 async fn run(
     worker: Rc<Worker>,
-    status: Arc<StatusService>,
+    shared: (Arc<StatusService>, Arc<BodyRoom>),
     mut stream: TcpStream,
+    is_probe: bool,
 ) -> io::Result<()> {
-    let mut peer = HttpPeer::new(worker, status, stream.peer_addr()?, stream.local_addr()?);
+    let (settings, ends) = (
+        worker.node.settings.load_full(),
+        (stream.peer_addr()?, stream.local_addr()?),
+    );
+    let patience = match is_probe {
+        true => PROBE_TIMEOUT,
+        false => Duration::from_secs(settings.http.timeout_s.into()),
+    };
     // The kernel ends a connection whose client stops reading.
-    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(peer.timeout()));
-    if !peer.node().settings.load().http_uses_tls() {
-        return serve(peer, Box::new(stream)).await;
+    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(patience));
+    if !settings.http_uses_tls() {
+        let peer = HttpPeer::new(worker, shared, Transport::new(stream), ends);
+        return serve(peer, patience, is_probe).await;
     }
     let mut first = [0];
-    timeout(peer.timeout(), stream.peek(&mut first)).await??;
+    timeout(patience, stream.peek(&mut first)).await??;
     if first != [TLS_HANDSHAKE] {
         stream.write_all(USE_TLS).await?;
-        return close(Box::new(stream)).await;
+        return close(Transport::new(stream)).await;
     }
-    let config = peer.node().tls.current().ok_or(io::ErrorKind::NotFound)?;
-    let stream = timeout(peer.timeout(), TlsAcceptor::from(config).accept(stream)).await?;
-    let stream = stream.inspect_err(|error| tls::refusal::log(&peer.address.to_string(), error))?;
+    let config = worker.node.tls.current().ok_or(io::ErrorKind::NotFound)?;
+    let stream = timeout(patience, TlsAcceptor::from(config).accept(stream)).await?;
+    let stream = stream.inspect_err(|error| tls::refusal::log(&ends.0.to_string(), error))?;
     let chain = stream.get_ref().1.peer_certificates();
-    peer.common_name = chain.and_then(|chain| tls::common_name(chain.first()?));
-    serve(peer, Box::new(stream)).await
+    let common_name = chain.and_then(|chain| tls::common_name(chain.first()?));
+    let mut peer = HttpPeer::new(worker, shared, Transport::new(stream), ends);
+    peer.common_name = common_name;
+    serve(peer, patience, is_probe).await
 }
 
-async fn serve(peer: HttpPeer, mut transport: Box<dyn Transport>) -> io::Result<()> {
+async fn serve(peer: HttpPeer, patience: Duration, is_probe: bool) -> io::Result<()> {
+    let transport = peer.transport.clone();
     {
         let _awaited = peer.worker.delay_shutdown();
         let mut orders = peer.node().shutdown_orders();
@@ -97,13 +114,16 @@ async fn serve(peer: HttpPeer, mut transport: Box<dyn Transport>) -> io::Result<
             let _ = orders.wait_for(|order| *order != Shutdown::No).await;
         };
         let service = service_fn(|request| async {
-            Ok::<_, Infallible>(router::respond(&peer, request).await)
+            Ok::<_, Infallible>(router::respond(&peer, request, is_probe).await)
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
-            .header_read_timeout(peer.timeout())
+            .header_read_timeout(patience)
+            .keep_alive(!is_probe)
+            .half_close(true)
+            .max_header_size(HEAD_MAX_BYTES)
             .max_buf_size(HEAD_MAX_BYTES)
-            .serve_connection(TokioIo::new(&mut transport), service);
+            .serve_connection(TokioIo::new(transport.clone()), service);
         let mut connection = pin!(connection);
         tokio::select! {
             _ = connection.as_mut() => {}
@@ -119,7 +139,7 @@ async fn serve(peer: HttpPeer, mut transport: Box<dyn Transport>) -> io::Result<
 
 /// Discards what the client still sends. Closing a socket with unread bytes resets the connection,
 /// and the client would lose the response that says why it was refused.
-async fn close(mut transport: Box<dyn Transport>) -> io::Result<()> {
+async fn close(mut transport: Transport) -> io::Result<()> {
     let drained = async {
         transport.shutdown().await?;
         tokio::io::copy(&mut transport, &mut tokio::io::sink()).await

@@ -1,18 +1,19 @@
 //! Upstash's REST protocol: a command in the path or the body, pipelines and transactions.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_state_machine::acl::User;
 use bailiwick_state_machine::commands::{Flag, lookup};
-use hyper::StatusCode;
-use serde_json::value::RawValue;
+use hyper::{Method, StatusCode};
 
 use super::auth::Login;
-use super::batch::CommandBatch;
-use super::json::{self, Strings};
+use super::batch::{CommandBatch, Company, is_stream};
+use super::body::RequestBody;
+use super::json::{self, Elements, Strings};
 use super::peer::HttpPeer;
-use super::request::{HttpRequest, TOKEN_PARAMETER, decode, header, query, read_body};
+use super::request::{HttpRequest, TOKEN_PARAMETER, decode, header, query};
 use super::response::{
     self, BINARY, HttpError, HttpResponse, HttpResult, JSON, check_method, check_reply,
 };
@@ -42,17 +43,20 @@ pub(super) async fn command(
 ) -> HttpResult {
     check_method(request.method(), "GET, HEAD, POST, PUT")?;
     let format = ResponseFormat::of(request)?;
-    let body = read_body(peer, request).await?;
-    let words = match request.uri().path() {
-        "/" => json::parse_command(&body)?,
-        _ => from_url(request, body),
-    };
-    let args = words.get(0);
-    if args.get(0).is_some_and(events::is_stream) {
-        return events::respond(peer, &login.user, args).await;
-    }
     let mut batch = CommandBatch::default();
-    batch.try_push(args)?;
+    let (head, _body) = if request.uri().path() == "/" {
+        let mut body = RequestBody::read_commands(peer, request).await?;
+        let json = take(&mut body.bytes);
+        (batch.push_json(&json, Company::Alone).await?, body)
+    } else {
+        let mut body = RequestBody::read(peer, request).await?;
+        let words = from_url(request, take(&mut body.bytes));
+        (batch.push_words(&words, Company::Alone)?, body)
+    };
+    let args = head.get(0);
+    if is_stream(args.arg(0)) {
+        return events::respond(peer, &login.user, &batch).await;
+    }
     if origin::may_be_link(request) && !login.is_deliberate && !only_reads(args) {
         return Err(LINK);
     }
@@ -69,10 +73,9 @@ pub(super) async fn pipeline(
 ) -> HttpResult {
     check_method(request.method(), "POST, PUT")?;
     let format = ResponseFormat::of(request)?;
-    let body = read_body(peer, request).await?;
+    let mut body = RequestBody::read_commands(peer, request).await?;
     let mut batch = CommandBatch::default();
-    let commands = split_commands(&body)?.into_iter();
-    let added: Vec<_> = commands.map(|command| add(&mut batch, command)).collect();
+    let added = add_all(&mut batch, take(&mut body.bytes)).await?;
     let mut replies = peer.run(user, &batch).await?.into_iter();
     let mut all = Vec::new();
     for outcome in added {
@@ -92,11 +95,10 @@ pub(super) async fn transaction(
 ) -> HttpResult {
     check_method(request.method(), "POST, PUT")?;
     let format = ResponseFormat::of(request)?;
-    let body = read_body(peer, request).await?;
+    let mut body = RequestBody::read_commands(peer, request).await?;
     let mut batch = CommandBatch::default();
-    for command in split_commands(&body)? {
-        add(&mut batch, command)?;
-    }
+    let added = add_all(&mut batch, take(&mut body.bytes)).await?;
+    added.into_iter().collect::<Result<(), _>>()?;
     batch.push(&[b"EXEC"]);
     let executed = peer.run_after_multi(user, &batch).await?;
     match ReplyRef::split(&executed) {
@@ -107,21 +109,29 @@ pub(super) async fn transaction(
     }
 }
 
-fn split_commands(body: &[u8]) -> Result<Vec<&RawValue>, HttpError> {
-    let commands = json::parse_array(body)?;
-    if !(1..=COMMANDS_MAX).contains(&commands.len()) {
-        let text = format!("ERR a request has 1 to {COMMANDS_MAX} commands");
-        return Err(HttpError::bad_request(text));
+/// Adds the commands of a JSON array, and returns for each whether it was taken.
+async fn add_all(
+    batch: &mut CommandBatch,
+    json: Vec<u8>,
+) -> Result<Vec<Result<(), HttpError>>, HttpError> {
+    let wrong_count =
+        || HttpError::bad_request(format!("ERR a request has 1 to {COMMANDS_MAX} commands"));
+    let (mut commands, mut added) = (Elements::of(&json)?, Vec::new());
+    while let Some(command) = commands.take()? {
+        if added.len() == COMMANDS_MAX {
+            return Err(wrong_count());
+        }
+        let pushed = batch.push_json(command.as_bytes(), Company::Others).await;
+        added.push(pushed.map(drop));
     }
-    Ok(commands)
-}
-
-fn add(batch: &mut CommandBatch, command: &RawValue) -> Result<(), HttpError> {
-    batch.try_push(json::parse_command(command.get().as_bytes())?.get(0))
+    match added.is_empty() {
+        true => Err(wrong_count()),
+        false => Ok(added),
+    }
 }
 
 /// Returns the command that consists of the path, the body and the query, in this order.
-fn from_url(request: &HttpRequest, body: Vec<u8>) -> RequestBuf {
+fn from_url(request: &HttpRequest, body: Vec<u8>) -> Vec<Vec<u8>> {
     let mut words: Vec<_> = request
         .uri()
         .path()
@@ -129,18 +139,38 @@ fn from_url(request: &HttpRequest, body: Vec<u8>) -> RequestBuf {
         .skip(1)
         .map(decode)
         .collect();
-    // Libraries send a meaningless body when they subscribe.
-    let is_stream = words.first().is_some_and(|name| events::is_stream(name));
-    if !body.is_empty() && !is_stream {
-        words.push(body);
-    }
+    let in_path = words.len();
     for (name, value) in query(request) {
         if name != TOKEN_PARAMETER {
             words.push(name);
             words.extend(value.filter(|value| !value.is_empty()));
         }
     }
-    RequestBuf::of(words.iter().map(Vec::as_slice))
+    let has_body = match body.is_empty() {
+        true => is_upload(request) && lacks_value(&words, in_path),
+        false => true,
+    };
+    // Libraries send a meaningless body when they subscribe.
+    if has_body && words.first().is_some_and(|name| !is_stream(name)) {
+        words.insert(in_path, body);
+    }
+    words
+}
+
+fn is_upload(request: &HttpRequest) -> bool {
+    matches!(*request.method(), Method::POST | Method::PUT)
+}
+
+/// Whether an empty body is an argument. Clients also send one when they mean none, so it counts
+/// if the path has a key and lacks exactly one word, as in `/set/key?EX=60`.
+fn lacks_value(words: &[Vec<u8>], in_path: usize) -> bool {
+    let (path, query) = words.split_at(in_path);
+    let fits = |parts: &[&[Vec<u8>]]| {
+        let words = parts.iter().copied().flatten().map(Vec::as_slice);
+        lookup(RequestBuf::of(words).get(0)).is_ok()
+    };
+    let empty = &[Vec::new()];
+    in_path >= 2 && !fits(&[path]) && fits(&[path, empty]) && fits(&[path, empty, query])
 }
 
 /// Whether a command changes nothing. Even a read-only script can publish, or keep a group busy.

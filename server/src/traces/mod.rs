@@ -1,16 +1,17 @@
 //! The exporter: a thread that sends the node's spans to a collector, as OTLP over HTTP.
 //!
-//! Spans are recorded by connections and groups, see [`bailiwick_cluster::trace`]. Those that the
-//! collector does not take are dropped and counted, so a collector that is down or slow costs
-//! neither memory nor the time of clients. Only the beginning and the end of an outage are logged.
+//! Spans are recorded by connections and groups, see [`bailiwick_cluster::trace`]. A batch that the
+//! collector cannot take at the moment is sent again for some seconds. Then it is dropped and
+//! counted, so a collector that is down or slow costs neither memory nor the time of clients.
+//! Only the beginning and the end of an outage are logged.
 //!
-//! Not here: TLS, compression, authentication and retries. A collector next to the node has them.
+//! Not here: TLS, compression and authentication. A collector next to the node has them.
 
 mod otlp;
 mod post;
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::threads;
@@ -19,9 +20,17 @@ use bailiwick_cluster::trace::Tracer;
 use crate::clock;
 use crate::config::TraceEndpoint;
 use crate::node::Node;
+use post::PostError;
 
 /// Maximum time that a span waits for others to be sent with.
 const EXPORT_EVERY: Duration = Duration::from_millis(500);
+
+/// First pause before a batch is sent again; each further one is twice as long.
+const FIRST_PAUSE: Duration = Duration::from_millis(250);
+/// Time after which a batch is given up.
+const RETRY_FOR: Duration = Duration::from_secs(30);
+/// Interval at which a pause checks whether the node is ending.
+const END_POLL: Duration = Duration::from_millis(50);
 
 /// Starts the exporter, if the node has a `trace-endpoint`. It ends when the tracer is switched
 /// off, after it has sent what is left.
@@ -63,7 +72,7 @@ fn export(tracer: &Tracer, endpoint: &TraceEndpoint, resource: &[(&str, String)]
             continue;
         }
         let booted_ns = (clock::now_ns() as u64).saturating_sub(boot_ns());
-        let posted = post::post(endpoint, &otlp::encode(resource, &spans, booted_ns));
+        let posted = deliver(tracer, endpoint, &otlp::encode(resource, &spans, booted_ns));
         match &posted {
             Ok(()) if is_failing => tracing::info!(%endpoint, "spans are delivered again"),
             Err(error) if !is_failing => tracing::warn!(
@@ -80,5 +89,23 @@ fn export(tracer: &Tracer, endpoint: &TraceEndpoint, resource: &[(&str, String)]
             &tracer.exported
         };
         counter.fetch_add(spans.len() as u64, Ordering::Relaxed);
+    }
+}
+
+/// Posts a batch until it is taken or refused for good, time is up, or the node ends.
+fn deliver(tracer: &Tracer, endpoint: &TraceEndpoint, body: &[u8]) -> std::io::Result<()> {
+    let (deadline, mut pause) = (Instant::now() + RETRY_FOR, FIRST_PAUSE);
+    loop {
+        let Err(PostError { error, retry_after }) = post::post(endpoint, body) else {
+            return Ok(());
+        };
+        let due = retry_after.map(|asked| Instant::now() + pause.max(asked.min(RETRY_FOR)));
+        let Some(due) = due.filter(|due| *due < deadline && tracer.is_on()) else {
+            return Err(error);
+        };
+        while Instant::now() < due && tracer.is_on() {
+            std::thread::sleep(END_POLL);
+        }
+        pause *= 2;
     }
 }

@@ -1,4 +1,4 @@
-//! One request to the collector. It has a connection of its own, and only the status of the
+//! One request to the collector. It has a connection of its own, and only the head of the
 //! response matters, so no HTTP client is needed.
 
 use std::io::{self, Read, Write};
@@ -12,8 +12,47 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of bytes of the response that are read at most.
 const MAX_RESPONSE_BYTES: usize = 4096;
 
+/// Reason why spans were not delivered.
+pub(super) struct PostError {
+    pub(super) error: io::Error,
+    /// The shortest pause before the next attempt; `None` if there should be none.
+    pub(super) retry_after: Option<Duration>,
+}
+
 /// Posts encoded spans. A status other than success is an error.
-pub(super) fn post(endpoint: &TraceEndpoint, body: &[u8]) -> io::Result<()> {
+pub(super) fn post(endpoint: &TraceEndpoint, body: &[u8]) -> Result<(), PostError> {
+    let head = exchange(endpoint, body).map_err(|error| PostError {
+        // A collector that is only slow may have taken the spans.
+        retry_after: (error.kind() != io::ErrorKind::TimedOut).then_some(Duration::ZERO),
+        error,
+    })?;
+    let status = head.strip_prefix("HTTP/1.");
+    let error = match status.and_then(|rest| rest.get(2..5)?.parse::<u16>().ok()) {
+        Some(200..300) => return Ok(()),
+        // These are the ones that OTLP calls retryable.
+        Some(status @ (429 | 502..=504)) => {
+            return Err(PostError {
+                error: io::Error::other(format!("the status is {status}")),
+                retry_after: Some(retry_after(&head).unwrap_or_default()),
+            });
+        }
+        Some(status) => format!("the status is {status}"),
+        None => "the response is not HTTP/1; is this the port for gRPC?".to_owned(),
+    };
+    Err(PostError {
+        error: io::Error::other(error),
+        retry_after: None,
+    })
+}
+
+fn retry_after(head: &str) -> Option<Duration> {
+    let mut headers = head.lines().filter_map(|line| line.split_once(':'));
+    let (_, seconds) = headers.find(|(name, _)| name.eq_ignore_ascii_case("retry-after"))?;
+    seconds.trim().parse().ok().map(Duration::from_secs)
+}
+
+/// Sends the request, and returns the beginning of the response.
+fn exchange(endpoint: &TraceEndpoint, body: &[u8]) -> io::Result<String> {
     let mut stream = connect(endpoint)?;
     stream.set_nodelay(true)?;
     let deadline = Instant::now() + TIMEOUT;
@@ -30,10 +69,7 @@ pub(super) fn post(endpoint: &TraceEndpoint, body: &[u8]) -> io::Result<()> {
             rest = &rest[stream.write(rest).map_err(name_timeout)?..];
         }
     }
-    match read_status(&mut stream, deadline)? {
-        200..300 => Ok(()),
-        status => Err(io::Error::other(format!("the status is {status}"))),
-    }
+    read_head(&mut stream, deadline)
 }
 
 fn connect(endpoint: &TraceEndpoint) -> io::Result<TcpStream> {
@@ -44,20 +80,21 @@ fn connect(endpoint: &TraceEndpoint) -> io::Result<TcpStream> {
     connected
 }
 
-fn read_status(stream: &mut TcpStream, deadline: Instant) -> io::Result<u16> {
+fn read_head(stream: &mut TcpStream, deadline: Instant) -> io::Result<String> {
     let (mut response, mut filled) = ([0; MAX_RESPONSE_BYTES], 0);
-    while !response[..filled].contains(&b'\n') {
+    let is_enough = |bytes: &[u8]| {
+        let is_other = !bytes.starts_with(&b"HTTP/"[..bytes.len().min(5)]);
+        is_other || bytes.windows(3).any(|end| end == b"\n\r\n")
+    };
+    while !is_enough(&response[..filled]) {
         stream.set_read_timeout(Some(time_left(deadline)?))?;
         match stream.read(&mut response[filled..]).map_err(name_timeout)? {
+            0 if filled == 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             0 => break,
             count => filled += count,
         }
     }
-    let text = String::from_utf8_lossy(&response[..filled]);
-    let status = text
-        .strip_prefix("HTTP/1.")
-        .and_then(|rest| rest.get(2..5)?.parse().ok());
-    status.ok_or_else(|| io::Error::other("the response is not HTTP/1; is this the port for gRPC?"))
+    Ok(String::from_utf8_lossy(&response[..filled]).into_owned())
 }
 
 fn time_left(deadline: Instant) -> io::Result<Duration> {

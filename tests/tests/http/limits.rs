@@ -67,9 +67,9 @@ fn connections_are_limited_by_max_clients() {
         http.call("GET /healthz", &[], "").assert(200, "ok");
         http
     });
-    Http::connect(address)
-        .read()
-        .assert(503, "clients reached\"}");
+    let ask = |line| Http::connect(address).call(line, &[], "");
+    ask("GET /ping").assert(503, "clients reached\"}");
+    ask("GET /healthz").assert(200, "ok");
     drop(held);
     wait_until("there is room again", || {
         let mut client = Http::connect(address).0;
@@ -96,4 +96,93 @@ fn a_shutdown_answers_requests_and_ends_streams() {
     assert!(waiting.read().text().starts_with("{\"error\""));
     listening.read_until("\r\n0\r\n\r\n");
     assert_eq!(server.wait_for_end().unwrap(), 0);
+}
+
+#[test]
+fn the_head_of_a_request_may_have_exactly_64_kib() {
+    let (_server, address) = start(&[]);
+    for (bytes, status) in [(65_536, 200), (65_537, 431), (100_000, 431)] {
+        let (start, end) = ("GET /ping HTTP/1.1\r\nLong: ", "\r\n\r\n");
+        let head = [start, &"x".repeat(bytes - start.len() - end.len()), end].concat();
+        let mut http = Http::connect(address);
+        http.0.send(head.as_bytes()).unwrap();
+        http.read().assert(status, "");
+    }
+}
+
+#[test]
+fn a_body_of_many_commands_is_refused_without_a_list_of_them() {
+    let (server, address) = start(&[]);
+    let peak_kb = || {
+        let pid = server.lines().info("server", "process_id");
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+        let number = line.unwrap().trim_end_matches("kB").trim();
+        number.parse::<u64>().unwrap()
+    };
+    let (before_kb, body) = (peak_kb(), format!("[{}1]", "1,".repeat(7_000_000)));
+    let response = Http::connect(address).call("POST /pipeline", &[], body);
+    response.assert(400, "1 to 100000 commands");
+    assert!(peak_kb() - before_kb < 90_000, "{}", peak_kb());
+}
+
+#[test]
+fn large_bodies_wait_for_room_and_small_ones_do_not() {
+    let (_server, address) = start(&["--http-max-request", "1mb"]);
+    let announce = || {
+        let mut http = Http::connect(address);
+        let head = "PUT /v1/keys/k HTTP/1.1\r\nContent-Length: 1048576\r\nExpect: 100-continue";
+        http.0.send(format!("{head}\r\n\r\n").as_bytes()).unwrap();
+        http
+    };
+    let mut admitted = [(); 4].map(|()| announce());
+    admitted.iter_mut().for_each(|it| it.read().assert(100, ""));
+    let mut small = Http::connect(address);
+    small
+        .call("POST /config/set/http-timeout/1", &[], "")
+        .assert(200, "OK");
+    announce().read().assert(503, "TRYAGAIN");
+    Http::connect(address)
+        .call("POST /config/set/http-timeout/75", &[], "")
+        .assert(200, "OK");
+    let mut next = announce();
+    admitted[0].0.send(&vec![0; 1 << 20]).unwrap();
+    admitted[0].read().assert(204, "");
+    next.read().assert(100, "");
+}
+
+#[test]
+fn a_body_is_stored_as_it_is_meant_or_refused() {
+    let (server, address) = start(&[]);
+    let call = |line, headers: &[&str], body| Http::connect(address).call(line, headers, body);
+    for line in ["PUT /v1/keys/k", "POST /set/k"] {
+        call(line, &["Content-Range: bytes 0-0/9"], "x").assert(400, "Content-Range");
+        call(line, &["Content-Encoding: gzip"], "x").assert(415, "decompressed");
+    }
+    assert_eq!(server.lines().call("EXISTS k"), ":0");
+    call("POST /set/k?NX", &[], "").assert(200, "OK");
+    call("POST /get/k", &[], "").assert(200, r#""result":"""#);
+    call("POST /set/k/v?EX=60", &[], "").assert(200, "OK");
+    call("POST /get?k", &[], "").assert(200, r#""result":"v""#);
+    call("POST /incrby/n?5", &[], "").assert(200, "5");
+}
+
+#[test]
+fn a_client_that_closes_its_side_gets_a_response_but_no_element_later() {
+    use std::io::{Read as _, Write as _};
+    let (server, address) = start(&[]);
+    let ask = |path: &str| {
+        let mut socket = std::net::TcpStream::connect(address).unwrap();
+        write!(socket, "POST {path} HTTP/1.1\r\n\r\n").unwrap();
+        socket.shutdown(std::net::Shutdown::Write).unwrap();
+        let mut response = String::new();
+        socket.read_to_string(&mut response).unwrap();
+        response
+    };
+    assert!(ask("/rpush/queue/a").ends_with(r#"{"result":1}"#));
+    assert!(ask("/info").contains("redis_version"));
+    assert!(ask("/blpop/empty/0").contains("closed its side"));
+    assert!(ask("/subscribe/news").contains("news,1"));
+    let blocked = || server.lines().info("clients", "blocked_clients");
+    wait_until("nobody waits", || blocked() == "0").unwrap();
 }
