@@ -30,7 +30,7 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         threads = settings.worker_threads(),
         "Bailiwick starts"
     );
-    settings.directives.log_ignored();
+    settings.log_ignored();
     if let Some(address) = node.http_addresses().first() {
         let scheme = if settings.http_uses_tls() {
             "https"

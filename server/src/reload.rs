@@ -5,16 +5,11 @@
 //! not keep the others from being read. In the configuration file, only changes since it was last
 //! read count, so a nightly SIGHUP does not undo what `CONFIG SET` has changed.
 
-use std::error::Error;
 use std::path::Path;
-
-use bailiwick_cluster::cluster_file::Cluster;
-use bailiwick_cluster::group::Host;
 
 use crate::acl::UserChange;
 use crate::config::Settings;
 use crate::node::{Node, thresholds};
-use crate::tls::peers;
 
 /// Reads all files again, and logs the results.
 pub(crate) fn reload(node: &Node) {
@@ -53,6 +48,7 @@ fn reload_settings(node: &Node) -> bool {
     match node.settings.reload(check) {
         Ok(reloaded) => {
             node.apply_settings();
+            node.settings.load().log_ignored_among(&reloaded.changed);
             thresholds::propose(node, &reloaded.changed);
             if reloaded.changed.contains(&"requirepass") {
                 share_password(node);
@@ -114,11 +110,11 @@ fn reload_certificate(node: &Node) -> bool {
 
 /// Reads `[peer-tls]` and its files again; false if there neither was nor is such a table.
 fn reload_peer_tls(node: &Node) -> bool {
-    let (file, Some(host)) = (node.settings.cluster_file(), node.core.host()) else {
+    let Some(host) = node.core.host() else {
         return false;
     };
     let had_certificates = host.links().has_certificates();
-    match replace_peer_certificates(host, file, &node.settings.load()) {
+    match node.replace_peer_certificates(host) {
         Ok(()) if host.links().has_certificates() => {
             tracing::info!("SIGHUP received; [peer-tls] and its files were read again");
         }
@@ -132,29 +128,6 @@ fn reload_peer_tls(node: &Node) -> bool {
         }
     }
     true
-}
-
-fn replace_peer_certificates(
-    host: &Host,
-    file: Option<&Path>,
-    settings: &Settings,
-) -> Result<(), Box<dyn Error>> {
-    let (present, node) = (host.cluster(), host.me().node);
-    let own = present
-        .node(node)
-        .ok_or("this node is not in its cluster")?;
-    let cluster = match file {
-        Some(file) => Cluster::load(file)?,
-        None => peers::cluster_of_flags(settings, &present.name, present.root(), own)?,
-    };
-    let certificates = peers::certificates(&cluster, node)?;
-    if let Some(certificates) = &certificates {
-        peers::check_encryption(settings, &cluster, true)?;
-        // A wrong certificate would go unnoticed until a link breaks, and then keep it down.
-        certificates.check_own(node)?;
-    }
-    host.links().set_certificates(certificates);
-    Ok(())
 }
 
 /// Reads the ACL file again; false if there is none.

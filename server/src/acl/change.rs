@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_state_machine::acl::{DEFAULT_USER, Rules, RulesError};
+use bailiwick_state_machine::acl::{DEFAULT_USER, DefaultChannels, Rules, RulesError};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::definitions::{self, Definitions};
@@ -10,8 +10,9 @@ use super::definitions::{self, Definitions};
 /// An order that changes users.
 #[derive(Clone, Debug)]
 pub enum UserChange {
-    /// `ACL SETUSER`: a name, and rules to add to those that the user has.
-    Set(String, Vec<Vec<u8>>),
+    /// `ACL SETUSER`: a name, rules to add to those that the user has, and the channels of what is
+    /// new.
+    Set(String, Vec<Vec<u8>>, DefaultChannels),
     /// `ACL DELUSER`.
     Remove(Vec<String>),
     /// `ACL LOAD`: these users and no others. The default user stays if it is not among them.
@@ -26,7 +27,8 @@ impl UserChange {
             b"" => b"nopass".to_vec(),
             password => [b">", password].concat(),
         };
-        Self::Set(DEFAULT_USER.to_owned(), vec![b"resetpass".to_vec(), rule])
+        let rules = vec![b"resetpass".to_vec(), rule];
+        Self::Set(DEFAULT_USER.to_owned(), rules, DefaultChannels::None)
     }
 
     /// Applies the change to a cluster's users, and returns the number that `ACL DELUSER` removed.
@@ -37,7 +39,9 @@ impl UserChange {
         own_default: &Rules,
     ) -> Result<usize, CommandError> {
         match self {
-            Self::Set(name, rules) => {
+            Self::Set(name, rules, channels) => {
+                let is_new = name != DEFAULT_USER && !users.contains_key(name);
+                let rules = channels.complete(rules, is_new);
                 let before = match users.get(name) {
                     // Rules of a later version give no rights here, and can be replaced.
                     Some(text) => definitions::parse(text).unwrap_or_default(),
@@ -111,7 +115,8 @@ mod tests {
     fn set(name: &str, rules: &[&str]) -> Result<Rules, CommandError> {
         let rules = rules.iter().map(|rule| rule.as_bytes().to_vec());
         let (mut users, own) = (Definitions::new(), definitions::parse("on >own").unwrap());
-        UserChange::Set(name.to_owned(), rules.collect()).apply_to(&mut users, &own)?;
+        UserChange::Set(name.to_owned(), rules.collect(), DefaultChannels::None)
+            .apply_to(&mut users, &own)?;
         let sent = definitions::decode(&definitions::encode(&users)).unwrap();
         Ok(definitions::parse(&sent[name]).unwrap())
     }

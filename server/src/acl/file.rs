@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use bailiwick_cluster::text_file::{self, NotText};
-use bailiwick_state_machine::acl::{Rules, RulesError};
+use bailiwick_state_machine::acl::{DefaultChannels, Rules, RulesError};
 
 use super::{Definitions, Users};
 use crate::config;
@@ -64,7 +64,10 @@ pub enum AclFileError {
 ///
 /// # Errors
 /// The file cannot be used.
-pub fn read(path: &Path) -> Result<BTreeMap<String, Rules>, AclFileError> {
+pub fn read(
+    path: &Path,
+    channels: DefaultChannels,
+) -> Result<BTreeMap<String, Rules>, AclFileError> {
     let shown = path.display().to_string();
     let bytes = fs::read(path).map_err(|source| AclFileError::Io {
         path: shown.clone(),
@@ -88,7 +91,8 @@ pub fn read(path: &Path) -> Result<BTreeMap<String, Rules>, AclFileError> {
                         ..source
                     })
                 })?;
-                let rules = Rules::default().changed(words);
+                let rules = channels.complete(&words.collect::<Vec<_>>(), true);
+                let rules = Rules::default().changed(rules.iter());
                 let rules = rules.map_err(|source| AclFileError::Rules {
                     path: shown.clone(),
                     line: number,

@@ -121,8 +121,9 @@ impl Users {
     /// A rule is invalid; nothing has changed.
     pub fn apply(&self, change: &UserChange) -> Result<usize, CommandError> {
         match change {
-            UserChange::Set(name, rules) => self.edit(|users| {
+            UserChange::Set(name, rules, channels) => self.edit(|users| {
                 let before = users.by_name.get(name).map(|user| user.rules());
+                let rules = channels.complete(rules, before.is_none());
                 let after = before.unwrap_or_default().changed(rules.iter());
                 users.set(name, after.map_err(change::invalid)?);
                 Ok(0)

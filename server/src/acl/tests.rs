@@ -13,11 +13,15 @@ impl Users {
         rules: impl Iterator<Item = impl AsRef<[u8]>>,
     ) -> Result<usize, CommandError> {
         let rules = rules.map(|rule| rule.as_ref().to_vec());
-        self.apply(&UserChange::Set(name.to_owned(), rules.collect()))
+        self.apply(&UserChange::Set(
+            name.to_owned(),
+            rules.collect(),
+            Default::default(),
+        ))
     }
 
     fn load(&self, path: &Path) -> Result<(), AclFileError> {
-        read_file(path).map(|file| self.replace(&file))
+        read_file(path, Default::default()).map(|file| self.replace(&file))
     }
 }
 

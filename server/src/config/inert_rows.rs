@@ -110,9 +110,6 @@ pub(super) static ROWS: &[Parameter] = rows! {
     "Eviction is a part of the log and takes what time it needs" {
         inert "maxmemory-eviction-tenacity": range(0, 100), "10";
     }
-    "New users have no channels until a rule gives them some" {
-        inert "acl-pubsub-default": Kind::Choice(&["allchannels", "resetchannels"]), "resetchannels";
-    }
     "How the process runs is the business of whoever starts it" {
         at_start "always-show-logo": SWITCH, "no";
         at_start "set-proc-title": SWITCH, "yes";

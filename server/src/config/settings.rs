@@ -11,6 +11,8 @@ use std::path::PathBuf;
 use bailiwick_cluster::group::RingSettings;
 pub use bailiwick_replication::link::PeerEncryption;
 
+use bailiwick_state_machine::acl::DefaultChannels;
+
 use super::encodings::Encodings;
 use super::follow::FollowSettings;
 use super::http::HttpSettings;
@@ -58,6 +60,8 @@ pub struct Settings {
     /// Clients that may use `DEBUG`.
     pub enable_debug_command: DebugAccess,
 
+    /// The channels of users whose rules name none.
+    pub default_channels: DefaultChannels,
     /// What init systems expect of the process.
     pub process: ProcessSettings,
     /// What a `redis.conf` says beyond the parameters.
@@ -225,6 +229,7 @@ impl Settings {
             protected_mode: true,
             requirepass: Vec::new(),
             aclfile: String::new(),
+            default_channels: DefaultChannels::None,
             process: ProcessSettings::default(),
             directives: Directives::default(),
             sentinel: SentinelSettings::default(),

@@ -244,6 +244,7 @@ impl Store {
         }
         let rows: Vec<_> = changes.into_iter().map(|(row, _, _)| row).collect();
         last(&settings, &rows).map_err(|(name, reason)| failed(name, &reason))?;
+        settings.log_ignored_among(&rows.iter().map(|row| row.name).collect::<Vec<_>>());
         self.current.store(Arc::new(settings));
         self.version.fetch_add(1, Ordering::Release);
         Ok(rows)

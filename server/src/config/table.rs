@@ -1,5 +1,7 @@
 //! The parameters that have an effect.
 
+use bailiwick_state_machine::acl::DefaultChannels;
+
 use super::compound::{
     BIND, BUFFER_LIMITS, DIRECTORY, EVENT_CLASSES, FILE_NAME, PERCENTILES, PERMISSIONS,
     SAVE_POINTS, event_classes, file_name, permissions, save_points,
@@ -158,6 +160,14 @@ pub(super) static WORKING: &[Parameter] = &[
         changes: Changes::AtStart,
         summary: "File of users and what they may do, as Redis has it; empty for none. ACL SAVE \
                   writes it",
+    }),
+    field!(default_channels {
+        name: "acl-pubsub-default",
+        section: Section::Security,
+        kind: DefaultChannels::WORDS.kind(),
+        default: "resetchannels",
+        summary: "Channels of a user or selector that is created through this node without any: all \
+                  or none",
     }),
     field!(protected_mode {
         name: "protected-mode",

@@ -1,6 +1,7 @@
 //! Settings whose value is one word out of a few.
 
 use bailiwick_cluster::group::DirectoryMode;
+use bailiwick_state_machine::acl::DefaultChannels;
 
 use super::settings::{DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption};
 use super::value::{Invalid, Kind, Value, choose};
@@ -42,6 +43,13 @@ impl<T: Word> Value for T {
     fn show(&self) -> String {
         T::WORDS.word(*self)
     }
+}
+
+impl Word for DefaultChannels {
+    const WORDS: Words<Self> = Words {
+        words: &["allchannels", "resetchannels"],
+        values: &[Self::All, Self::None],
+    };
 }
 
 impl Word for Fsync {

@@ -1,14 +1,16 @@
 //! What changes in a node that enters a cluster while it runs.
 
+use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_file::Address;
+use bailiwick_cluster::cluster_file::{Address, Cluster};
 use bailiwick_cluster::group::Host;
 use bailiwick_cluster::joining::JoinError;
 
 use super::{Addresses, Node};
 use crate::acl::{self, ClusterUsers, UserChange};
+use crate::tls::peers;
 
 /// Takes a node into a cluster, which needs what has started the node. The calls block.
 pub trait ClusterEntrance: Send + Sync {
@@ -44,11 +46,34 @@ impl Node {
         Some(cluster.node(id)?.peer.clone())
     }
 
+    /// Reads the certificates of the links again, from the cluster's file or else the settings.
+    ///
+    /// # Errors
+    /// They cannot be used; the links keep those that they have.
+    pub fn replace_peer_certificates(&self, host: &Host) -> Result<(), Box<dyn Error>> {
+        let (present, node, settings) = (host.cluster(), host.me().node, self.settings.load());
+        let own = present
+            .node(node)
+            .ok_or("this node is not in its cluster")?;
+        let cluster = match self.settings.cluster_file() {
+            Some(file) => Cluster::load(file)?,
+            None => peers::cluster_of_flags(&settings, &present.name, present.root(), own)?,
+        };
+        let certificates = peers::certificates(&cluster, node)?;
+        if let Some(certificates) = &certificates {
+            peers::check_encryption(&settings, &cluster, true)?;
+            // A wrong certificate would go unnoticed until a link breaks, and then keep it down.
+            certificates.check_own(node)?;
+        }
+        host.links().set_certificates(certificates);
+        Ok(())
+    }
+
     /// Adds what a node has from its start if it is started in a cluster.
     pub fn take_place(&self, host: &Host) {
         let (cluster, id, settings) = (host.cluster(), host.me().node, self.settings.load());
         let users = ClusterUsers::new(self.users.clone(), self.core.clone(), host.data().path());
-        let file = acl::read_file(Path::new(&settings.aclfile));
+        let file = acl::read_file(Path::new(&settings.aclfile), settings.default_channels);
         users.take_over(file.as_ref().unwrap_or(&settings.directives.users));
         assert!(
             self.cluster_users.set(Arc::new(users)).is_ok(),

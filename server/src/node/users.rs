@@ -57,7 +57,8 @@ impl Node {
     /// # Errors
     /// The file cannot be used; nothing has changed.
     pub fn read_acl_file(&self, path: &Path) -> Result<(), AclFileError> {
-        self.take_users(&acl::read_file(path)?);
+        let channels = self.settings.load().default_channels;
+        self.take_users(&acl::read_file(path, channels)?);
         Ok(())
     }
 

@@ -253,3 +253,25 @@ fn without_an_aclfile_the_users_are_saved_in_the_data_directory() {
     let saved = fs::read_to_string(format!("{directory}/saved-users.acl")).unwrap();
     assert!(saved.contains("user app on "), "{saved}");
 }
+
+#[test]
+fn all_nodes_read_a_user_alike_whatever_their_default_channels() {
+    let cluster = start(Options::direct(4));
+    order(&cluster, 1, "CONFIG SET acl-pubsub-default allchannels");
+    order(&cluster, 1, "ACL SETUSER wide on nopass +@all");
+    order(&cluster, 2, "ACL SETUSER narrow on nopass +@all");
+    order(&cluster, 1, "ACL SETUSER narrow ~*");
+    for node in cluster.nodes() {
+        wait_until("the users have arrived", || {
+            answers(&cluster, node, "ACL DRYRUN wide PUBLISH a b", "OK")
+                && answers(&cluster, node, "ACL DRYRUN narrow GET a", "OK")
+        })
+        .unwrap();
+        assert!(!answers(
+            &cluster,
+            node,
+            "ACL DRYRUN narrow PUBLISH a b",
+            "OK"
+        ));
+    }
+}

@@ -157,3 +157,27 @@ fn a_daemon_listens_when_its_command_returns_and_a_second_one_fails() {
             .contains("stopped")
     );
 }
+
+#[test]
+fn new_users_get_the_default_channels_and_keep_theirs_over_a_rewrite() {
+    let holder = configured("user old on nopass +@all\nacl-pubsub-default allchannels");
+    let mut server = start(&holder, "redis.conf");
+    let mut client = server.connect().unwrap();
+    for (line, reply) in [
+        ("ACL DRYRUN old PUBLISH jobs x", "OK"),
+        ("ACL SETUSER new on nopass +@all", "OK"),
+        ("ACL DRYRUN new PUBLISH jobs x", "OK"),
+        ("CONFIG SET acl-pubsub-default resetchannels", "OK"),
+        ("ACL SETUSER last on nopass +@all", "OK"),
+        ("ACL DRYRUN last PUBLISH jobs x", "no permissions"),
+        ("CONFIG REWRITE", "OK"),
+        ("CONFIG SET min-replicas-to-write 1", "OK"),
+    ] {
+        check(&mut client, line, reply);
+    }
+    let warning = "without effect directives=\"min-replicas-to-write\"";
+    wait_until("a warning", || server.output().contains(warning)).unwrap();
+    let users = server.lines().call("ACL LIST");
+    server.kill().unwrap();
+    assert_eq!(start(&holder, "redis.conf").lines().call("ACL LIST"), users);
+}

@@ -27,7 +27,8 @@ pub(super) use reader::DirectiveReader;
 pub use renames::{Renamed, Renames};
 pub(super) use rewrite::rewrite;
 
-use super::{ConfigError, Settings, find};
+use super::parameter::all;
+use super::{ConfigError, Section, Settings, find};
 
 /// Defaults of redis-server that differ from ours, and on which its files rely.
 const DEFAULTS: &[(&str, &str)] = &[
@@ -108,23 +109,50 @@ pub(super) fn check(settings: &Settings) -> Result<(), ConfigError> {
     Err(ConfigError::Usage(fault.to_owned()))
 }
 
-impl Directives {
-    /// Logs the directives without effect: a line for each reason.
+impl Settings {
+    /// Logs what was given at the start and has no effect, whichever way it came.
     pub fn log_ignored(&self) {
-        let mut by_reason: BTreeMap<Ignored, Vec<&str>> = BTreeMap::new();
-        for (name, ignored) in &self.ignored {
-            by_reason.entry(*ignored).or_default().push(name);
-        }
-        for (ignored, names) in by_reason {
-            let (directives, reason) = (names.join(" "), ignored.reason);
-            if ignored.is_deliberate {
-                tracing::warn!(directives, reason, "accepted without effect");
-            } else {
-                tracing::info!(directives, reason, "accepted without effect");
-            }
-        }
+        let mut ignored = self.without_effect(|_| true);
+        ignored.extend(&self.directives.ignored);
+        log(&ignored);
     }
 
+    /// Logs those of the parameters that have just been set that have no effect.
+    pub fn log_ignored_among(&self, names: &[&str]) {
+        log(&self.without_effect(|name| names.contains(&name)));
+    }
+
+    /// Returns the inert parameters that do not have their defaults.
+    fn without_effect(&self, is_meant: impl Fn(&str) -> bool) -> BTreeMap<&'static str, Ignored> {
+        let inert = all().filter(|row| row.section == Section::Inert && is_meant(row.name));
+        let deliberate = |reason| Ignored {
+            reason,
+            is_deliberate: true,
+        };
+        inert
+            .filter(|row| row.value(self) != row.default)
+            .map(|row| (row.name, deliberate(row.summary)))
+            .collect()
+    }
+}
+
+/// Logs a line for each reason.
+fn log(ignored: &BTreeMap<&'static str, Ignored>) {
+    let mut by_reason: BTreeMap<Ignored, Vec<&str>> = BTreeMap::new();
+    for (name, ignored) in ignored {
+        by_reason.entry(*ignored).or_default().push(name);
+    }
+    for (ignored, names) in by_reason {
+        let (directives, reason) = (names.join(" "), ignored.reason);
+        if ignored.is_deliberate {
+            tracing::warn!(directives, reason, "accepted without effect");
+        } else {
+            tracing::info!(directives, reason, "accepted without effect");
+        }
+    }
+}
+
+impl Directives {
     /// Returns the names of the directives that differ in `other`.
     pub(super) fn changed_in(&self, other: &Self) -> impl Iterator<Item = &'static str> + use<> {
         let users = (self.users != other.users).then_some("user");

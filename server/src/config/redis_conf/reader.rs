@@ -1,5 +1,6 @@
 //! Applies directives to settings in the order in which they come; the last one wins.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
@@ -56,6 +57,8 @@ pub(in crate::config) struct DirectiveReader {
     pub(in crate::config) subjects: Vec<&'static str>,
     /// The values of the `save` lines so far, which add up.
     save_points: Vec<u8>,
+    /// The rules of the `user` lines so far, whose meaning a later directive may change.
+    user_lines: BTreeMap<String, Vec<Vec<u8>>>,
     depth: usize,
 }
 
@@ -65,6 +68,7 @@ impl DirectiveReader {
             settings,
             subjects: Vec::new(),
             save_points: Vec::new(),
+            user_lines: BTreeMap::new(),
             depth: 0,
         }
     }
@@ -154,8 +158,9 @@ impl DirectiveReader {
             |name: &&str| !name.is_empty() && !name.contains([' ', '\t', '\r', '\n', '\0']);
         let name = str::from_utf8(name).ok().filter(is_name);
         let name = name.ok_or("expected a name in UTF-8 without spaces")?;
+        self.user_lines.insert(name.to_owned(), rules.to_vec());
         let rules = Rules::default()
-            .changed(rules.iter())
+            .changed(self.settings.default_channels.complete(rules, true).iter())
             .map_err(|error| error.to_string())?;
         self.settings
             .directives
@@ -208,7 +213,13 @@ impl DirectiveReader {
                 row.kind.expected(),
                 value.escape_ascii()
             ),
-        })
+        })?;
+        if row.name == "acl-pubsub-default" {
+            for (name, rules) in self.user_lines.clone() {
+                self.add_user(name.as_bytes(), &rules)?;
+            }
+        }
+        Ok(())
     }
 
     /// Sets a parameter, also to the values that redis-server takes and the table does not.

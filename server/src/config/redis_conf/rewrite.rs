@@ -55,6 +55,11 @@ pub(in crate::config) fn rewrite(
     missing(&text)?.iter().for_each(|edit| text.replace(edit));
     // What is still missing had no line, or is overruled by an include.
     missing(&text)?.iter().for_each(|edit| text.append(edit));
+    // A new `acl-pubsub-default` changes what the lines of users mean.
+    let users = missing(&text)?
+        .into_iter()
+        .filter(|edit| matches!(edit, Edit::User(..)));
+    users.for_each(|edit| text.replace(&edit));
     missing(&text)?;
     file::replace(path, &text.bytes())
 }

@@ -110,8 +110,9 @@ fn name(arg: &[u8]) -> Result<&str, CommandError> {
 fn change(context: &mut NodeContext<'_>) -> NodeOutcome {
     let args = context.args;
     let rules = args.iter().skip(3).map(<[u8]>::to_vec).collect();
+    let channels = context.node.settings.load().default_channels;
     carry_out(
-        UserChange::Set(name(args.arg(2))?.to_owned(), rules),
+        UserChange::Set(name(args.arg(2))?.to_owned(), rules, channels),
         context,
     )
 }
@@ -238,7 +239,8 @@ fn log(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 fn load(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let file = acl::read_file(&file_path(context)?).map_err(unusable)?;
+    let channels = context.node.settings.load().default_channels;
+    let file = acl::read_file(&file_path(context)?, channels).map_err(unusable)?;
     carry_out(UserChange::Replace(file), context)
 }
 

@@ -90,10 +90,11 @@ pub(super) fn histogram(context: &mut NodeContext<'_>) -> NodeOutcome {
     } else {
         names.iter().flat_map(family).collect()
     };
+    let is_tracked = context.node.settings.load().latency_tracking;
     let shown: Vec<(CommandRef, CommandTotals)> = asked
         .into_iter()
         .map(|command| (command, CommandTotals::of(&workers, command.id())))
-        .filter(|(_, totals)| totals.calls > 0)
+        .filter(|(_, totals)| is_tracked && totals.calls > 0)
         .collect();
     let mut encoder = context.encoder();
     encoder.map(shown.len());

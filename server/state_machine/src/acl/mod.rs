@@ -8,6 +8,7 @@
 //! A [`User`] outlives its name: connections hold a reference to it and see changes of its rules at
 //! once. Most users may do everything; checking that costs a request one load of a flag.
 
+mod channels;
 mod selector;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use arc_swap::ArcSwap;
 use bailiwick_frame::{Args, Encoder};
 
+pub use channels::DefaultChannels;
 pub use selector::Denied;
 pub use user::{RuleError, Rules, RulesError};
 
