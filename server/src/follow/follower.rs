@@ -18,7 +18,7 @@ use super::groups::GroupClient;
 use super::progress::FollowProgress;
 use super::session::{OWN_ADDRESS, SPOOL_PREFIX};
 use super::task::FollowTask;
-use super::{Consent, FollowError, FollowHost, Master, MasterStatus, fail, switch};
+use super::{Consent, FollowError, FollowHost, LinkPhase, Master, MasterStatus, fail, switch};
 use crate::config::replace_file;
 
 const MARKER: &str = "FOLLOWING";
@@ -88,6 +88,14 @@ impl Follower {
             // While the sessions run, so that a refusal does not interrupt a snapshot.
             let logged = logged_progress(&client_for(host, patience))?;
             switch::check_complete(&logged.masters, &host.settings())?;
+        }
+        let masters_now = self.masters();
+        // This is also how a master that is lost gets replaced, so it is no reason to refuse.
+        for lost in masters_now
+            .iter()
+            .filter(|it| is_end && it.phase != LinkPhase::Connected)
+        {
+            tracing::warn!(master = %lost.address, error = lost.error, offset = lost.offset, "following ends while the link is down; later writes of this master are not here");
         }
         // The task may hold the lock while it waits for a group.
         let is_drained = self.task().stop();

@@ -182,7 +182,14 @@ impl MasterSession<'_> {
 
     /// Reads a snapshot without loading it. Returns the reason if it can never be loaded.
     fn examine(&self, link: &mut MasterLink<'_>, path: &Path) -> Result<Option<String>> {
-        let fault = snapshot::examine(path, &mut || {
+        let core = self.host.core();
+        // A node outside the root group knows the number from the directory, if at all.
+        let of_root = core.group().map(|it| it.state().keyspace.databases());
+        let databases = match of_root.unwrap_or(0).max(core.published_databases()) {
+            0 => u64::MAX,
+            known => known as u64,
+        };
+        let fault = snapshot::examine(path, databases, &mut || {
             link.keep_alive();
             !self.task.is_cancelled()
         })?;

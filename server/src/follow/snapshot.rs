@@ -41,10 +41,23 @@ struct SnapshotLoader {
 
 /// Reads a file to its end, for as long as `goes_on` says so. Returns what is in the way if it has
 /// something that cannot be loaded; damage is an error, as another copy may be whole.
-pub(super) fn examine(path: &Path, goes_on: &mut dyn FnMut() -> bool) -> Result<Option<String>> {
+pub(super) fn examine(
+    path: &Path,
+    databases: u64,
+    goes_on: &mut dyn FnMut() -> bool,
+) -> Result<Option<String>> {
+    let (mut selected, mut highest) = (0, 0);
+    let mut note = |item: Item<'_>, offset| {
+        match item {
+            Item::Select(database) => selected = database,
+            Item::Entry { .. } => highest = selected.max(highest),
+            _ => {}
+        }
+        offset
+    };
     let mut read = || -> std::result::Result<bool, transfer::Error> {
         let (mut source, mut asked_at) = (open(path)?, 0);
-        while let Some(offset) = source.next(|_, offset| offset)? {
+        while let Some(offset) = source.next(&mut note)? {
             if offset - asked_at >= BATCH_BYTES as u64 {
                 asked_at = offset;
                 if !goes_on() {
@@ -55,7 +68,12 @@ pub(super) fn examine(path: &Path, goes_on: &mut dyn FnMut() -> bool) -> Result<
         Ok(true)
     };
     match read() {
-        Ok(true) => Ok(None),
+        Ok(true) => Ok((highest >= databases).then(|| {
+            format!(
+                "it has keys in database {highest}, and this node's data directory was begun with \
+                 the setting databases {databases}"
+            )
+        })),
         Ok(false) => fail("cancelled"),
         Err(transfer::Error::TooLarge { what, .. }) => Ok(Some(what)),
         Err(transfer::Error::Content { what, .. }) if !matches!(what, FileError::Malformed) => {

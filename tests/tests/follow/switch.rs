@@ -145,6 +145,22 @@ fn data_stays_when_a_snapshot_has_a_fault_at_its_end() {
 }
 
 #[test]
+fn data_stays_when_the_master_uses_a_database_that_does_not_exist_here() {
+    let (redis, launch) = (Redis::start(""), node().args(["--databases", "2"]));
+    let (ours, mut master) = (launch.start().unwrap(), redis.server.lines());
+    let mut client = ours.lines();
+    run(&mut master, "SELECT 2; SET far 1");
+    run(&mut client, "SET own 1");
+    redis.lead(&mut client);
+    wait_for_info(&mut client, "it has keys in database 2");
+    assert_eq!(client.call("KEYS *"), "*1|$3|own");
+    run(&mut master, "MOVE far 1");
+    redis.lead(&mut client);
+    wait_for_info(&mut client, "master_link_status:up");
+    assert_eq!(master.info("stats", "sync_full"), "2");
+}
+
+#[test]
 fn the_master_learns_what_is_on_disk_unless_nothing_is_synced() {
     for (fsync, expected) in [
         ("always", "REPLCONF ACK 7 FACK 7"),
