@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use bailiwick_keyspace::rdb::Crc;
 use bailiwick_keyspace::rdb::file::{
-    CHECKSUM_BYTES, CHECKSUM_VERSION, FileError, HEAD_BYTES, Item, take_item, version,
+    CHECKSUM_BYTES, CHECKSUM_VERSION, FileError, HEAD_BYTES, Item, key_of, take_item, version,
 };
 
-use super::Error;
+use super::{Error, shown_key};
 
 /// Minimum number of bytes to read ahead.
 const READ_BYTES: usize = 256 * 1024;
@@ -160,11 +160,12 @@ impl Source {
     }
 
     fn too_large(&self) -> Error {
-        let limit_mib = self.item_max_bytes >> 20;
+        let key = key_of(&self.buffer[self.taken..]).unwrap_or_default();
+        let (key, limit_mib) = (shown_key(&key), self.item_max_bytes >> 20);
         Error::TooLarge {
             file: self.path.clone(),
             what: format!(
-                "a value is too large for the log, which takes {limit_mib} MiB; redis-cli --memkeys finds it"
+                "the value of {key} is too large for the log, which takes {limit_mib} MiB"
             ),
         }
     }
@@ -185,7 +186,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_beyond_the_limit_is_refused_without_being_read_whole() {
+    fn a_value_beyond_the_limit_is_named_without_being_read_whole() {
         const LIMIT: usize = 3 << 20;
         let mut value = vec![0, 0x80];
         value.extend((3 * LIMIT as u32).to_be_bytes());
@@ -196,7 +197,7 @@ mod tests {
         std::fs::write(file.path(), bytes).unwrap();
         let mut source = Source::open(file.path()).unwrap().with_limit(LIMIT);
         let error = source.next(|_, _| ()).unwrap_err().to_string();
-        assert!(error.contains("too large for the log"), "{error}");
+        assert!(error.contains("\"big\" is too large"), "{error}");
         assert!(source.buffer.len() <= LIMIT + READ_BYTES);
     }
 }

@@ -160,6 +160,13 @@ pub fn take_item(bytes: &[u8], version: u16) -> Result<Option<(Item<'_>, usize)>
     }
 }
 
+/// Returns the key of the entry that `bytes` begin with, even if its value is incomplete.
+#[must_use]
+pub fn key_of(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (_, rest) = bytes.split_first().filter(|(kind, _)| **kind <= TYPE_MAX)?;
+    Some(Input::new(rest).string().ok()?.into_owned())
+}
+
 fn take<'a>(opcode: u8, bytes: &'a [u8], input: &mut Input<'a>) -> Result<Item<'a>, Stop> {
     Ok(match opcode {
         KEY_META => take_key_data(input)?,

@@ -293,7 +293,7 @@ fn admitted(
         return Err(UNKNOWN);
     }
     let is_released = running.level < Level::V6;
-    if is_released && !released::takes(&command, args.len()) {
+    if running.level < Level::V7 && !released::takes(&command, args.len(), running.level) {
         return Err(WRONG_ARITY);
     }
     if let Some(limits) = &running.limits {

@@ -49,9 +49,11 @@ pub(super) fn lacks(args: Args<'_>) -> bool {
     command.is_some_and(|command| command.since() > Level::V5) || ADDED.iter().any(is_named)
 }
 
-/// Whether the released build also accepts this number of words for a command.
-pub(super) fn takes(command: &Command, words: usize) -> bool {
+/// Whether the released build of this level also accepts this number of words for a command.
+pub(super) fn takes(command: &Command, words: usize, level: Level) -> bool {
     match (command.parent, command.name) {
+        ("", "replicaof" | "slaveof") => words == 3,
+        _ if level >= Level::V6 => true,
         ("prefix", "create") => words >= 5,
         ("prefix", "drop") => words == 3,
         ("prefix", "move") => words == 5,

@@ -237,3 +237,16 @@ fn each_cjson_has_settings_of_its_own() {
     let expected = "[\"3.14\" \"3.1416\" \"3.1415926535898\" \"function\"]";
     assert_eq!(eval_new(script), expected);
 }
+
+#[test]
+fn force_is_a_word_too_many_in_a_log_of_level_6() {
+    let script = "return redis.call('replicaof', 'no', 'one', 'force')";
+    for (level, expected) in [(Level::V6, "Wrong number"), (Level::V7, "not allowed")] {
+        let mut fixture = Fixture {
+            level,
+            ..Fixture::default()
+        };
+        let reply = eval(&mut fixture, script);
+        assert!(reply.contains(expected), "{reply}");
+    }
+}
