@@ -108,8 +108,11 @@ impl Connection {
     /// Runs all requests of the batch.
     pub(super) async fn execute(&mut self) -> Result<(), End> {
         let mut next = 0;
-        if self.guard.worker.node.core.partial_directory().is_some() {
+        if self.guard.worker.node.core.may_lack_records() {
             Box::pin(self.resolve_prefixes()).await;
+        }
+        if self.may_lack_scripts() {
+            Box::pin(self.supply_scripts()).await;
         }
         self.count_requests();
         while next < self.proposal().requests.len() {

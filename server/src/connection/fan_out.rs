@@ -13,7 +13,7 @@ use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome, lookup};
 
@@ -146,7 +146,10 @@ impl FanOutRequest {
             FanOut::Random => self.random(out).await,
             FanOut::Flush => self.flush(command, args, out).await,
             FanOut::Anywhere => Err(CommandError::CROSSSLOT),
-            FanOut::Everywhere => self.everywhere(command, args, out).await,
+            FanOut::Everywhere if self.has_earlier_builds() => {
+                self.everywhere(command, args, out).await
+            }
+            FanOut::Everywhere => self.share(command, args, out).await,
         }
     }
 
@@ -191,8 +194,13 @@ impl FanOutRequest {
     }
 }
 
-/// Commands that each group runs as a whole.
+/// Commands that each group runs as a whole, while nodes that fetch no scripts are around.
 impl FanOutRequest {
+    fn has_earlier_builds(&self) -> bool {
+        let host = self.worker.node.core.host();
+        host.is_none_or(|host| host.lowest_level() < Level::V7)
+    }
+
     async fn everywhere(
         &self,
         command: CommandRef,

@@ -36,6 +36,7 @@ mod redirect;
 mod renaming;
 mod replica;
 mod resolve;
+mod scripts;
 mod session;
 mod stream;
 mod timing;

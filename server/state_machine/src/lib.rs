@@ -2,7 +2,8 @@
 //!
 //! [`commands`] has the table of all commands and runs those that read or write keys, scripts
 //! included; [`state`] applies the entries of the group's log; [`authority`] records which prefixes
-//! the group owns; [`acl`] has the users and their permissions.
+//! the group owns; [`acl`] has the users and their permissions; [`withhold`] keeps the keys of other
+//! groups out of the log.
 //! [`configuration`], [`copies`], [`user_table`] and [`waiters`] are parts of the state that commands
 //! use as well.
 //!
@@ -32,3 +33,4 @@ pub mod state;
 pub mod upstream;
 pub mod user_table;
 pub mod waiters;
+pub mod withhold;

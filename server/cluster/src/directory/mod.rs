@@ -34,6 +34,7 @@ use bailiwick_keyspace::PrefixMap;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::{GroupId, NodeId};
@@ -105,6 +106,7 @@ impl Counters {
 /// A node's copy of the directory, for any thread.
 pub struct Directory {
     view: ArcSwap<View>,
+    is_informed: AtomicBool,
     writer: Mutex<Writer>,
 }
 
@@ -152,8 +154,18 @@ impl Directory {
         };
         Self {
             view: ArcSwap::from_pointee(view),
+            is_informed: AtomicBool::new(false),
             writer: Mutex::new(writer),
         }
+    }
+
+    /// False at first, while the directory is about to get the records of another node.
+    pub fn is_informed(&self) -> bool {
+        self.is_informed.load(Ordering::Acquire)
+    }
+
+    fn set_informed(&self) {
+        self.is_informed.store(true, Ordering::Release);
     }
 
     /// The current view, without a lock; drop it soon.

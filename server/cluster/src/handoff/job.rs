@@ -8,10 +8,11 @@ use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
 use super::step::{Answer, End, Step};
-use super::{Handoffs, JobKind, Key, Parent, Source, Yield, bootstrap};
-use crate::group::Group;
+use super::turns::Lane;
+use super::{Handoffs, JobKind, Key, LeaderTask, Parent, Source, Yield, bootstrap};
+use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
-use crate::routing::internal_request;
+use crate::routing::{internal_request, libraries};
 
 /// Interval for asking the destination whether it serves.
 const POLL: Duration = Duration::from_millis(10);
@@ -20,14 +21,28 @@ const TURN: Duration = Duration::from_secs(2);
 
 /// Runs a job, as far as possible.
 pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Progress) -> End {
-    let Some(group) = node.group_replicas.get(key.group) else {
-        return End::Done;
-    };
-    match key.kind {
-        JobKind::Bootstrap => bootstrap::run(node, &group),
-        JobKind::Source => hand_over(handoffs, node, &group, &key.prefix, progress),
-        JobKind::Parent => look_after(handoffs, node, &group, &key.prefix),
-        JobKind::Yield => let_go(handoffs, node, &group, &key.prefix),
+    match (key.kind, node.group_replicas.get(key.group)) {
+        (JobKind::Supply, _) => handoffs.supplies.supply(node, key.group),
+        (_, None) => End::Done,
+        (JobKind::Bootstrap, Some(group)) => bootstrap::run(node, &group),
+        (JobKind::Source, Some(group)) => hand_over(handoffs, node, &group, &key.prefix, progress),
+        (JobKind::Parent, Some(group)) => look_after(handoffs, node, &group, &key.prefix),
+        (JobKind::Yield, Some(group)) => let_go(handoffs, node, &group, &key.prefix),
+    }
+}
+
+/// Has the functions arrive before the keys: the destination may have been created a moment ago. A
+/// move does not depend on the root group, whose leader makes up for a failure here.
+fn send_libraries_ahead(node: &NodeCore, group: &Group, prefix: &[u8]) {
+    let state = group.state();
+    let lane = Lane::of(&state.authority, LeaderTask::Source, prefix);
+    // The clients of a frozen prefix are waiting.
+    let owned = state.authority.domain(prefix).and_then(|it| it.owned);
+    let is_frozen = owned.is_some_and(|it| it.is_frozen());
+    let is_needed = state.scripts.library_count() > 0 && !is_frozen;
+    drop(state);
+    if is_needed && !node.seems_lost(ROOT_GROUP) {
+        let _ = libraries::copy_to(node, [lane.to]);
     }
 }
 
@@ -48,6 +63,7 @@ fn hand_over(
         group = group.name(),
         "handing a prefix over"
     );
+    send_libraries_ahead(node, group, prefix);
     let mut source = Source::new(group.id(), host.me().node, prefix);
     // Requests without an answer yet.
     let mut sent = VecDeque::new();

@@ -11,7 +11,8 @@
 //! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
 //! once, because a job waits for remote groups. Jobs take turns by the groups that they need
 //! (`turns`), so those that wait for a lost group hold up no others. [`order`] carries out operators' orders, and
-//! [`bootstrap`] the cluster's file.
+//! [`bootstrap`] the cluster's file. The root group's leader also has jobs that give other groups
+//! its function libraries (`supplies`).
 //!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
@@ -26,6 +27,7 @@ mod progress;
 mod reclaim;
 mod source;
 mod step;
+mod supplies;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -47,9 +49,10 @@ pub use source::{Source, Stage};
 pub use step::{Answer, End, Step};
 pub use yielding::{Reclaimed, Yield, reclaimed};
 
-use crate::group::Group;
+use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::threads;
+use supplies::Supplies;
 use turns::Lane;
 
 /// Interval for looking for work while there is some.
@@ -69,6 +72,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Handoffs {
     jobs: Mutex<Jobs>,
     lost: Mutex<BTreeMap<GroupId, LostPrefixes>>,
+    supplies: Supplies,
     /// Signals that a job has ended, or that there may be work.
     changed: Condvar,
 }
@@ -80,6 +84,8 @@ struct Jobs {
     resting: BTreeMap<Key, Backoff>,
     totals: HandoffTotals,
     is_called: bool,
+    /// True if there is work for a group as soon as it can be reached.
+    awaits_group: bool,
     is_closed: bool,
 }
 
@@ -110,6 +116,8 @@ enum JobKind {
     Parent,
     /// Releases a prefix that was reclaimed while the group was away.
     Yield,
+    /// Gives a group the function libraries of the root group.
+    Supply,
 }
 
 /// The prefixes that a group lost while it was away, as of the given versions of its authority and
@@ -183,7 +191,7 @@ impl Handoffs {
     /// Waits until it is time to look for work; false if the node is closing.
     fn wait(&self) -> bool {
         let mut jobs = self.jobs.lock();
-        let is_busy = !jobs.running.is_empty() || !jobs.resting.is_empty();
+        let is_busy = !jobs.running.is_empty() || !jobs.resting.is_empty() || jobs.awaits_group;
         let until = Instant::now() + if is_busy { BUSY } else { IDLE };
         while !jobs.is_called && !jobs.is_closed {
             if self.changed.wait_until(&mut jobs, until).timed_out() {
@@ -284,7 +292,13 @@ fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
 
 /// The jobs for the groups that this node leads.
 fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
-    let mut wanted = BTreeMap::new();
+    let root = node.group_replicas.get(ROOT_GROUP);
+    let led = root.filter(|root| root.standing().leads());
+    let due = led.map_or_else(Vec::new, |root| handoffs.supplies.due(node, &root));
+    let (away, due): (Vec<_>, Vec<_>) = due.into_iter().partition(|it| node.seems_lost(*it));
+    handoffs.jobs.lock().awaits_group = !away.is_empty();
+    let supply = |group| (Key::new(JobKind::Supply, group, b""), Lane::within(group));
+    let mut wanted: BTreeMap<_, _> = due.into_iter().map(supply).collect();
     for (&id, group) in node.group_replicas.all().iter() {
         if !group.standing().leads() {
             continue;

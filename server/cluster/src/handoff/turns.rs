@@ -20,7 +20,7 @@ const JOBS_MAX: usize = 64;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Lane {
     from: GroupId,
-    to: GroupId,
+    pub(super) to: GroupId,
 }
 
 impl Lane {

@@ -12,6 +12,7 @@ pub mod abandoned_waiter;
 pub mod blocked_request;
 pub mod fan_out;
 pub mod internal_request;
+pub mod libraries;
 pub mod listing;
 pub mod redirect;
 pub mod retry_policy;
@@ -28,7 +29,8 @@ use bailiwick_state_machine::authority::{MAX_PREFIX_BYTES, NotServed};
 use bailiwick_state_machine::commands::{Command, CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::Watched;
 
-use crate::directory::View;
+use crate::cluster_node::ClusterNode;
+use crate::directory::{View, is_open_route};
 use crate::group::{Group, Proposal, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::overlay::{Overlay, WantedRecords};
@@ -181,6 +183,33 @@ impl NodeCore {
     #[inline]
     pub fn partial_directory(&self) -> Option<&Overlay> {
         Some(&*self.cluster_node()?.overlay).filter(|overlay| overlay.is_partial())
+    }
+
+    /// Whether this node's directory is partial, or has not been filled since its start.
+    #[must_use]
+    #[inline]
+    pub fn may_lack_records(&self) -> bool {
+        let lacks = |it: &Arc<ClusterNode>| it.overlay.is_partial() || !it.directory.is_informed();
+        self.cluster_node().is_some_and(lacks)
+    }
+
+    /// Whether a write of this key would be sent to a group that has a member in another region.
+    #[must_use]
+    pub fn leaves_region(&self, key: &[u8]) -> bool {
+        let (Some(routes), Some(host)) = (self.routes(), self.host()) else {
+            return false;
+        };
+        let (group, cluster) = (routes.group_of(key), host.cluster());
+        // A replica of this node checks for itself before it sends anything.
+        let replica = self.group_replicas.get(group);
+        if is_open_route(group) || replica.is_some_and(|it| it.standing().serves()) {
+            return false;
+        }
+        let region_of = |node| cluster.node(node).map(|it| &it.region);
+        routes.view().group(group).is_none_or(|record| {
+            let mut members = record.members.iter();
+            members.any(|it| region_of(it.node) != region_of(host.me().node))
+        })
     }
 
     /// Has a partial directory look up the prefixes for which a proposal went to the wrong group.

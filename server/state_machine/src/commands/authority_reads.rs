@@ -3,8 +3,8 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::flags::{INTERNAL, READONLY};
-use super::{Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
-use crate::authority::{Holdings, Status};
+use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
+use crate::authority::{Holdings, NotServed, Status};
 
 pub(super) static COMMANDS: &[Command] = &[
     // prefix -> the epoch at which the group serves it; 0 if it does not.
@@ -18,6 +18,11 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     // name -> the number of the group with this name, for the root group; -1 if there is none.
     row("_named", named),
+    // reason -> nothing: it stands in the log for a request that was not served for this reason.
+    Command {
+        flags: INTERNAL | READONLY | Flag::Level7 as u32,
+        ..row("_unserved", unserved)
+    },
 ];
 
 const fn row(name: &'static str, handler: ReadHandler) -> Command {
@@ -37,6 +42,11 @@ fn owns(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         .and_then(|domain| domain.owned);
     out.integer(owned.map_or(0, |owned| owned.epoch as i64));
     Ok(())
+}
+
+fn unserved(_: &ReadContext<'_>, args: Args<'_>, _: &mut Encoder<'_>) -> Outcome {
+    let not_served = NotServed::decode(args.arg(1)).map_err(|_| CommandError::Syntax)?;
+    Err(CommandError::NotServed(Box::new(not_served)))
 }
 
 fn status(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -122,6 +122,7 @@ pub use parse::{int32, is_option};
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_plain,
 };
+pub use script::sharing::digest_of_dump;
 pub use script::{
     Answers, DeniedCalls, Listening, QUICK_STEPS, Question, RunningFunction,
     STACK_BYTES as SCRIPT_STACK_BYTES, ScriptObserver, ScriptView, Scripts, dump_libraries,

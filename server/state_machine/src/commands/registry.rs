@@ -75,6 +75,7 @@ static TABLES: &[&[Command]] = &[
     super::script::functions::COMMANDS,
     super::script::limited::COMMANDS,
     super::script::answers::COMMANDS,
+    super::script::sharing::COMMANDS,
     super::acl::COMMANDS,
     super::server::COMMANDS,
     super::introspection::COMMANDS,

@@ -74,6 +74,9 @@ pub struct FloodCounters {
     pub differences: u64,
 }
 
+/// Time after which a directory goes by what it has, even if no other node has told it anything.
+const UNINFORMED_NS: u64 = 2_000_000_000;
+
 /// Floods one node's directory. Invariant: `repairing` is a linked peer.
 #[derive(Debug)]
 pub struct Flood {
@@ -84,6 +87,7 @@ pub struct Flood {
     /// The peer with which a comparison started by this node found a difference.
     repairing: Option<NodeId>,
     now_ns: u64,
+    began_ns: u64,
     compared_ns: u64,
     counters: FloodCounters,
     mode: FloodMode,
@@ -108,6 +112,7 @@ impl Flood {
             to_compare: VecDeque::new(),
             repairing: None,
             now_ns,
+            began_ns: now_ns,
             compared_ns: now_ns,
             counters: FloodCounters::default(),
             mode: FloodMode::default(),
@@ -191,6 +196,9 @@ impl Flood {
     /// Advances the time. `random` is a new random number for each call.
     pub fn tick(&mut self, now_ns: u64, random: u64) {
         self.now_ns = self.now_ns.max(now_ns);
+        if self.now_ns - self.began_ns >= UNINFORMED_NS && !self.directory.is_informed() {
+            self.directory.set_informed();
+        }
         for peer in self.peers.values_mut() {
             peer.give_up(self.now_ns);
         }
@@ -379,6 +387,14 @@ impl Flood {
             return;
         };
         let made_progress = peer.take_progress(self.now_ns);
+        // A peer that has just started itself does not even have the root group's record.
+        let view = self.directory.snapshot();
+        if view
+            .group(super::ROOT_GROUP)
+            .is_some_and(|root| root.databases > 0)
+        {
+            self.directory.set_informed();
+        }
         if self.repairing != Some(from) {
             return;
         }

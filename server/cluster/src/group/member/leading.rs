@@ -13,6 +13,7 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{
     EntryHead, EntryWriter, MAX_DATABASES, ProposalHead, ProposalWriter, examine_proposal,
 };
+use bailiwick_state_machine::withhold::withhold_unserved;
 use bytes::Bytes;
 
 use super::Member;
@@ -222,11 +223,26 @@ impl Member {
             if writer.bytes() >= ENTRY_TARGET_BYTES {
                 break;
             }
-            writer.append_encoded(&forwarded.proposal);
+            let is_proxied = forwarded.head.origin.is_proxied();
+            let substitute = is_proxied.then(|| self.substitute(&forwarded.proposal, head.level));
+            writer.append_encoded(
+                substitute
+                    .flatten()
+                    .as_deref()
+                    .unwrap_or(&forwarded.proposal),
+            );
             taken += 1;
         }
         self.forwarded.drain(..taken);
         self.propose(entry, head, count + taken);
+    }
+
+    /// What an entry of this level gets in place of an encoded proposal, if anything else.
+    fn substitute(&self, proposal: &[u8], level: Level) -> Option<Vec<u8>> {
+        if self.shared.serves_all() || level < Level::V7 {
+            return None;
+        }
+        withhold_unserved(&self.shared.state.read().authority, proposal)
     }
 
     /// Ends the configuration with an entry that names the next members.

@@ -444,7 +444,11 @@ enum Policy {
     Replace,
 }
 
-fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+pub(super) fn restore(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     let policy = match args.get(3) {
         None => Policy::Append,
         Some(_) if args.len() > 4 => return Err(too_many("restore")),

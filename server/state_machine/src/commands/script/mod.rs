@@ -68,6 +68,7 @@ mod raw;
 mod released;
 mod repeats;
 mod run;
+pub(super) mod sharing;
 mod sorting;
 mod stock;
 mod store;

@@ -1,0 +1,69 @@
+//! The internal commands with which nodes copy scripts and libraries from one group to another.
+
+use bailiwick_frame::{Args, Encoder};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+
+use super::eval::parse_digest;
+use super::functions::{dump_libraries, restore};
+use super::store::Scripts;
+use crate::commands::flags::{INTERNAL, READONLY, WRITE};
+use crate::commands::{Command, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext};
+
+/// Size of the version and the checksum with which a dump ends.
+const TRAILER_BYTES: usize = 10;
+
+pub(in crate::commands) static COMMANDS: &[Command] = &[
+    // sha1 -> the text of the script, or null.
+    Command {
+        name: "_scripttext",
+        arity: 2,
+        flags: INTERNAL | READONLY | Flag::Level7 as u32,
+        handler: Handler::Read(script_text),
+        ..DEFAULT
+    },
+    // digest dump FLUSH -> OK, as for FUNCTION RESTORE; 0 if the present dump has another digest.
+    Command {
+        name: "_setlibraries",
+        arity: 4,
+        flags: INTERNAL | WRITE | Flag::Level7 as u32,
+        group: Group::Scripting,
+        handler: Handler::Write(compare_and_restore),
+        ..DEFAULT
+    },
+];
+
+/// A digest of the libraries in a reply of FUNCTION DUMP, whichever version has written it.
+#[must_use]
+pub fn digest_of_dump(dump: &[u8]) -> [u8; 8] {
+    xxh3_64(&dump[..dump.len().saturating_sub(TRAILER_BYTES)]).to_le_bytes()
+}
+
+impl Scripts {
+    /// A number that changes with the libraries, and costs less than a dump.
+    #[must_use]
+    pub fn libraries_digest(&self) -> u64 {
+        let mut hasher = Xxh3::new();
+        self.libraries().for_each(|it| hasher.update(&it.digest));
+        hasher.digest()
+    }
+}
+
+fn script_text(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    match parse_digest(args.arg(1)).and_then(|digest| ctx.scripts.text(&digest)) {
+        Some(text) => out.bulk(text),
+        None => out.null(),
+    }
+    Ok(())
+}
+
+fn compare_and_restore(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    if digest_of_dump(&dump_libraries(ctx.scripts)) != args.arg(1) {
+        out.integer(0);
+        return Ok(());
+    }
+    restore(ctx, args, out)
+}
