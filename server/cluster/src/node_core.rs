@@ -1,5 +1,6 @@
 //! [`NodeCore`]: a node without its clients.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +40,8 @@ pub struct NodeCore {
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
     /// Runs proposals for open prefixes.
     open_prefixes: OnceLock<Arc<ProposalForwarder>>,
+    /// The number of databases as a node with open prefixes keeps it on disk.
+    pub(crate) remembered_databases: AtomicUsize,
 }
 
 impl NodeCore {
@@ -68,6 +71,7 @@ impl NodeCore {
             attention,
             place: place.map_or_else(OnceLock::new, OnceLock::from),
             open_prefixes: OnceLock::new(),
+            remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }
     }
@@ -126,13 +130,15 @@ impl NodeCore {
         self.cluster_node.get()
     }
 
-    /// The number of databases according to the directory; 0 until the root group's record arrives.
+    /// The number of databases according to the directory. Until the root group's record arrives,
+    /// it is 0, unless the node has kept it for its open prefixes.
     #[must_use]
     pub fn published_databases(&self) -> usize {
         self.cluster_node().map_or(0, |cluster_node| {
             let view = cluster_node.directory.view();
-            view.group(ROOT_GROUP)
-                .map_or(0, |root| root.databases as usize)
+            let published = view.group(ROOT_GROUP).map(|root| root.databases as usize);
+            (published.filter(|it| *it > 0))
+                .unwrap_or_else(|| self.remembered_databases.load(Ordering::Relaxed))
         })
     }
 

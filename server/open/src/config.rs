@@ -127,6 +127,12 @@ pub struct Options {
     pub period_ms: u64,
     /// Limit for sending hints, ranges and repairs.
     pub transfer_bytes_per_second: u64,
+    /// Number of waiting requests and confirmations from which on the node takes no more.
+    pub max_waiting: usize,
+    /// Size of the changes that wait for the disk, from which on the node takes no more.
+    pub max_unpersisted_bytes: u64,
+    /// Memory of a key from which on a peer is asked what it lacks, rather than sent all.
+    pub large_key_bytes: usize,
     /// The ring has `16 ^ range_digits` ranges. Equal on all nodes.
     pub range_digits: u32,
     /// Tokens for each unit of weight. Equal on all nodes.
@@ -144,16 +150,28 @@ impl Options {
             request_timeout_ms: 5000,
             period_ms: 200,
             transfer_bytes_per_second: 64 << 20,
+            max_waiting: 1 << 20,
+            max_unpersisted_bytes: 64 << 20,
+            large_key_bytes: 16 << 10,
             range_digits: 3,
             tokens: 1024,
         }
     }
 }
 
+/// The link to another node, with the level of its build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Link {
+    Down,
+    Level6,
+    /// Or a later one.
+    Level7,
+}
+
 /// The clocks of a node.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Now {
-    /// For versions and expiries. May jump.
+    /// For versions and expiries, unless other clocks outvote it. May jump.
     pub unix_ms: u64,
     /// For time-outs. Never goes back.
     pub steady_ms: u64,

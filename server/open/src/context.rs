@@ -24,6 +24,14 @@ pub(crate) struct Span {
 }
 
 impl Span {
+    pub(crate) fn of(dot: Dot) -> Self {
+        Self {
+            actor: dot.actor,
+            start: dot.counter,
+            end: dot.counter + 1,
+        }
+    }
+
     pub(crate) fn dots(self) -> std::ops::Range<Dot> {
         let dot = |counter| Dot {
             actor: self.actor,
@@ -40,6 +48,13 @@ impl Span {
 pub(crate) struct Context(SmallVec<[Span; 1]>);
 
 impl Context {
+    pub(crate) fn of(mut spans: Vec<Span>) -> Self {
+        spans.sort_unstable_by_key(|it| it.dots().start);
+        let mut context = Self::default();
+        spans.into_iter().for_each(|span| context.add(span));
+        context
+    }
+
     pub(crate) fn spans(&self) -> &[Span] {
         &self.0
     }
@@ -59,11 +74,7 @@ impl Context {
     }
 
     pub(crate) fn insert(&mut self, dot: Dot) {
-        self.add(Span {
-            actor: dot.actor,
-            start: dot.counter,
-            end: dot.counter + 1,
-        });
+        self.add(Span::of(dot));
     }
 
     pub(crate) fn union(&mut self, other: &Self) {
@@ -85,6 +96,27 @@ impl Context {
                     });
                     span.start = dot.counter + 1;
                 }
+            }
+            rest.add(span);
+        }
+        rest
+    }
+
+    /// The dots that are not in `other`.
+    pub(crate) fn minus(&self, other: &Self) -> Self {
+        let mut rest = Self::default();
+        for mut span in self.0.iter().copied() {
+            let dots = span.dots();
+            let first = other.0.partition_point(|it| it.dots().end <= dots.start);
+            for hole in other.0[first..]
+                .iter()
+                .take_while(|it| it.dots().start < dots.end)
+            {
+                rest.add(Span {
+                    end: hole.start,
+                    ..span
+                });
+                span.start = hole.end;
             }
             rest.add(span);
         }
@@ -177,6 +209,11 @@ mod tests {
             assert!(dots(left).iter().all(|dot| both.contains(*dot)));
             assert!(!dots(!left).iter().any(|dot| both.contains(*dot)));
             assert_eq!(both.without(dots(right)), context(left & !right));
+            assert_eq!(both.minus(&context(right)), context(left & !right));
+            assert_eq!(
+                Context::of(dots(left).into_iter().map(Span::of).collect()),
+                both
+            );
             both.union(&context(right));
             assert_eq!(both, context(left | right));
             let mut bytes = Vec::new();

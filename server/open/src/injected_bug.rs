@@ -31,11 +31,15 @@ pub enum Bug {
     IncompleteCopyRead,
     /// Removing a counter leaves no note of how much was removed.
     RemovedIncrementsReturn,
+    /// A node goes by its own clock, whatever the others show.
+    OwnClockTrusted,
+    /// A node that has lost its copies counts for reads before it is repaired.
+    EmptiedNodeCounts,
 }
 
 impl Bug {
     /// Every bug.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 14] = [
         Self::DotLostInMerge,
         Self::SiblingsReplaced,
         Self::HintCountedTwice,
@@ -48,6 +52,8 @@ impl Bug {
         Self::ForwardExecutedTwice,
         Self::IncompleteCopyRead,
         Self::RemovedIncrementsReturn,
+        Self::OwnClockTrusted,
+        Self::EmptiedNodeCounts,
     ];
 
     pub(crate) fn is_on(self) -> bool {

@@ -8,10 +8,14 @@ use crate::crc32c::crc32c;
 
 const HEADER_BYTES: usize = 14;
 
+/// An empty key with an empty delta. Builds of level 6 ignore what follows, so a node can return to
+/// such a build, which would take a new type of record for damage.
+pub(crate) const NOTE: &[u8] = &[0; 4];
+
 /// The type of a record. Numbers are never used again for another layout.
 #[derive(Clone, Copy)]
 pub(crate) enum Record {
-    /// A key and a delta.
+    /// A key and a delta. One that begins with [`NOTE`] is a note about the node instead.
     Merge = 1,
     /// A key that is dropped, and optionally the state that it has instead.
     Replace = 2,
@@ -36,9 +40,22 @@ pub(crate) struct Journal {
     pub position: u64,
     pub persisted: u64,
     pub must_sync: bool,
+    /// When the disk counts as stalled, unless it confirms something before.
+    pub stalls_at_ms: Option<u64>,
+    pub is_stalled: bool,
 }
 
 impl Journal {
+    pub(crate) fn unpersisted_bytes(&self) -> u64 {
+        self.position - self.persisted
+    }
+
+    pub(crate) fn set_persisted(&mut self, position: u64) {
+        if position > self.persisted {
+            (self.persisted, self.stalls_at_ms, self.is_stalled) = (position, None, false);
+        }
+    }
+
     pub(crate) fn append(&mut self, record: Record, body: &[u8]) {
         put_record(&mut self.unwritten, record, body);
         self.position += (HEADER_BYTES + body.len()) as u64;

@@ -10,6 +10,7 @@
 //!
 //! Not done here: agreeing on the [`Config`], permissions, and finding the prefix of a key.
 
+mod clock;
 mod codec;
 mod commands;
 mod config;
@@ -29,9 +30,9 @@ mod store;
 mod wire;
 
 pub use commands::{check, command_names, is_write};
-pub use config::{Config, Conflicts, MAX_COPIES, Member, NodeId, Now, Options};
+pub use config::{Config, Conflicts, Link, MAX_COPIES, Member, NodeId, Now, Options};
 pub use crc32c::crc32c;
 pub use engine::{Engine, Listing, SEALED};
 pub use journal::Flush;
 pub use plain::{PlainKey, PlainValue};
-pub use status::{Counters, MemberStatus, Status};
+pub use status::{Counters, MemberStatus, Queue, Status};

@@ -21,7 +21,25 @@ pub struct Status {
     pub ranges_to_take: u64,
     /// An estimate.
     pub memory_bytes: u64,
+    /// The node's copies were emptied, damaged or set back, and not all is repaired yet.
+    pub has_lost_copies: bool,
+    /// Several clocks have confirmed the time of the prefix since the start.
+    pub is_time_agreed: bool,
+    /// How far the node's clock is ahead of that time; 0 if it is close enough to be used.
+    pub clock_ahead_ms: i64,
+    /// Changes that wait for the disk.
+    pub unpersisted_bytes: u64,
+    /// The disk has confirmed nothing for a whole request timeout.
+    pub is_disk_stalled: bool,
     pub counters: Counters,
+}
+
+/// The length of a queue and its limit, in entries or bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Queue {
+    pub name: &'static str,
+    pub len: u64,
+    pub limit: u64,
 }
 
 /// A member, with the numbers of its last heartbeat.
@@ -46,7 +64,7 @@ pub struct Counters {
     pub read_repairs: u64,
     pub hints_delivered: u64,
     pub keys_handed_over: u64,
-    /// Values, records and frames with a wrong checksum.
+    /// Values, records and frames with a wrong checksum, and files that are missing or cut.
     pub damaged: u64,
     /// Tombstones that were dropped.
     pub forgotten: u64,

@@ -42,10 +42,15 @@ pub(crate) enum Message {
     Fence,
     Fenced,
     Forget,
+    /// This and the following are only for nodes of level 7.
+    AskClock,
+    Clock,
+    /// Another message, behind marks in the logs of removals of its large keys.
+    Marked,
 }
 
 impl Message {
-    const ALL: [Self; 19] = [
+    const ALL: [Self; 22] = [
         Self::Heartbeat,
         Self::Forward,
         Self::Reply,
@@ -65,11 +70,18 @@ impl Message {
         Self::Fence,
         Self::Fenced,
         Self::Forget,
+        Self::AskClock,
+        Self::Clock,
+        Self::Marked,
     ];
+
+    pub(crate) fn numbered(number: usize) -> Option<Self> {
+        Self::ALL.get(number).copied()
+    }
 
     pub(crate) fn decode<'a>(input: &mut Input<'a>) -> Option<(Self, u64, Input<'a>)> {
         Some((
-            *Self::ALL.get(input.size()?)?,
+            Self::numbered(input.size()?)?,
             input.number()?,
             Input(input.bytes()?),
         ))

@@ -1,11 +1,38 @@
-//! The checks after a storm.
+//! The checks after each step, and after a storm.
 
 use bailiwick_frame::{Protocol, ReplyRef};
-use bailiwick_open::{Conflicts, Listing, PlainKey};
+use bailiwick_open::{Conflicts, Listing, PlainKey, Status};
 
 use crate::clients::{Clients, parse_versions};
 use crate::cluster::{Cluster, PATIENCE_STEPS};
+use crate::node::START_MS;
 use crate::oracle::Oracle;
+
+/// What a node may add to a full journal about the few keys that it has.
+const JOURNAL_SLACK_BYTES: u64 = 8 << 10;
+/// The skew of right clocks, plus what an engine tolerates.
+const MAX_TIME_ERROR_MS: u64 = 1500;
+
+/// Every queue is within its limit, and every node has about the true time.
+pub(crate) fn after_step(cluster: &Cluster) -> Result<(), String> {
+    for engine in cluster.engines() {
+        for queue in engine.queues() {
+            let slack = if queue.name == "journal" {
+                JOURNAL_SLACK_BYTES
+            } else {
+                0
+            };
+            if queue.len > queue.limit + slack {
+                return Err(format!("a queue is beyond its limit: {queue:?}"));
+            }
+        }
+        let error_ms = engine.time_ms().abs_diff(START_MS + cluster.now_ms);
+        if error_ms > MAX_TIME_ERROR_MS {
+            return Err(format!("a node's time is wrong by {error_ms} ms"));
+        }
+    }
+    Ok(())
+}
 
 pub(crate) fn after_storm(cluster: &mut Cluster, clients: &mut Clients) -> Result<(), String> {
     for _ in 0..PATIENCE_STEPS {
@@ -101,7 +128,10 @@ fn check_move(cluster: &mut Cluster, keys: &[PlainKey]) -> Result<(), String> {
 
 /// All keys without an expiry. They are so few that they come in one page.
 fn export(cluster: &mut Cluster) -> Result<Vec<PlainKey>, String> {
-    if !cluster.run_until(|it| it.engines().all(|engine| engine.status().drained)) {
+    // A node of level 6 gets no answer from one that has lost copies.
+    let is_mixed = cluster.nodes.iter().any(|it| it.is_level_6);
+    let is_ready = |it: Status| it.drained && !(is_mixed && it.has_lost_copies);
+    if !cluster.run_until(|it| it.engines().all(|engine| is_ready(engine.status()))) {
         return Err("the prefix is never drained".into());
     }
     let node = cluster.rng.usize(..cluster.nodes.len());

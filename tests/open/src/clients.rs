@@ -1,18 +1,21 @@
 //! Random requests, and what their replies mean for the oracle.
 //!
 //! The first letter of a key is its use: `s`et, `h`ash, `z`set, `r`egister, `c`ounter, counter in a
-//! `f`ield, written `o`nce, or with a `t`ime to live.
+//! `f`ield, written `o`nce, or with a short `t`ime to live. Some that are written once have a long one.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_frame::Protocol;
 use bailiwick_open::Listing;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TIMEOUT_MS};
 use crate::oracle::{Item, Oracle, TAKEN_KEY};
 
 /// As many powers of 4 as fit into a counter.
 const MAX_ITEMS: usize = 28;
+
+/// A request can wait for its timeout behind one that has done so. Timers fire once a period.
+const MAX_WAIT_MS: u64 = 2 * TIMEOUT_MS + 100;
 
 enum Purpose {
     /// An item, with its number of removals if none of them is open.
@@ -30,6 +33,7 @@ enum Purpose {
 struct Pending {
     node: usize,
     actor: u64,
+    since_ms: u64,
     key: String,
     purpose: Purpose,
 }
@@ -73,7 +77,16 @@ impl Clients {
         }
         self.pending
             .retain(|_, it| cluster.nodes[it.node].options.actor == it.actor);
-        Ok(())
+        let is_late = |it: &&Pending| {
+            let is_up = cluster.nodes[it.node].engine.is_some();
+            is_up
+                && cluster.now_ms > it.since_ms + MAX_WAIT_MS
+                && !matches!(it.purpose, Purpose::List(_))
+        };
+        let late = self.pending.values().find(is_late);
+        late.map_or(Ok(()), |it| {
+            Err(format!("a request for {} is not answered in time", it.key))
+        })
     }
 
     fn submit(&mut self, cluster: &mut Cluster, node: usize) {
@@ -102,6 +115,7 @@ impl Clients {
             Pending {
                 node,
                 actor,
+                since_ms: cluster.now_ms,
                 key,
                 purpose,
             },
@@ -258,6 +272,7 @@ fn addition(letter: char, key: &str, number: usize) -> String {
         'c' => format!("INCRBY {key} {}", 1u64 << (2 * number)),
         'f' => format!("HINCRBY {key} field {}", 1u64 << (2 * number)),
         't' => format!("SET {key} {number} PX 100"),
+        _ if key.ends_with(['1', '3', '5']) => format!("SET {key} {number} EX 1800"),
         _ => format!("SET {key} {number}"),
     }
 }

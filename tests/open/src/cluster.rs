@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Protocol, RequestBuf};
-use bailiwick_open::{Config, Conflicts, Engine, Member, Options};
+use bailiwick_open::{Config, Conflicts, Engine, Link, Member, Options};
 use fastrand::Rng;
 
 use crate::node::{Disk, Node};
 
 const STEP_MS: u64 = 10;
+pub(crate) const TIMEOUT_MS: u64 = 300;
 /// Steps after which something that has not happened counts as never happening.
 pub(crate) const PATIENCE_STEPS: usize = 3000;
 
@@ -92,7 +93,7 @@ impl Cluster {
         let start = |id| {
             let defaults = Options::new(id, &member(id).region, 0, glob);
             let options = Options {
-                request_timeout_ms: 300,
+                request_timeout_ms: TIMEOUT_MS,
                 period_ms: 2 * STEP_MS,
                 range_digits,
                 tokens,
@@ -147,6 +148,42 @@ impl Cluster {
     /// Kills a node if it is up, and starts it.
     pub fn restart(&mut self, node: usize) {
         self.nodes[node].start(self.now_ms, &mut self.rng);
+    }
+
+    /// Changes the options of all nodes, and starts them again.
+    pub fn set_options(&mut self, change: impl Fn(&mut Options)) {
+        for node in 0..self.nodes.len() {
+            change(&mut self.nodes[node].options);
+            self.restart(node);
+        }
+    }
+
+    /// Kills a node if it is up, and starts it without its files.
+    pub fn wipe(&mut self, node: usize) {
+        self.nodes[node].disk = Disk::default();
+        self.restart(node);
+    }
+
+    /// Makes a node's clock so much ahead, or behind.
+    pub fn set_clock(&mut self, node: usize, error_ms: i64) {
+        self.nodes[node].error_ms = error_ms;
+    }
+
+    /// Makes a node's disk take nothing, without an error.
+    pub fn set_stalled(&mut self, node: usize, is_stalled: bool) {
+        self.nodes[node].is_stalled = is_stalled;
+    }
+
+    /// Limits the memory of each node.
+    pub fn set_max_memory(&mut self, bytes: u64) {
+        self.nodes
+            .iter_mut()
+            .for_each(|it| it.max_memory_bytes = bytes);
+    }
+
+    /// The time since the start.
+    pub fn elapsed_ms(&self) -> u64 {
+        self.now_ms
     }
 
     /// Submits a command whose arguments are separated by spaces, and returns its ticket.
@@ -233,15 +270,21 @@ impl Cluster {
             if is_member(&before) == is_member(&config) {
                 self.engine(node).configure(config);
             } else {
-                self.nodes[node].disk = Disk::default();
-                self.restart(node);
+                self.wipe(node);
+                self.engine(node).note_new();
             }
         }
         for peer in 0..self.nodes.len() {
             let is_cut = (self.cuts[node] >> peer | self.cuts[peer] >> node) & 1 == 1;
-            let is_up = !is_cut && self.nodes[peer].engine.is_some();
+            let link = if is_cut || self.nodes[peer].engine.is_none() {
+                Link::Down
+            } else if self.nodes[node].is_level_6 || self.nodes[peer].is_level_6 {
+                Link::Level6
+            } else {
+                Link::Level7
+            };
             if peer != node && !self.happens(self.weather.lag) {
-                self.engine(node).set_reachable(peer as u64, is_up);
+                self.engine(node).set_link(peer as u64, link);
             }
         }
     }
@@ -251,6 +294,7 @@ impl Cluster {
             self.nodes[from].now(self.now_ms),
             !self.happens(self.weather.lag),
         );
+        self.nodes[from].update_refusal();
         self.engine(from).tick(now);
         self.nodes[from].write(syncs);
         let (mut frames, mut replies) = (Vec::new(), Vec::new());

@@ -5,6 +5,10 @@ use std::fmt;
 use crate::cluster::{Cluster, Weather, member};
 use crate::node::Disk;
 
+/// The node whose clock may be wrong, and the errors that it may have.
+const WRONG_NODE: usize = 2;
+const CLOCK_ERRORS_MS: [i64; 6] = [0, 5000, -5000, 3_600_000, -3_600_000, -1_000_000_000_000];
+
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     Partition,
@@ -13,19 +17,25 @@ enum Fault {
     PowerCut,
     PowerCutEverywhere,
     FullDisk,
+    StalledDisk,
+    Emptying,
     ClockJump,
+    WrongClock,
     Snapshot,
     ChangeOfMembers,
 }
 
-const FAULTS: [Fault; 9] = [
+const FAULTS: [Fault; 12] = [
     Fault::Partition,
     Fault::OneWayCut,
     Fault::Crash,
     Fault::PowerCut,
     Fault::PowerCutEverywhere,
     Fault::FullDisk,
+    Fault::StalledDisk,
+    Fault::Emptying,
     Fault::ClockJump,
+    Fault::WrongClock,
     Fault::Snapshot,
     Fault::ChangeOfMembers,
 ];
@@ -36,7 +46,10 @@ pub(crate) struct Faults {
     /// Of node 0, which never leaves.
     backup: Option<Disk>,
     loss: &'static str,
-    pub has_lost_data: bool,
+    /// A node has lost data in this storm. A second one could take the last copy with it.
+    has_lost_data: bool,
+    /// A disk has gone back, which its node may not notice at once.
+    pub has_unnoticed_loss: bool,
 }
 
 impl Faults {
@@ -48,7 +61,8 @@ impl Faults {
             lag: pick([0, 40, 80]),
         };
         self.kinds = FAULTS.into_iter().filter(|_| cluster.happens(45)).collect();
-        // A disk loses data only when all copies agree. Otherwise it might have the only one.
+        self.has_lost_data = false;
+        // Here all copies agree, so the disk does not have the only one.
         if is_last && cluster.config.copies > 1 && cluster.happens(60) {
             self.lose_data(cluster);
         }
@@ -66,9 +80,9 @@ impl Faults {
             self.backup = Some(cluster.nodes[0].disk.clone());
         }
         if cluster.happens(8)
-            && let Some(fault) = cluster.rng.choice(&self.kinds)
+            && let Some(fault) = cluster.rng.choice(&self.kinds).copied()
         {
-            strike(cluster, *fault, node);
+            self.strike(cluster, fault, node);
         }
         if cluster.config.members.iter().any(|it| it.weight == 0)
             && cluster.engines().next().is_some()
@@ -76,12 +90,52 @@ impl Faults {
         {
             cluster.reconfigure(|config| config.members.retain(|it| it.weight > 0));
         }
+        // A node that starts cut off has only its own clock, so that is right by then.
+        let wrong = &mut cluster.nodes[WRONG_NODE];
+        if wrong.engine.is_none() || wrong.config.epoch < cluster.config.epoch {
+            wrong.error_ms = 0;
+        }
     }
 
     pub(crate) fn end_storm(&mut self, cluster: &mut Cluster) {
         cluster.weather = Weather::default();
         cluster.heal();
-        (0..cluster.nodes.len()).for_each(|node| mend(cluster, node));
+        for node in 0..cluster.nodes.len() {
+            cluster.set_stalled(node, false);
+            mend(cluster, node);
+        }
+    }
+
+    fn strike(&mut self, cluster: &mut Cluster, fault: Fault, node: usize) {
+        let bits = cluster.rng.u64(..);
+        match fault {
+            Fault::Partition => cluster.partition(bits),
+            Fault::OneWayCut => cluster.cuts[node] |= bits,
+            Fault::Crash => cluster.nodes[node].engine = None,
+            Fault::PowerCut => cluster.nodes[node].cut_power(&mut cluster.rng),
+            Fault::PowerCutEverywhere => cluster
+                .nodes
+                .iter_mut()
+                .for_each(|it| it.cut_power(&mut cluster.rng)),
+            Fault::FullDisk => cluster.nodes[node].set_full(true),
+            Fault::StalledDisk => cluster.nodes[node].is_stalled ^= true,
+            // Every acknowledged write has a second copy.
+            Fault::Emptying if cluster.config.write > 1 && !self.has_lost_data => {
+                (self.has_lost_data, self.loss) = (true, "emptied");
+                (cluster.nodes[node].engine, cluster.nodes[node].disk) = (None, Disk::default());
+            }
+            Fault::Emptying => {}
+            Fault::ClockJump => cluster.nodes[node].skew_ms = bits % 500,
+            Fault::WrongClock => {
+                let engine = cluster.nodes[WRONG_NODE].engine.as_ref();
+                if engine.is_some_and(|it| it.status().is_time_agreed) {
+                    let error_ms = CLOCK_ERRORS_MS[bits as usize % CLOCK_ERRORS_MS.len()];
+                    cluster.set_clock(WRONG_NODE, error_ms);
+                }
+            }
+            Fault::Snapshot => cluster.nodes[node].begin_snapshot(),
+            Fault::ChangeOfMembers => change_members(cluster, node as u64, bits as u32 % 3),
+        }
     }
 
     fn lose_data(&mut self, cluster: &mut Cluster) {
@@ -91,7 +145,9 @@ impl Faults {
         (0..55).for_each(|_| cluster.step());
         let disk = &mut cluster.nodes[0].disk;
         match (cluster.rng.u8(..3), self.backup.take()) {
-            (0, Some(backup)) => (*disk, self.loss) = (backup, "restored"),
+            (0, Some(backup)) => {
+                (*disk, self.loss, self.has_unnoticed_loss) = (backup, "restored", true)
+            }
             (1, _) => (*disk, self.loss) = (Disk::default(), "wiped"),
             _ => {
                 self.loss = "damaged";
@@ -117,24 +173,6 @@ fn mend(cluster: &mut Cluster, node: usize) {
     cluster.nodes[node].set_full(false);
     if cluster.nodes[node].engine.is_none() {
         cluster.restart(node);
-    }
-}
-
-fn strike(cluster: &mut Cluster, fault: Fault, node: usize) {
-    let bits = cluster.rng.u64(..);
-    match fault {
-        Fault::Partition => cluster.partition(bits),
-        Fault::OneWayCut => cluster.cuts[node] |= bits,
-        Fault::Crash => cluster.nodes[node].engine = None,
-        Fault::PowerCut => cluster.nodes[node].cut_power(&mut cluster.rng),
-        Fault::PowerCutEverywhere => cluster
-            .nodes
-            .iter_mut()
-            .for_each(|it| it.cut_power(&mut cluster.rng)),
-        Fault::FullDisk => cluster.nodes[node].set_full(true),
-        Fault::ClockJump => cluster.nodes[node].skew_ms = bits % 500,
-        Fault::Snapshot => cluster.nodes[node].begin_snapshot(),
-        Fault::ChangeOfMembers => change_members(cluster, node as u64, bits as u32 % 3),
     }
 }
 

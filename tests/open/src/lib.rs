@@ -40,17 +40,27 @@ fn run_storms(seed: u64) -> Result<u64, String> {
     );
     let mut clients = Clients::new(config.read + config.write > copies);
     let mut cluster = Cluster::new(rng.u64(..), 5, config);
+    let is_tight = cluster.happens(30);
+    cluster.set_options(|options| {
+        // So that the small keys and few requests of a run get there.
+        options.large_key_bytes = 1500;
+        if is_tight {
+            (options.max_waiting, options.max_unpersisted_bytes) = (40, 2000);
+        }
+    });
+    cluster.nodes[1].is_level_6 = cluster.happens(15);
     let mut faults = Faults::default();
     let mut outcome = || {
         for storm in 1..=STORMS {
             faults.begin_storm(&mut cluster, storm == STORMS);
-            clients.oracle.checks_reads &= !faults.has_lost_data;
+            clients.oracle.checks_reads &= !faults.has_unnoticed_loss;
             for step in 0..STORM_STEPS {
                 if storm == STORMS && step == STORM_STEPS - 20 {
                     cluster.reconfigure(|config| config.sealed = true);
                 }
                 faults.step(&mut cluster);
                 clients.step(&mut cluster, true)?;
+                checks::after_step(&cluster)?;
             }
             faults.end_storm(&mut cluster);
             checks::after_storm(&mut cluster, &mut clients)?;

@@ -3,6 +3,9 @@
 use bailiwick_open::{Config, Engine, Now, Options};
 use fastrand::Rng;
 
+/// The true time at the start of a run.
+pub(crate) const START_MS: u64 = 1_800_000_000_000;
+
 #[derive(Clone, Default)]
 pub(crate) struct Disk {
     pub snapshot: Vec<u8>,
@@ -19,6 +22,13 @@ pub(crate) struct Node {
     pub config: Config,
     pub disk: Disk,
     pub skew_ms: u64,
+    /// How far the clock is wrong, in addition to its skew.
+    pub error_ms: i64,
+    /// The others take it for a build of level 6, and it takes them for such.
+    pub is_level_6: bool,
+    /// The disk takes nothing, and reports no error.
+    pub is_stalled: bool,
+    pub max_memory_bytes: u64,
     is_full: bool,
     /// A snapshot that is not on disk yet, and the length of the journal that it replaces.
     snapshot: Option<(Vec<u8>, usize)>,
@@ -32,6 +42,10 @@ impl Node {
             config,
             disk: Disk::default(),
             skew_ms: 0,
+            error_ms: 0,
+            is_level_6: false,
+            is_stalled: false,
+            max_memory_bytes: u64::MAX,
             is_full: false,
             snapshot: None,
         }
@@ -39,7 +53,7 @@ impl Node {
 
     pub(crate) fn now(&self, steady_ms: u64) -> Now {
         Now {
-            unix_ms: 1_800_000_000_000 + steady_ms + self.skew_ms,
+            unix_ms: (START_MS + steady_ms + self.skew_ms).saturating_add_signed(self.error_ms),
             steady_ms,
         }
     }
@@ -62,8 +76,14 @@ impl Node {
 
     pub(crate) fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
+        self.update_refusal();
+    }
+
+    pub(crate) fn update_refusal(&mut self) {
         if let Some(engine) = &mut self.engine {
-            engine.set_refusal(is_full.then_some("MISCONF the disk is full"));
+            let lacks_memory = engine.memory_bytes() > self.max_memory_bytes;
+            let error = self.is_full.then_some("MISCONF the disk is full");
+            engine.set_refusal(error.or(lacks_memory.then_some("OOM.")));
         }
     }
 
@@ -78,7 +98,11 @@ impl Node {
     }
 
     pub(crate) fn write(&mut self, syncs: bool) {
-        let Some(engine) = self.engine.as_mut().filter(|_| !self.is_full) else {
+        let Some(engine) = self
+            .engine
+            .as_mut()
+            .filter(|_| !self.is_full && !self.is_stalled)
+        else {
             return;
         };
         let flush = engine.take_journal(&mut self.disk.journal);

@@ -37,7 +37,7 @@ impl Item {
 pub(crate) struct Oracle {
     /// The items of each key, by their number.
     pub keys: BTreeMap<String, Vec<Item>>,
-    /// R + W > COPIES, and no disk has lost data.
+    /// R + W > COPIES, and no disk has gone back unnoticed.
     pub checks_reads: bool,
     /// Removals of `TAKEN_KEY` without a definite answer. They may have seen any increment.
     pub open_takes: u32,

@@ -18,7 +18,6 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::plain;
-use super::replica::now;
 use crate::group::{Item, Proposal, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
@@ -175,7 +174,7 @@ pub(super) fn likely_keys(proposal: &Proposal) -> impl Iterator<Item = &[u8]> {
 
 /// The engine does not know the format of Redis.
 fn restore(engine: &mut Engine, ticket: u64, db: u32, args: Args<'_>) -> Result<(), CommandError> {
-    let (entry, replaces) = restored_entry(args, now().unix_ms.cast_signed())?;
+    let (entry, replaces) = restored_entry(args, engine.time_ms().cast_signed())?;
     engine.submit_restore(ticket, &plain::from_entry(db as usize, &entry)?, replaces);
     Ok(())
 }

@@ -3,16 +3,19 @@
 //! `snapshot-N` is written while `journal-N` receives the changes. *Invariant: the newest snapshot,
 //! followed by the journals from its number on, has every change that was appended.* Each start
 //! begins a new journal, so nothing is ever written behind a torn tail.
+//!
+//! *Invariant: a start goes by what is on the disk, not in the page cache, and reports a file that
+//! is missing or shorter than it was.*
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::manifest::{CopyFile, Manifest};
 use super::record_file::{create_directory, sync};
 
-const JOURNAL: &str = "journal-";
-const SNAPSHOT: &str = "snapshot-";
 const UNFINISHED: &str = "snapshot.tmp";
 /// Number of journals at which a snapshot is due, however short they are.
 const MAX_JOURNALS: usize = 16;
@@ -30,29 +33,42 @@ pub(super) struct Journal {
     snapshot_bytes: u64,
     /// The snapshot that is being written, and its size so far.
     unfinished: Option<(File, u64)>,
+    manifest: Manifest,
+    /// What the start has found to be missing. It is found again until a snapshot replaces it.
+    pub(super) damage: Option<String>,
 }
 
 impl Journal {
     /// Passes the content of the files to `restore`, oldest first, and begins a new journal.
-    pub(super) fn open(directory: &Path, restore: &mut dyn FnMut(&[u8])) -> io::Result<Self> {
+    /// `restore` returns the length without a torn tail.
+    pub(super) fn open(
+        directory: &Path,
+        restore: &mut dyn FnMut(&[u8]) -> usize,
+    ) -> io::Result<Self> {
         create_directory(directory)?;
-        let mut load = |kind, number| {
-            let path = path_of(directory, kind, number);
-            // Other nodes will be told that this one has it.
-            sync(&path)?;
-            let bytes = fs::read(path)?;
-            restore(&bytes);
-            io::Result::Ok(bytes.len() as u64)
-        };
-        let snapshot = numbers(directory, SNAPSHOT)?.pop();
-        let snapshot_bytes = snapshot.map_or(Ok(0), |number| load(SNAPSHOT, number))?;
-        let mut journals = numbers(directory, JOURNAL)?;
-        journals.retain(|number| Some(*number) >= snapshot);
-        let older_bytes = journals
-            .iter()
-            .map(|number| load(JOURNAL, *number))
-            .collect::<io::Result<_>>()?;
-        let number = journals.pop().or(snapshot).unwrap_or(0) + 1;
+        let mut files = CopyFile::all_in(directory)?;
+        let snapshot = files.iter().copied().rfind(|it| !it.is_journal);
+        let manifest = Manifest::read(directory)?;
+        let mut damage = manifest.is_none().then(|| "MANIFEST is damaged".to_owned());
+        let mut manifest = manifest.unwrap_or_default();
+        files.retain(|file| Some(*file) >= snapshot);
+        manifest.0.retain(|file, _| Some(*file) >= snapshot);
+        damage = damage.or(first_missing(&files, &manifest).map(|it| format!("{it} is missing")));
+        let (mut snapshot_bytes, mut older_bytes) = (0, Vec::new());
+        for file in files {
+            let bytes = read_from_disk(&file.path(directory))?;
+            let (len, is_torn) = (bytes.len() as u64, restore(&bytes) < bytes.len());
+            manifest.add(file, len);
+            // A snapshot gets its name only when it is whole.
+            if len < manifest.0[&file] || is_torn && !file.is_journal {
+                damage.get_or_insert_with(|| format!("{file} has lost its end"));
+            }
+            match file.is_journal {
+                true => older_bytes.push(len),
+                false => snapshot_bytes = len,
+            }
+        }
+        let number = manifest.0.keys().next_back().map_or(0, |it| it.number) + 1;
         let mut journal = Self {
             directory: directory.to_owned(),
             file: create(directory, number)?,
@@ -62,9 +78,25 @@ impl Journal {
             older_bytes,
             snapshot_bytes,
             unfinished: None,
+            manifest,
+            damage,
         };
         journal.abandon_snapshot();
+        journal.write_manifest();
         Ok(journal)
+    }
+
+    /// Whether there were no files before this journal.
+    pub(super) fn is_first(&self) -> bool {
+        self.number == 1
+    }
+
+    /// Notes the lengths of the files. All must be synced.
+    pub(super) fn write_manifest(&mut self) {
+        assert!(self.is_synced, "a manifest claims only what is on disk");
+        self.manifest
+            .add(CopyFile::journal(self.number), self.file_bytes);
+        self.manifest.write(&self.directory);
     }
 
     /// Appends bytes. After an error, the next call must begin with the same bytes.
@@ -94,8 +126,11 @@ impl Journal {
         assert!(self.is_synced, "only the last journal may be torn");
         self.unfinished = Some((File::create(self.directory.join(UNFINISHED))?, 0));
         self.file = create(&self.directory, self.number + 1)?;
+        self.manifest
+            .add(CopyFile::journal(self.number), self.file_bytes);
         self.number += 1;
         self.older_bytes.push(std::mem::take(&mut self.file_bytes));
+        self.write_manifest();
         Ok(())
     }
 
@@ -117,24 +152,18 @@ impl Journal {
             "a snapshot needs the changes made while it was written"
         );
         let (file, bytes) = self.unfinished.take().expect("a snapshot was begun");
-        let directory = &self.directory;
+        let (directory, snapshot) = (&self.directory.clone(), CopyFile::snapshot(self.number));
         file.sync_all()?;
-        fs::rename(
-            directory.join(UNFINISHED),
-            path_of(directory, SNAPSHOT, self.number),
-        )?;
+        fs::rename(directory.join(UNFINISHED), snapshot.path(directory))?;
         sync(directory)?;
         self.snapshot_bytes = bytes;
         self.older_bytes.clear();
-        for kind in [SNAPSHOT, JOURNAL] {
-            for number in numbers(directory, kind)?
-                .into_iter()
-                .filter(|it| *it < self.number)
-            {
-                fs::remove_file(path_of(directory, kind, number))?;
-            }
-        }
-        Ok(())
+        self.manifest = Manifest([(snapshot, bytes)].into());
+        self.write_manifest();
+        let mut older = CopyFile::all_in(directory)?
+            .into_iter()
+            .filter(|it| *it < snapshot);
+        older.try_for_each(|file| fs::remove_file(file.path(directory)))
     }
 
     pub(super) fn abandon_snapshot(&mut self) {
@@ -144,48 +173,141 @@ impl Journal {
     }
 }
 
-fn path_of(directory: &Path, kind: &str, number: u64) -> PathBuf {
-    directory.join(format!("{kind}{number:010}"))
-}
-
 fn create(directory: &Path, number: u64) -> io::Result<File> {
-    let file = File::create(path_of(directory, JOURNAL, number))?;
+    let file = File::create(CopyFile::journal(number).path(directory))?;
     sync(directory).map(|()| file)
 }
 
-/// Returns the numbers of the files of a kind, in rising order.
-fn numbers(directory: &Path, kind: &str) -> io::Result<Vec<u64>> {
-    let mut numbers = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let name = entry?.file_name();
-        numbers.extend(
-            name.to_str()
-                .and_then(|name| name.strip_prefix(kind)?.parse::<u64>().ok()),
-        );
+/// Other nodes will be told that this one has the content. After a failed sync, the page cache can
+/// have data that the disk lacks, and that no later sync will write.
+fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::open(path)?;
+    file.sync_all()?;
+    forget_cached(&file)?;
+    fs::read(path)
+}
+
+fn forget_cached(file: &File) -> io::Result<()> {
+    // SAFETY: the descriptor is open for as long as `file` lives; no memory is touched.
+    match unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) } {
+        0 => Ok(()),
+        error => Err(io::Error::from_raw_os_error(error)),
     }
-    numbers.sort_unstable();
-    Ok(numbers)
+}
+
+/// Even without a manifest, journals have no gaps, and begin with the snapshot or with the first.
+fn first_missing(files: &[CopyFile], manifest: &Manifest) -> Option<CopyFile> {
+    let listed = manifest.0.keys().copied().find(|it| !files.contains(it));
+    listed.or_else(|| {
+        let (first, last) = (files.first()?, files.last()?);
+        if first.is_journal && first.number > 1 {
+            return Some(CopyFile::snapshot(first.number));
+        }
+        let mut journals = (first.number..=last.number).map(CopyFile::journal);
+        journals.find(|it| !files.contains(it))
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    /// Returns the journal and the content of the files. A `~` is the start of a torn record.
+    fn open(directory: &Path) -> (Journal, Vec<u8>) {
+        let mut read = Vec::new();
+        let mut restore = |bytes: &[u8]| {
+            read.extend_from_slice(bytes);
+            bytes.strip_suffix(b"~").unwrap_or(bytes).len()
+        };
+        (Journal::open(directory, &mut restore).unwrap(), read)
+    }
+
+    fn append(journal: &mut Journal, bytes: &[u8]) {
+        journal.append(bytes).and_then(|()| journal.sync()).unwrap();
+    }
+
+    fn during_snapshot(directory: &Path) -> Journal {
+        let mut journal = open(directory).0;
+        append(&mut journal, b"a");
+        journal.begin_snapshot().unwrap();
+        journal.extend_snapshot(b"S~S").unwrap();
+        append(&mut journal, b"b");
+        journal
+    }
+
     #[test]
     fn a_snapshot_replaces_older_journals_only_when_it_is_complete() {
-        for (is_finished, expected) in [(false, b"ab"), (true, b"Sb")] {
+        for (is_finished, expected) in [(false, &b"ab"[..]), (true, b"S~Sb")] {
             let directory = tempfile::tempdir().unwrap();
-            let mut journal = Journal::open(directory.path(), &mut |_| {}).unwrap();
-            journal.append(b"a").and_then(|()| journal.sync()).unwrap();
-            journal.begin_snapshot().unwrap();
-            journal.extend_snapshot(b"S").unwrap();
-            journal.append(b"b").and_then(|()| journal.sync()).unwrap();
+            let mut journal = during_snapshot(directory.path());
             if is_finished {
                 journal.finish_snapshot().unwrap();
             }
-            let mut read = Vec::new();
-            Journal::open(directory.path(), &mut |bytes| read.extend_from_slice(bytes)).unwrap();
-            assert_eq!(read, expected);
+            append(&mut journal, b"~");
+            let (journal, read) = open(directory.path());
+            assert_eq!((journal.damage, read), (None, [expected, b"~"].concat()));
         }
+    }
+
+    #[test]
+    fn a_file_that_is_missing_or_cut_is_reported_at_every_start() {
+        let (snapshot, older, last) = (
+            CopyFile::snapshot(2),
+            CopyFile::journal(2),
+            CopyFile::journal(3),
+        );
+        // The file, the length that it is cut to, and whether that shows without a manifest.
+        for (file, len, is_evident) in [
+            (snapshot, None, true),
+            (snapshot, Some(2), true),
+            (snapshot, Some(1), false),
+            (older, None, true),
+            (older, Some(0), false),
+            (last, None, false),
+            (last, Some(0), false),
+        ] {
+            for has_manifest in [true, !is_evident] {
+                let top = tempfile::tempdir().unwrap();
+                let (directory, path) = (top.path(), file.path(top.path()));
+                during_snapshot(directory).finish_snapshot().unwrap();
+                let mut journal = open(directory).0;
+                append(&mut journal, b"c");
+                journal.write_manifest();
+                match len {
+                    Some(len) => fs::write(&path, &fs::read(&path).unwrap()[..len]).unwrap(),
+                    None => fs::remove_file(path).unwrap(),
+                }
+                if !has_manifest {
+                    fs::remove_file(directory.join("MANIFEST")).unwrap();
+                }
+                for _ in 0..2 {
+                    let damage = open(directory).0.damage.unwrap_or_default();
+                    assert!(
+                        damage.starts_with(&file.to_string()),
+                        "{file} {len:?}: {damage}"
+                    );
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_start_reads_the_disk_and_not_the_page_cache() {
+        let read_from_devices = || {
+            let io = fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            let bytes = io.lines().find_map(|it| it.strip_prefix("read_bytes: "));
+            bytes.map_or(0, |it| it.parse::<u64>().unwrap())
+        };
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = open(directory.path()).0;
+        append(&mut journal, &vec![1; 1 << 20]);
+        let at_first = read_from_devices();
+        open(directory.path());
+        let by_start = read_from_devices() - at_first;
+        // A file system in memory has no device; then both are 0.
+        forget_cached(&journal.file).unwrap();
+        fs::read(CopyFile::journal(1).path(directory.path())).unwrap();
+        let uncached = read_from_devices() - at_first - by_start;
+        assert!(by_start >= uncached / 2, "{by_start} of {uncached}");
     }
 }

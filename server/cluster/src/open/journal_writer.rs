@@ -3,6 +3,9 @@
 //! Changes that are made during a sync share the next one (group commit). If the disk is full they
 //! are kept and tried again, and nobody is told that they are durable. Any other failure of the
 //! journal stops the process, as with the log of the groups.
+//!
+//! The buffers on the way from the engine to the file need no limit of their own: the engine bounds
+//! all that it has not been told to be on disk, and answers its clients while this thread hangs.
 
 use std::io::{self, ErrorKind};
 use std::thread;
@@ -56,7 +59,9 @@ impl<'a> JournalWriter<'a> {
             }
         }
         // What does not fit was not acknowledged.
-        let _ = writer.commit(true);
+        if writer.commit(true).is_ok() {
+            writer.journal.write_manifest();
+        }
     }
 
     /// Waits for work; false if the replica is closed.

@@ -20,6 +20,7 @@ mod fill;
 mod job;
 mod journal;
 mod journal_writer;
+mod manifest;
 pub mod order;
 mod plain;
 mod record_file;

@@ -3,6 +3,7 @@
 //! ```text
 //! open/<hash of the prefix>/RECORD = format u8 | record | xxh3 u64
 //! open/<hash of the prefix>/<instance>-<since>/   journals and snapshot, if the node keeps copies
+//! open/DATABASES = format u8 | number u64 | xxh3 u64
 //! ```
 //!
 //! The record of a closed prefix stays, so that an outdated node cannot open it again here.
@@ -16,6 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 const DIRECTORY: &str = "open";
 const FILE_NAME: &str = "RECORD";
+const DATABASES: &str = "DATABASES";
 /// Also covers the names of the other files.
 const FORMAT: u8 = 1;
 
@@ -58,14 +60,43 @@ pub(super) fn read_all(data: &Path) -> io::Result<Vec<OpenRecord>> {
 pub(super) fn write(data: &Path, record: &OpenRecord) -> io::Result<()> {
     let directory = directory_of(data, &record.prefix);
     create_directory(&directory)?;
-    let mut bytes = [vec![FORMAT], record.encode()].concat();
+    replace(&directory.join(FILE_NAME), FORMAT, &record.encode())
+}
+
+/// Returns the number of databases that the cluster was last known to have; 0 if there is none.
+pub(super) fn read_databases(data: &Path) -> usize {
+    let bytes = fs::read(data.join(DIRECTORY).join(DATABASES)).unwrap_or_default();
+    let number = content_of(&bytes, FORMAT).and_then(|it| it.try_into().ok());
+    number.map_or(0, u64::from_le_bytes) as usize
+}
+
+/// Keeps the number of databases, so that clients can select one after a start without links.
+pub(super) fn write_databases(data: &Path, number: usize) -> io::Result<()> {
+    let directory = data.join(DIRECTORY);
+    create_directory(&directory)?;
+    replace(
+        &directory.join(DATABASES),
+        FORMAT,
+        &(number as u64).to_le_bytes(),
+    )
+}
+
+/// Replaces a small file, durably, and adds its format and a checksum.
+pub(super) fn replace(path: &Path, format: u8, content: &[u8]) -> io::Result<()> {
+    let mut bytes = [&[format], content].concat();
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
-    let path = directory.join(FILE_NAME);
     let mut file = File::create(path.with_extension("tmp"))?;
     file.write_all(&bytes)?;
     file.sync_all()?;
     fs::rename(path.with_extension("tmp"), path)?;
-    sync(&directory)
+    path.parent().map_or(Ok(()), sync)
+}
+
+/// Returns what [`replace`] was given; `None` if the bytes are damaged or of another format.
+pub(super) fn content_of(bytes: &[u8], format: u8) -> Option<&[u8]> {
+    let (content, checksum) = bytes.split_last_chunk()?;
+    let is_intact = xxh3_64(content) == u64::from_le_bytes(*checksum);
+    content.strip_prefix(&[format]).filter(|_| is_intact)
 }
 
 /// Removes the copies of a prefix, except for those in `kept`.
@@ -95,7 +126,5 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 }
 
 fn decode(bytes: &[u8]) -> Option<OpenRecord> {
-    let (content, checksum) = bytes.split_last_chunk()?;
-    let record = OpenRecord::decode(content.strip_prefix(&[FORMAT])?).ok();
-    record.filter(|_| xxh3_64(content) == u64::from_le_bytes(*checksum))
+    OpenRecord::decode(content_of(bytes, FORMAT)?).ok()
 }

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_frame::ReplyRef;
 use bailiwick_keyspace::codec::{Reader, put_varint};
-use bailiwick_open::{Engine, Now};
+use bailiwick_open::{Engine, Link, Now};
 use bailiwick_replication::link::{Class, Frame};
 use bailiwick_replication::{ConfigurationId, Level, NodeId};
 use bailiwick_state_machine::authority::OpenRecord;
@@ -51,7 +51,7 @@ const ENDED: CommandError = CommandError::text("TRYAGAIN The open prefix was cha
 
 /// News from the links.
 pub(super) enum OpenEvent {
-    Reachable(NodeId, bool),
+    Link(NodeId, Link),
     /// A message without its tag.
     Message(NodeId, Frame),
 }
@@ -217,7 +217,7 @@ impl OpenReplica {
     fn handle(&self, state: &mut OpenState, event: OpenEvent) {
         state.engine.set_time(now());
         match event {
-            OpenEvent::Reachable(node, is_up) => state.engine.set_reachable(node.0, is_up),
+            OpenEvent::Link(node, link) => state.engine.set_link(node.0, link),
             OpenEvent::Message(from, frame) if frame.configuration == OPEN_SERVICE => {
                 state.engine.receive(from.0, &frame.payload)
             }

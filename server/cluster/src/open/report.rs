@@ -83,9 +83,11 @@ impl Figure {
             "Hints that have reached their node.",
             |it, _| it.counters.hints_delivered,
         ),
-        counter("damaged", "Data with a wrong checksum.", |it, _| {
-            it.counters.damaged
-        }),
+        counter(
+            "damaged",
+            "Data with a wrong checksum, and missing or cut files.",
+            |it, _| it.counters.damaged,
+        ),
         counter("sent_bytes", "Bytes sent to other nodes.", |it, _| {
             it.counters.bytes_sent
         }),
@@ -93,6 +95,26 @@ impl Figure {
             "transfer_bytes",
             "Bytes sent for hints, repairs and rebalancing.",
             |it, _| it.counters.transfer_bytes,
+        ),
+        gauge(
+            "lost_copies",
+            "1 while the node may lack writes that it has confirmed, and is being repaired.",
+            |it, _| it.has_lost_copies.into(),
+        ),
+        gauge(
+            "clock_error_ms",
+            "How far the node's clock is from the time of the prefix, if it is outvoted.",
+            |it, _| it.clock_ahead_ms.unsigned_abs(),
+        ),
+        gauge(
+            "unpersisted_bytes",
+            "Changes that wait for the disk.",
+            |it, _| it.unpersisted_bytes,
+        ),
+        gauge(
+            "disk_stalled",
+            "1 if the disk has confirmed nothing for a request timeout.",
+            |it, _| it.is_disk_stalled.into(),
         ),
     ];
 }

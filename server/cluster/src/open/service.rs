@@ -1,15 +1,16 @@
 //! [`OpenService`]: the open prefixes of a node, as connections and links reach them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use bailiwick_open::Link;
 use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::batch;
-use super::replica::{OpenEvent, OpenReplica};
+use super::replica::{OpenEvent, OpenReplica, now};
 use super::report::OpenReport;
 use crate::group::clock::boot_ns;
 use crate::group::{NodeServices, Proposal, deliver};
@@ -29,7 +30,7 @@ pub struct OpenService {
 struct OpenTable {
     /// Replicas with their prefixes, by the numbers that routing uses.
     replicas: BTreeMap<GroupId, (Vec<u8>, Arc<OpenReplica>)>,
-    linked: BTreeSet<NodeId>,
+    links: BTreeMap<NodeId, Link>,
     early: VecDeque<EarlyMessage>,
     early_bytes: usize,
 }
@@ -92,9 +93,12 @@ impl OpenService {
 
     pub(super) fn add(&self, route: GroupId, prefix: &[u8], replica: Arc<OpenReplica>) {
         let mut table = self.table.lock();
-        for node in &table.linked {
-            replica.state.lock().engine.set_reachable(node.0, true);
+        let mut state = replica.state.lock();
+        state.engine.set_time(now());
+        for (node, link) in &table.links {
+            state.engine.set_link(node.0, *link);
         }
+        drop(state);
         table.trim_early();
         for early in table
             .early
@@ -112,14 +116,15 @@ impl OpenService {
         self.table.lock().replicas.remove(&route);
     }
 
-    fn set_linked(&self, node: NodeId, is_up: bool) {
+    fn set_link(&self, node: NodeId, link: Link) {
         let mut table = self.table.lock();
-        let is_news = match is_up {
-            true => table.linked.insert(node),
-            false => table.linked.remove(&node),
+        let before = match link {
+            Link::Down => table.links.remove(&node),
+            _ => table.links.insert(node, link),
         };
+        let is_news = before.unwrap_or(Link::Down) != link;
         for (_, replica) in table.replicas.values().filter(|_| is_news) {
-            replica.push(OpenEvent::Reachable(node, is_up));
+            replica.push(OpenEvent::Link(node, link));
         }
     }
 }
@@ -141,11 +146,16 @@ impl NodeServices for OpenService {
     }
 
     fn up(&self, hello: &Hello) {
-        self.set_linked(hello.node, hello.level >= Level::V6);
+        let link = match hello.level {
+            level if level >= Level::V7 => Link::Level7,
+            level if level >= Level::V6 => Link::Level6,
+            _ => Link::Down,
+        };
+        self.set_link(hello.node, link);
     }
 
     fn down(&self, node: NodeId) {
-        self.set_linked(node, false);
+        self.set_link(node, Link::Down);
     }
 
     fn received(&self, from: NodeId, frames: Vec<Frame>) {

@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -33,6 +34,8 @@ const IDLE_TURN: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_secs(1);
 /// Time for which a closed prefix answers nodes that have not heard of its end.
 const LINGER: Duration = Duration::from_secs(2);
+/// A clock that is off by this much is reported.
+const WRONG_CLOCK_MS: i64 = 1000;
 
 struct OpenSupervisor {
     service: Arc<OpenService>,
@@ -42,6 +45,8 @@ struct OpenSupervisor {
     /// The version of each prefix's record that is on disk, and the one that is carried out.
     saved: BTreeMap<Vec<u8>, u64>,
     followed: BTreeMap<GroupId, u64>,
+    /// The version that was carried out last, in this run or an earlier one.
+    known: BTreeMap<Vec<u8>, u64>,
 }
 
 /// A replica with its threads, which end when this is dropped.
@@ -53,6 +58,8 @@ struct RunningReplica {
     retires_since: Option<Instant>,
     /// The numbers of damaged records and of rollbacks that the log has reported.
     logged: (u64, u64),
+    /// Whether the log's last word is that the clock is wrong, and that the disk has stalled.
+    has_warned: (bool, bool),
 }
 
 /// Loads the open prefixes of a node, and starts the thread, which ends with the node.
@@ -71,13 +78,18 @@ pub fn start(
         running: BTreeMap::new(),
         saved: BTreeMap::new(),
         followed: BTreeMap::new(),
+        known: BTreeMap::new(),
     };
+    let databases = record_file::read_databases(cluster_node.host().data().path());
+    node.remembered_databases
+        .store(databases, Ordering::Relaxed);
     let service = service.clone();
     node.serve_open_prefixes(Arc::new(move |proposals| service.submit(proposals)));
     for record in record_file::read_all(cluster_node.host().data().path())? {
         cluster_node.directory.learn_open(&record);
         supervisor.saved.insert(record.prefix, record.version);
     }
+    supervisor.known = supervisor.saved.clone();
     supervisor.follow_directory()?;
     threads::spawn("open-prefixes", move || supervisor.run())
 }
@@ -94,7 +106,7 @@ impl OpenSupervisor {
                 self.apply_limits();
                 self.running
                     .values_mut()
-                    .for_each(RunningReplica::log_losses);
+                    .for_each(RunningReplica::log_troubles);
                 duties.look(&self.service, &self.node);
             }
             thread::sleep(if self.running.is_empty() {
@@ -111,6 +123,9 @@ impl OpenSupervisor {
     /// Follows all records. The failure of one prefix does not hold up the others.
     fn follow_directory(&mut self) -> io::Result<()> {
         let (view, mut outcome) = (self.cluster_node.directory.snapshot(), Ok(()));
+        if view.open().records().next().is_some() {
+            self.keep_databases();
+        }
         for (route, record) in view.open().records() {
             if self.followed.get(route) != Some(&record.version)
                 && let Err(error) = self.follow(*route, record)
@@ -123,6 +138,21 @@ impl OpenSupervisor {
             }
         }
         outcome
+    }
+
+    fn keep_databases(&self) {
+        let number = self.node.published_databases();
+        if number > 0
+            && self
+                .node
+                .remembered_databases
+                .swap(number, Ordering::Relaxed)
+                != number
+            && let Err(error) =
+                record_file::write_databases(self.cluster_node.host().data().path(), number)
+        {
+            tracing::warn!(%error, "cannot note the number of databases; after a start without links, only the first can be selected");
+        }
     }
 
     fn follow(&mut self, route: GroupId, record: &Arc<OpenRecord>) -> io::Result<()> {
@@ -148,7 +178,7 @@ impl OpenSupervisor {
                     .as_ref()
                     .is_some_and(|it| running.configure(record, it))
             {
-                self.followed.insert(route, record.version);
+                self.note_followed(route, record);
                 return Ok(());
             }
             if !running.retire(if settings.is_some() {
@@ -168,8 +198,42 @@ impl OpenSupervisor {
                 .add(route, &record.prefix, running.replica.clone());
             self.running.insert(route, running);
         }
-        self.followed.insert(route, record.version);
+        self.note_followed(route, record);
         Ok(())
+    }
+
+    fn note_followed(&mut self, route: GroupId, record: &OpenRecord) {
+        self.followed.insert(route, record.version);
+        self.known.insert(record.prefix.clone(), record.version);
+    }
+
+    /// Gives an engine the copies in a directory, and tells it whether any are missing.
+    fn load(
+        &self,
+        engine: &mut Engine,
+        record: &OpenRecord,
+        since: u64,
+        copies: &Path,
+    ) -> io::Result<Journal> {
+        let prefix = record.prefix.escape_ascii();
+        let mut journal = Journal::open(copies, &mut |bytes| {
+            let end = engine.restore(bytes);
+            if end < bytes.len() {
+                tracing::warn!(%prefix, torn_bytes = bytes.len() - end, "the incomplete end of a file is ignored");
+            }
+            end
+        })?;
+        // Without an earlier record, the node cannot tell whether it is new or was emptied.
+        match self.known.get(&record.prefix) {
+            Some(known) if *known < since.max(record.instance) => engine.note_new(),
+            Some(_) if journal.is_first() => journal.damage = Some("all are missing".to_owned()),
+            _ => {}
+        }
+        if let Some(damage) = &journal.damage {
+            tracing::error!(%prefix, directory = %copies.display(), "the files of an open prefix are damaged: {damage}");
+            engine.note_damage();
+        }
+        Ok(journal)
     }
 
     fn begin(
@@ -186,14 +250,8 @@ impl OpenSupervisor {
         let mut options = Options::new(me.0, region, actor, glob_matches);
         options.request_timeout_ms = host.config().request_timeout.as_millis() as u64;
         let mut engine = Engine::new(settings.config(record), options, now());
-        let mut restore = |bytes: &[u8]| {
-            let torn_bytes = bytes.len() - engine.restore(bytes);
-            if torn_bytes > 0 {
-                tracing::warn!(prefix = %record.prefix.escape_ascii(), torn_bytes, "the incomplete end of a journal is ignored");
-            }
-        };
-        let journal = copies
-            .map(|copies| Journal::open(copies, &mut restore))
+        let journal = (copies.zip(settings.node(me)))
+            .map(|(copies, own)| self.load(&mut engine, record, own.since, copies))
             .transpose()?;
         if host.is_copied {
             engine.note_copied();
@@ -205,6 +263,7 @@ impl OpenSupervisor {
             threads: Vec::new(),
             retires_since: None,
             logged: (0, 0),
+            has_warned: (false, false),
         };
         if let Some(journal) = journal {
             let replica = replica.clone();
@@ -261,11 +320,30 @@ impl OpenSupervisor {
 }
 
 impl RunningReplica {
-    fn log_losses(&mut self) {
+    fn log_troubles(&mut self) {
         let state = self.replica.state.lock();
-        let (counters, record) = (state.engine.counters(), state.record.clone());
+        let (status, record) = (state.engine.status(), state.record.clone());
         drop(state);
-        let prefix = record.prefix.escape_ascii();
+        let (prefix, counters) = (record.prefix.escape_ascii(), status.counters);
+        let (ahead_ms, had_warned) = (status.clock_ahead_ms, self.has_warned);
+        let is_wrong = ahead_ms.abs() >= if had_warned.0 { 1 } else { WRONG_CLOCK_MS };
+        self.has_warned = (is_wrong, status.is_disk_stalled);
+        match (had_warned.0, is_wrong) {
+            (false, true) => {
+                tracing::warn!(%prefix, ahead_ms, "this node's clock is wrong; the open prefix goes by the time of the others")
+            }
+            (true, false) => tracing::info!(%prefix, "this node's clock is right again"),
+            _ => {}
+        }
+        match (had_warned.1, status.is_disk_stalled) {
+            (false, true) => {
+                tracing::error!(%prefix, "the disk takes no writes of this open prefix; other nodes with copies serve its clients")
+            }
+            (true, false) => {
+                tracing::info!(%prefix, "the disk takes the writes of this open prefix again")
+            }
+            _ => {}
+        }
         // Only when it has doubled, so that lasting damage does not fill the log.
         if counters.damaged > 2 * self.logged.0 {
             self.logged.0 = counters.damaged;

@@ -5,7 +5,7 @@ mod writes;
 use std::borrow::Cow;
 
 use crate::config::{Conflicts, Options};
-use crate::context::{Context, Span};
+use crate::context::Context;
 use crate::key::{Key, mix};
 use crate::state::{Elements, Kind, NO_ELEMENTS, Siblings, Slot, State};
 use crate::store::Entry;
@@ -41,7 +41,7 @@ pub(crate) struct Edit<'a> {
     unused_counter: &'a mut u64,
     /// The key does not exist for clients, but may have remains that the first change removes.
     is_hidden: bool,
-    /// The dots that the command has written or removed.
+    /// The dots that the command has written or removed, and those that must travel with them.
     covered: Context,
     first_counter: u64,
 }
@@ -79,13 +79,8 @@ impl<'a> Edit<'a> {
     /// Writes the key and the delta, unless nothing was changed.
     pub(crate) fn finish(self, out: &mut Vec<u8>) {
         if !self.covered.is_empty() {
-            let written = Span {
-                actor: self.options.actor,
-                start: self.first_counter,
-                end: self.entry.own.end,
-            };
             self.entry.key.encode(out);
-            self.entry.state.encode_write(&self.covered, written, out);
+            self.entry.state.encode_part(&self.covered, out);
         }
     }
 

@@ -3,9 +3,12 @@
 use smallvec::SmallVec;
 
 use super::Edit;
-use crate::context::{Context, Dot};
+use crate::context::{Context, Dot, Span};
 use crate::injected_bug::Bug;
 use crate::state::{Delta, Kind, Slot, State, Tally, Value, Version, WHOLE};
+
+/// Most versions of other slots that are passed over to find the earlier dots of a series.
+const MAX_PASSED: usize = 64;
 
 impl Edit<'_> {
     /// Replaces the value of a slot. The expiry stays.
@@ -65,20 +68,16 @@ impl Edit<'_> {
         sum: fn(i64, i64) -> Option<i64>,
     ) {
         self.remove_remains();
-        let siblings = self.state().get(slot);
-        let is_own = |version: &&Version| self.is_own_series(version);
-        let spent = siblings
-            .0
-            .iter()
-            .filter(is_own)
-            .filter(|it| siblings.is_spent(it));
-        let mut replaced: SmallVec<[Dot; 2]> = spent.map(|it| it.dot).collect();
-        let continued = siblings
+        self.drop_own_notes(slot);
+        let continued = self
+            .state()
+            .get(slot)
             .tallies()
-            .filter(|it| is_own(&it.0))
+            .filter(|it| self.is_own_series(it.0))
             .find_map(|(version, it)| Some((version.dot, it.series, sum(it.total, amount)?)));
-        replaced.extend(continued.map(|it| it.0));
-        replaced.into_iter().for_each(|dot| self.cover(dot));
+        if let Some((replaced, ..)) = continued {
+            self.cover(replaced);
+        }
         let dot = self.next_dot();
         let (_, series, total) = continued.unwrap_or((dot, dot, amount));
         self.write(
@@ -92,6 +91,29 @@ impl Edit<'_> {
                 .into(),
             ),
         );
+    }
+
+    /// Drops the notes about this actor's increments that say nothing any more. Others must keep
+    /// them in case a series goes on; only its actor knows that it does not.
+    pub(crate) fn drop_own_notes(&mut self, slot: Slot<'_>) {
+        if !self.state().has_notes() {
+            return;
+        }
+        let siblings = self.state().get(slot);
+        let mut dropped = SmallVec::<[(Dot, Dot, Tally); 2]>::new();
+        for version in siblings.0.iter().filter(|it| self.is_own_series(it)) {
+            if let Some((last, tally)) = version.tally().and_then(|it| siblings.last_removal(it))
+                && (siblings.is_spent(version) || version.is_removal() && version.dot != last.dot)
+            {
+                dropped.push((version.dot, last.dot, *tally));
+            }
+        }
+        // A copy that loses a note must also hear of what has made it needless.
+        for (dot, last, tally) in dropped {
+            self.cover(dot);
+            self.covered.insert(last);
+            self.repeat_removals(tally);
+        }
     }
 
     /// `u64::MAX` stands for never.
@@ -135,15 +157,23 @@ impl Edit<'_> {
     pub(super) fn remove_all_but(&mut self, keeps: &dyn Fn(&State, &Version) -> bool) {
         let state = self.state();
         let (mut kept, mut removed, mut tallies) = (Vec::new(), Vec::new(), Vec::new());
+        let mut noted = Vec::new();
         for (slot, version) in state.versions() {
-            if version.is_removal() || keeps(state, version) {
+            if version.is_removal() {
                 kept.push(version.dot);
-            } else {
+                noted.extend(
+                    self.is_own_series(version)
+                        .then(|| (slot.0, slot.1.to_vec())),
+                );
+            } else if !keeps(state, version) {
                 removed.push(version.dot);
                 tallies.extend(
                     self.tally_to_note(slot, version)
                         .map(|it| (slot.0, slot.1.to_vec(), it)),
                 );
+            } else if version.tally().is_none() {
+                // A total that stays goes with the delta: other copies may know what it has lost.
+                kept.push(version.dot);
             }
         }
         let covered = state.context.without(kept);
@@ -153,6 +183,9 @@ impl Edit<'_> {
             .for_each(|dot| self.entry.state.remove(dot));
         for (kind, name, tally) in tallies {
             self.write((kind, &name), Value::Removed(tally.into()));
+        }
+        for (kind, name) in noted {
+            self.drop_own_notes((kind, &name));
         }
     }
 
@@ -170,6 +203,22 @@ impl Edit<'_> {
                 self.write(slot, Value::Removed(tally.into()));
             }
         }
+        self.drop_own_notes(slot);
+    }
+
+    /// Adds the replaced and removed increments of a series of this actor to the delta.
+    fn repeat_removals(&mut self, tally: Tally) {
+        let (state, actor) = (self.state(), tally.series.actor);
+        let end = tally.through.saturating_add(1).min(self.entry.own.end);
+        let removed_from = |start| {
+            let span = Span { actor, start, end };
+            let live = state.within(span).take(MAX_PASSED + 1).map(|it| it.1.dot);
+            let (live, all) = (live.collect::<Vec<_>>(), Context::of(vec![span]));
+            let known = all.minus(&all.minus(&state.context));
+            (live.len() <= MAX_PASSED).then(|| known.without(live))
+        };
+        let removed = removed_from(tally.series.counter).or_else(|| removed_from(end - 1));
+        self.covered.union(&removed.unwrap_or_default());
     }
 
     /// Another actor may continue its series unaware, and would bring the whole total back.
@@ -177,7 +226,7 @@ impl Edit<'_> {
         let tally = removed
             .tally()
             .filter(|_| !Bug::RemovedIncrementsReturn.is_on())?;
-        (!self.is_own_series(removed) && self.state().get(slot).counts(removed)).then_some(*tally)
+        (!self.is_own_series(removed) && !self.state().get(slot).is_noted(tally)).then_some(*tally)
     }
 
     /// Whether this copy is sure to know the last increment of a version's series.

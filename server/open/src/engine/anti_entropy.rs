@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use super::differences::Marks;
 use super::{BATCH_BYTES, Engine};
 use crate::codec::{Input, put_bytes, put_fixed, put_varint};
 use crate::config::NodeId;
@@ -26,6 +27,9 @@ const ANSWER_PERIODS: u64 = 25;
 /// for this many branches that were asked about in vain, up to a limit.
 const FUTILE_BRANCHES: u64 = 32;
 const MAX_PAUSE_PERIODS: u64 = 150;
+/// A node that lacks memory still fetches, since only removals can help it. It drops all else that
+/// it gets, so it does this seldom.
+const FULL_PAUSE_PERIODS: u64 = 50;
 
 #[derive(Default)]
 pub(super) struct AntiEntropy {
@@ -82,6 +86,7 @@ impl Engine {
                 let is_urgent =
                     comparison.is_conclusive && self.members().all(|it| self.is_reachable(it));
                 let periods = match self.report.ranges_to_take {
+                    _ if self.is_out_of_memory() => FULL_PAUSE_PERIODS,
                     0 => comparison.pause_periods(),
                     _ if is_urgent => 0,
                     _ => PAUSE_PERIODS,
@@ -115,12 +120,21 @@ impl Engine {
     }
 
     /// Answers as many branches as fit into a batch.
-    pub(super) fn on_fetch(&mut self, from: NodeId, id: u64, mut body: Input<'_>) -> Option<()> {
+    pub(super) fn on_fetch(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        mut body: Input<'_>,
+        marks: &Marks,
+    ) -> Option<()> {
+        let mut marked = Vec::new();
         let (mut answer, mut branches) = (vec![0; 8], 0u64);
         while !body.is_done() && answer.len() < BATCH_BYTES {
             let branch = Branch::decode(&mut body).filter(|it| it.depth >= self.store.digits)?;
-            let mut known =
-                BTreeMap::from_iter(Input(body.bytes()?).repeated(|it| self.read_summary(it))?);
+            let mut known = BTreeMap::from_iter(
+                Input(body.bytes()?).repeated(|it| self.read_summary(it, marks))?,
+            );
+            marked.extend(known.keys().filter(|it| marks.has(it)).cloned());
             for entry in branch.entries(&self.store) {
                 self.put_difference(
                     &entry.key,
@@ -132,15 +146,21 @@ impl Engine {
         }
         answer[..8].copy_from_slice(&branches.to_le_bytes());
         self.counters.transfer_bytes += answer.len() as u64;
-        self.send(from, Message::Repair, id, &answer);
+        let mut own_marks = Vec::new();
+        for key in marked {
+            self.put_answer_marks(&key, from, marks, &mut own_marks);
+        }
+        self.send_marked(from, Message::Repair, id, &own_marks, &answer);
         Some(())
     }
 
     pub(super) fn on_comparison(
         &mut self,
+        from: NodeId,
         message: Message,
         id: u64,
         mut body: Input<'_>,
+        marks: &Marks,
     ) -> Option<()> {
         self.handoff.allowance -= body.0.len() as i64;
         let (mut answered, mut repaired, mut is_whole) = (0, 0, true);
@@ -149,6 +169,9 @@ impl Engine {
             answered = body.fixed()? as usize;
             (repaired, is_whole) = self.merge_all(Input(body.0), self.refusal.is_some())?;
             self.counters.differences += repaired;
+            if is_whole {
+                self.note_merged(from, marks);
+            }
         }
         let is_answered =
             |it: &mut Comparison| it.asked.as_ref().is_some_and(|asked| asked.0 == id);
@@ -190,6 +213,7 @@ impl Engine {
         self.counters.damaged += u64::from(self.discard(key, &|_, it| it.is_damaged()));
         let index = self.store.range_of(key);
         self.store.ranges[index].is_complete = false;
+        self.has_lost = Some(true);
         self.peers
             .values_mut()
             .for_each(|peer| peer.is_compared = false);
@@ -198,7 +222,9 @@ impl Engine {
     }
 
     fn begin_comparison(&mut self) -> Option<Comparison> {
-        if !self.is_due(self.anti_entropy.next_at_ms) || self.refusal.is_some() {
+        let lacks_disk =
+            self.refusal.is_some() && !self.is_out_of_memory() || self.is_disk_behind();
+        if !self.is_due(self.anti_entropy.next_at_ms) || lacks_disk {
             return None;
         }
         let is_busy = |node| self.report_of(node).is_none_or(|it| it.is_handing_over);
@@ -244,6 +270,7 @@ impl Engine {
         };
         let branches = waiting.split_off(waiting.len().saturating_sub(MAX_BRANCHES));
         let (id, mut body, mut known) = (self.new_id(), Vec::new(), Vec::new());
+        let (mut large, mut marks) = (Vec::new(), Vec::new());
         for branch in &branches {
             branch.encode(&mut body);
             if message == Message::Fetch {
@@ -252,9 +279,14 @@ impl Engine {
                     .entries(&self.store)
                     .for_each(|it| self.put_summary(&it.key, &mut known));
                 put_bytes(&mut body, &known);
+                let keys = branch.entries(&self.store).map(|it| &it.key);
+                large.extend(keys.filter(|it| self.is_large(it)).cloned());
             }
         }
-        self.send(comparison.peer, message, id, &body);
+        for key in large {
+            self.put_question_marks(&key, comparison.peer, &mut marks);
+        }
+        self.send_marked(comparison.peer, message, id, &marks, &body);
         comparison.asked = Some((id, self.after_periods(ANSWER_PERIODS), branches));
     }
 

@@ -2,8 +2,8 @@
 //!
 //! The first owner of some keys leads a round with all members, not only the owners:
 //!
-//! 1. *Watch.* A member agrees on a key if it has the leader's state or none, and no write of it
-//!    under way. It begins a new generation, which its frames carry from then on.
+//! 1. *Watch.* A member agrees on a key if it has the leader's state or none, no write of it is under way,
+//!    and by its own time there is something to forget. It begins a new generation, which its frames carry from then on.
 //! 2. *Fence.* A member learns all these generations, and takes no versions from older frames any
 //!    more. It agrees again on the keys that have not changed since the first step.
 //! 3. *Forget.* Between the two steps no member had an older version, and none can still arrive.
@@ -67,10 +67,8 @@ impl Engine {
             return;
         }
         self.forgetting.next_at_ms = self.after_periods(PAUSE_PERIODS);
-        if !self
-            .members()
-            .all(|it| self.is_reachable(it) && self.report_of(it).is_some())
-        {
+        let is_ready = |it| self.is_reachable(it) && self.report_of(it).is_some();
+        if !self.members().all(is_ready) || self.awaits_clocks() {
             return;
         }
         let (count, body) = self.find_candidates();
@@ -88,11 +86,15 @@ impl Engine {
     }
 
     pub(super) fn on_watch(&mut self, from: NodeId, id: u64, mut body: Input<'_>) -> Option<()> {
+        if self.is_disk_behind() || self.has_too_many_waiting() {
+            return Some(());
+        }
         let proposed = body.repeated(|it| Some((Key::decode(it, self.config.id)?, it.fixed()?)))?;
         let mut keys = BTreeMap::new();
         for (index, (key, digest)) in proposed.into_iter().enumerate() {
             let entry = self.store.get(&key);
-            if entry.is_none_or(|it| it.digest == digest) {
+            if entry.is_none_or(|it| it.digest == digest && is_untidy(&it.state, self.now.unix_ms))
+            {
                 // Damage to the record of the removal could not be repaired any more.
                 if entry.is_some_and(|it| it.state.is_tombstone()) {
                     self.record_replacement(&key);
@@ -135,7 +137,9 @@ impl Engine {
     }
 
     pub(super) fn on_fence(&mut self, from: NodeId, id: u64, body: Input<'_>) -> Option<()> {
-        if let Some((_, keys)) = self.forgetting.watches.get(&from).filter(|it| it.0 == id) {
+        if let Some((_, keys)) = self.forgetting.watches.get(&from).filter(|it| it.0 == id)
+            && !self.has_too_many_waiting()
+        {
             let mut agreed = vec![0; keys.values().max().map_or(0, |last| last + 1)];
             keys.values().for_each(|index| agreed[*index] = 1);
             self.raise_fences(body)?;

@@ -3,24 +3,33 @@
 //! A hint is only the name of a key that an owner has missed. The data is in this node's own copy,
 //! so a hint that is lost merely leaves the work to anti-entropy. A stray may be the only copy, and
 //! is dropped when its owners have confirmed its present state.
+//!
+//! A hint for a small key is delivered as the whole key. For a large one, the owner is first asked
+//! what it has, and then gets only the difference.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::differences::Summary;
 use super::{BATCH_BYTES, Engine, take_where};
 use crate::config::NodeId;
 use crate::injected_bug::Bug;
 use crate::key::Key;
 use crate::ring::Ring;
+use crate::status::Queue;
 use crate::wire::Message;
 
 /// Most hints for one node.
 const MAX_HINTS: usize = 1 << 20;
 /// Most unconfirmed batches for one node.
 const MAX_TRANSFERS: usize = 4;
+/// Most questions about large keys in one batch.
+const MAX_QUESTIONS: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Handoff {
     hints: BTreeMap<NodeId, BTreeSet<Key>>,
+    /// For each node, its answers about large keys. They are served before further hints.
+    summaries: BTreeMap<NodeId, Vec<(Key, Summary)>>,
     /// For each node, ranges with strays that it may lack.
     ranges: BTreeMap<NodeId, Vec<usize>>,
     transfers: BTreeMap<u64, Transfer>,
@@ -39,18 +48,66 @@ impl Handoff {
         }
     }
 
+    pub(super) fn has_hint(&self, node: NodeId, key: &Key) -> bool {
+        self.hints.get(&node).is_some_and(|it| it.contains(key))
+    }
+
+    pub(super) fn is_transfer(&self, id: u64) -> bool {
+        self.transfers.contains_key(&id)
+    }
+
+    /// Takes the answer to a question of a transfer.
+    pub(super) fn add_summary(&mut self, id: u64, key: Key, summary: Summary) {
+        if let Some(transfer) = self.transfers.get_mut(&id)
+            && let Some(at) = transfer.hints.iter().position(|it| *it == key)
+        {
+            transfer.hints.swap_remove(at);
+            let summaries = self.summaries.entry(transfer.to).or_default();
+            summaries.push((key, summary));
+        }
+    }
+
+    /// The longest of the queues that there are for each node.
+    pub(super) fn queues(&self) -> [Queue; 3] {
+        let queue = |name, len: Option<usize>, limit: usize| Queue {
+            name,
+            len: len.unwrap_or(0) as u64,
+            limit: limit as u64,
+        };
+        let transfers = self.transfers.values().map(|it| self.transfers_to(it.to));
+        [
+            queue(
+                "hints",
+                self.hints.values().map(BTreeSet::len).max(),
+                MAX_HINTS,
+            ),
+            queue("transfers", transfers.max(), MAX_TRANSFERS),
+            queue(
+                "summaries",
+                self.summaries.values().map(Vec::len).max(),
+                MAX_TRANSFERS * MAX_QUESTIONS,
+            ),
+        ]
+    }
+
     pub(super) fn hints_waiting(&self) -> u64 {
         let sent = self.transfers.values().map(|it| it.hints.len());
         self.hints
             .values()
             .map(BTreeSet::len)
+            .chain(self.summaries.values().map(Vec::len))
             .chain(sent)
             .sum::<usize>() as u64
     }
 
     fn has_work_for(&self, node: NodeId) -> bool {
         self.hints.get(&node).is_some_and(|it| !it.is_empty())
+            || self.summaries.get(&node).is_some_and(|it| !it.is_empty())
             || self.ranges.get(&node).is_some_and(|it| !it.is_empty())
+    }
+
+    fn transfers_to(&self, node: NodeId) -> usize {
+        self.transfers.values().filter(|it| it.to == node).count()
     }
 }
 
@@ -122,13 +179,7 @@ impl Engine {
                 && self.report_of(to).is_some()
             {
                 self.handoff.busy_until_ms = self.after_periods(2);
-                let unconfirmed = self
-                    .handoff
-                    .transfers
-                    .values()
-                    .filter(|it| it.to == to)
-                    .count();
-                if self.handoff.allowance <= 0 || unconfirmed >= MAX_TRANSFERS {
+                if self.handoff.allowance <= 0 || self.handoff.transfers_to(to) >= MAX_TRANSFERS {
                     break;
                 }
                 self.send_transfer(to);
@@ -138,6 +189,15 @@ impl Engine {
 
     /// Takes back the unconfirmed batches for one node, or for all.
     pub(super) fn abandon_transfers(&mut self, node: Option<NodeId>) {
+        for (to, summaries) in std::mem::take(&mut self.handoff.summaries) {
+            if node.is_none_or(|node| to == node) {
+                summaries
+                    .into_iter()
+                    .for_each(|it| self.handoff.add_hint(to, it.0));
+            } else {
+                self.handoff.summaries.insert(to, summaries);
+            }
+        }
         for transfer in take_where(&mut self.handoff.transfers, |it| {
             node.is_none_or(|node| it.to == node)
         }) {
@@ -189,22 +249,8 @@ impl Engine {
             strays: Vec::new(),
             deadline_ms: self.after_periods(25),
         };
-        while body.len() < limit
-            && let Some(key) = self
-                .handoff
-                .hints
-                .get_mut(&to)
-                .and_then(BTreeSet::pop_first)
-        {
-            if let Some(entry) = self
-                .store
-                .get(&key)
-                .filter(|_| self.owners_of(&key).contains(&to))
-            {
-                entry.encode(&mut body);
-                transfer.hints.push(key);
-            }
-        }
+        let id = self.new_id();
+        let has_asked = self.put_hints(id, &mut transfer, limit, &mut body);
         while body.len() < limit
             && let Some(index) = self.handoff.ranges.get_mut(&to).and_then(Vec::pop)
         {
@@ -218,19 +264,60 @@ impl Engine {
                 transfer.strays.push((entry.key.clone(), entry.digest));
             }
         }
-        if body.is_empty() {
+        if body.is_empty() && !has_asked {
             return;
         }
         // A large key needs time: a millisecond for each KiB beyond a batch.
         transfer.deadline_ms += body.len().saturating_sub(BATCH_BYTES) as u64 >> 10;
         self.handoff.allowance -= body.len() as i64;
         self.counters.transfer_bytes += body.len() as u64;
-        let id = self.new_id();
         self.send(to, Message::Transfer, id, &body);
         self.handoff.transfers.insert(id, transfer);
         if Bug::DroppedBeforeHandedOver.is_on() {
             self.send(self.me(), Message::Stored, id, &[]);
         }
+    }
+
+    /// Fills a batch with hints, and asks about large keys. Returns whether it has asked. The
+    /// answers come before the confirmation of the batch, or else are left to anti-entropy.
+    fn put_hints(
+        &mut self,
+        id: u64,
+        transfer: &mut Transfer,
+        limit: usize,
+        body: &mut Vec<u8>,
+    ) -> bool {
+        let (to, mut questions) = (transfer.to, 0);
+        while body.len() < limit
+            && let Some((key, summary)) = self.handoff.summaries.get_mut(&to).and_then(Vec::pop)
+        {
+            self.put_difference(&key, &summary, body);
+            transfer.hints.push(key);
+        }
+        while body.len() < limit
+            && questions < MAX_QUESTIONS
+            && let Some(key) = self
+                .handoff
+                .hints
+                .get_mut(&to)
+                .and_then(BTreeSet::pop_first)
+        {
+            let Some(entry) = self
+                .store
+                .get(&key)
+                .filter(|_| self.owners_of(&key).contains(&to))
+            else {
+                continue;
+            };
+            if self.is_large(&key) {
+                self.send_read(to, id, &key, false);
+                questions += 1;
+            } else {
+                entry.encode(body);
+            }
+            transfer.hints.push(key);
+        }
+        questions > 0
     }
 }
 

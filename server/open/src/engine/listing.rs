@@ -5,6 +5,7 @@
 
 use bailiwick_frame::{Encoder, Protocol, ReplyRef};
 
+use super::limits::TOO_MANY;
 use super::requests::Origin;
 use super::survey::{Page, Survey};
 use super::{Engine, TOO_FEW};
@@ -116,6 +117,9 @@ impl Walk {
 impl Engine {
     /// Starts a listing. It is not ordered with commands that have no reply yet.
     pub fn list(&mut self, ticket: u64, listing: Listing) {
+        if self.has_too_many_waiting() {
+            return self.refuse(Origin::Client(ticket), TOO_MANY);
+        }
         let start = match listing {
             Listing::Scan { cursor, .. } | Listing::Export { cursor, .. } => {
                 self.store.ranges.len().min(cursor as usize)
@@ -248,7 +252,9 @@ impl Engine {
                 .any(|it| !survey.answers.contains_key(&it));
         if walk.missing > 0 || is_waiting && !self.is_due(walk.deadline_ms) {
             self.listings.insert(id, walk);
-        } else if !has_quorum && !self.covers_quorum(survey.answered(), survey.quorum) {
+        } else if !has_quorum
+            && !self.covers_quorum(survey.counted(self.config.members.len()), survey.quorum)
+        {
             self.refuse(Origin::Client(walk.ticket), TOO_FEW);
         } else if !has_quorum && survey.earlier.is_none() {
             survey.earlier = Some(std::mem::take(&mut survey.answers));

@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 
 use super::Engine;
+use crate::clock::Basis;
 use crate::codec::{Input, put_numbers};
-use crate::config::{Config, NodeId};
+use crate::config::{Config, Link, NodeId};
 use crate::injected_bug::Bug;
 use crate::ring::{Ring, tokens_of};
 use crate::status::{MemberStatus, Status};
@@ -16,6 +17,8 @@ const MAX_RUNS: usize = 16;
 #[derive(Default)]
 pub(super) struct Peer {
     is_reachable: bool,
+    /// As of its last link.
+    has_level_7: bool,
     /// Its last heartbeat of the current epoch.
     report: Option<Report>,
     /// It has had no strays at some time in this epoch.
@@ -80,11 +83,17 @@ impl Engine {
         self.pump();
     }
 
-    /// Tells whether the link to a node is up.
-    pub fn set_reachable(&mut self, node: NodeId, reachable: bool) {
-        let peer = self.peers.entry(node).or_default();
+    /// Tells the state of the link to a node.
+    pub fn set_link(&mut self, node: NodeId, link: Link) {
+        let (peer, reachable) = (self.peers.entry(node).or_default(), link != Link::Down);
+        if reachable {
+            peer.has_level_7 = link == Link::Level7;
+        }
         if std::mem::replace(&mut peer.is_reachable, reachable) == reachable {
             return;
+        }
+        if link == Link::Level7 {
+            self.expect_clock();
         }
         self.next_period_ms = 0;
         self.restart_anti_entropy();
@@ -97,10 +106,6 @@ impl Engine {
 
     /// The state of the prefix. Numbers that come from heartbeats are up to a period old.
     pub fn status(&self) -> Status {
-        let all = |test: fn(Report) -> bool| {
-            self.members()
-                .all(|it| self.is_reachable(it) && self.report_of(it).is_some_and(test))
-        };
         let members = self.config.members.iter().map(|member| {
             let report = self.report_of(member.id).unwrap_or_default();
             MemberStatus {
@@ -116,8 +121,8 @@ impl Engine {
         });
         Status {
             members: members.collect(),
-            settled: all(|it| it.strays == 0 && it.ranges_to_take == 0),
-            drained: self.config.sealed && all(|it| it.strays == 0),
+            settled: self.is_settled(),
+            drained: self.config.sealed && self.all_report(|it| it.strays == 0),
             keys: self.store.len as u64 - self.store.totals.removed as u64,
             tombstones: self.store.totals.removed as u64,
             hints: self.handoff.hints_waiting(),
@@ -125,8 +130,21 @@ impl Engine {
             ranges: self.ring.ranges_of(self.me()) as u64,
             ranges_to_take: self.report.ranges_to_take,
             memory_bytes: self.memory_bytes(),
+            has_lost_copies: self.may_have_lost() && self.config.has(self.me()),
+            is_time_agreed: self.clock.basis == Basis::Agreed,
+            clock_ahead_ms: -self.clock.correction_ms(),
+            unpersisted_bytes: self.journal.unpersisted_bytes(),
+            is_disk_stalled: self.journal.is_stalled,
             counters: self.counters,
         }
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.all_report(|it| it.strays == 0 && it.ranges_to_take == 0)
+    }
+
+    pub(super) fn has_level_7(&self, node: NodeId) -> bool {
+        node == self.me() || self.peers.get(&node).is_some_and(|peer| peer.has_level_7)
     }
 
     pub(super) fn members(&self) -> impl Iterator<Item = NodeId> {
@@ -160,7 +178,7 @@ impl Engine {
         let mut report = Report {
             keys: self.store.len as u64 - self.store.totals.removed as u64,
             hints: self.handoff.hints_waiting(),
-            is_full: self.refusal.is_some(),
+            is_full: self.refusal.is_some() || self.journal.is_stalled,
             is_handing_over: !self.is_due(self.handoff.busy_until_ms),
             // Writes that are still collecting copies may leave strays.
             strays: self
@@ -191,6 +209,7 @@ impl Engine {
 
     pub(super) fn send_heartbeats(&mut self) {
         self.update_report();
+        self.review_loss();
         let members = self.reachable_members().filter(|it| *it != self.me());
         for member in members.collect::<Vec<_>>() {
             self.send_heartbeat(member);
@@ -214,6 +233,11 @@ impl Engine {
             self.send_heartbeat(from);
         }
         Some(())
+    }
+
+    fn all_report(&self, test: fn(Report) -> bool) -> bool {
+        self.members()
+            .all(|it| self.is_reachable(it) && self.report_of(it).is_some_and(test))
     }
 
     fn send_heartbeat(&mut self, to: NodeId) {

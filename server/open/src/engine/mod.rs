@@ -3,26 +3,32 @@
 //! `requests` brings a request to its coordinator, which collects R copies (`reads`), executes it
 //! and waits for W (`writes`). In the background, `handoff` delivers what others are known to lack,
 //! `anti_entropy` finds what this node lacks, and `forgetting` drops tombstones.
+//! `timekeeping`, `losses` and `limits` keep wrong clocks, emptied nodes and stalled disks harmless.
 //!
 //! Nodes confirm and count each other's copies only while they have the same epoch, since only then
 //! do they agree on the owners.
 
 mod anti_entropy;
+mod differences;
 mod forgetting;
 mod frames;
 mod handoff;
+mod limits;
 mod listing;
+mod losses;
 mod membership;
 mod persistence;
 mod reads;
 mod requests;
 mod survey;
+mod timekeeping;
 mod writes;
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_keyspace::{KeyHash, LOOK_AHEAD};
 
+use crate::clock::Clock;
 use crate::config::{Config, NodeId, Now, Options};
 use crate::injected_bug::Bug;
 use crate::journal::Journal;
@@ -50,10 +56,15 @@ const BATCH_BYTES: usize = 256 << 10;
 pub struct Engine {
     config: Config,
     options: Options,
+    clock: Clock,
+    /// What `clock` shows.
     now: Now,
+    timekeeping: timekeeping::Timekeeping,
     next_period_ms: u64,
     ring: Ring,
     store: Store,
+    /// Whether copies were lost and are not repaired yet; `None` if no file has told.
+    has_lost: Option<bool>,
     unused_counter: u64,
     last_id: u64,
     counters: Counters,
@@ -88,7 +99,10 @@ impl Engine {
             last_id: crate::key::mix(outbox.header.actor, 0) >> 9,
             config,
             options,
+            clock: Clock::new(now),
             now,
+            timekeeping: timekeeping::Timekeeping::default(),
+            has_lost: None,
             outbox,
             next_period_ms: 0,
             unused_counter: 0,
@@ -107,6 +121,9 @@ impl Engine {
             forgetting: forgetting::Forgetting::default(),
         };
         engine.update_report();
+        if engine.config.members.len() > 1 {
+            engine.await_clocks();
+        }
         engine
     }
 
@@ -145,16 +162,13 @@ impl Engine {
         self.options.transfer_bytes_per_second = transfer_bytes_per_second;
     }
 
-    /// Sets the time for the following calls.
-    pub fn set_time(&mut self, now: Now) {
-        self.now = now;
-    }
-
     /// Sets the time, and does background work. To be called several times a period.
     pub fn tick(&mut self, now: Now) {
-        self.now = now;
+        self.set_time(now);
         if now.steady_ms >= self.next_period_ms {
             self.next_period_ms = self.after_periods(1);
+            self.keep_time();
+            self.watch_disk();
             self.expire_forwards();
             self.expire_held();
             self.retry_reads();

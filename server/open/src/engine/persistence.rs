@@ -4,10 +4,11 @@ use smallvec::SmallVec;
 
 use super::requests::Origin;
 use super::{BATCH_BYTES, Engine, UNCERTAIN};
+use crate::clock::Memory;
 use crate::codec::{Input, put_numbers};
 use crate::config::NodeId;
 use crate::injected_bug::Bug;
-use crate::journal::{Flush, Record, put_record, read_records};
+use crate::journal::{Flush, NOTE, Record, put_record, read_records};
 use crate::key::Key;
 use crate::state::{Delta, Slot, Version};
 use crate::status::Counters;
@@ -34,7 +35,7 @@ impl Engine {
             }
         });
         if self.counters.damaged > 0 {
-            self.set_complete(false);
+            self.note_loss();
         }
         self.forgetting.has_restored_keys = self.store.len > 0;
         self.update_report();
@@ -43,8 +44,10 @@ impl Engine {
 
     /// Tells, after [`Engine::restore`], that the files are a copy. The others may run on earlier
     /// copies, and would all discard their keys if they heard which generations they had reached.
+    /// The copy may also lack writes that the node has confirmed since it was made.
     pub fn note_copied(&mut self) {
         self.outbox.fences.clear();
+        self.note_loss();
         self.record_node();
     }
 
@@ -71,7 +74,7 @@ impl Engine {
             position <= self.journal.position,
             "position {position} was never given out"
         );
-        self.journal.persisted = self.journal.persisted.max(position);
+        self.journal.set_persisted(position);
         while self.held.front().is_some_and(|it| it.0 <= position)
             && let Some((_, _, held)) = self.held.pop_front()
         {
@@ -85,8 +88,10 @@ impl Engine {
     pub fn snapshot(&self, cursor: usize, into: &mut Vec<u8>) -> Option<usize> {
         let (limit, mut body) = (into.len() + BATCH_BYTES, Vec::new());
         if cursor == 0 {
-            put_record(into, Record::Node, &self.node_record());
-            put_record(into, Record::Node, &self.node_record());
+            for _ in 0..2 {
+                put_record(into, Record::Merge, &self.note());
+                put_record(into, Record::Node, &self.node_record());
+            }
         }
         for (index, range) in self.store.ranges.iter().enumerate().skip(cursor) {
             if into.len() >= limit {
@@ -103,26 +108,39 @@ impl Engine {
 
     /// Does something as soon as all that is in the journal now is on disk.
     pub(super) fn hold(&mut self, held: Held) {
+        self.hold_until(self.deadline_ms(), held);
+    }
+
+    pub(super) fn hold_until(&mut self, deadline_ms: u64, held: Held) {
         if self.journal.persisted == self.journal.position || Bug::AcknowledgedBeforeDisk.is_on() {
             self.release(held);
         } else {
             self.held
-                .push_back((self.journal.position, self.deadline_ms(), held));
+                .push_back((self.journal.position, deadline_ms, held));
         }
     }
 
     pub(super) fn expire_held(&mut self) {
-        while self.held.front().is_some_and(|it| self.is_due(it.1)) {
-            if let Some((_, _, Held::Reply(origin, _))) = self.held.pop_front() {
-                self.refuse(origin, UNCERTAIN);
+        let (now_ms, mut origins) = (self.now.steady_ms, Vec::new());
+        self.held.retain(|(_, deadline_ms, held)| {
+            if let (Held::Reply(origin, _), true) = (held, *deadline_ms <= now_ms) {
+                origins.push(*origin);
             }
-        }
+            *deadline_ms > now_ms
+        });
+        origins
+            .into_iter()
+            .for_each(|it| self.refuse(it, UNCERTAIN));
     }
 
     pub(super) fn record_node(&mut self) {
         if self.config.has(self.me()) {
+            // The note is first, because a record without one stands for a node without losses.
+            self.journal.append_twice(Record::Merge, &self.note());
             self.journal.append_twice(Record::Node, &self.node_record());
             self.journal.must_sync = true;
+            self.timekeeping.recorded =
+                (self.clock.memory, self.journal.position, self.now.steady_ms);
         }
     }
 
@@ -172,7 +190,7 @@ impl Engine {
                 }
             }
             self.counters.rollbacks += 1;
-            self.set_complete(false);
+            self.note_loss();
             self.restart_anti_entropy();
         }
         self.forgetting.generation = fence;
@@ -206,8 +224,35 @@ impl Engine {
         body
     }
 
+    fn note(&self) -> Vec<u8> {
+        let (mut body, memory) = (
+            [NOTE, &[self.may_have_lost().into()]].concat(),
+            self.clock.memory,
+        );
+        put_numbers(
+            &mut body,
+            &[memory.time_ms, memory.correction_ms.cast_unsigned()],
+        );
+        body
+    }
+
+    fn replay_note(&mut self, mut body: Input<'_>) -> Option<()> {
+        self.has_lost = Some(body.flag()?);
+        self.clock.resume(Memory {
+            time_ms: body.number()?,
+            correction_ms: body.number()?.cast_signed(),
+        });
+        self.timekeeping.recorded.0 = self.clock.memory;
+        self.now = self.clock.now();
+        Some(())
+    }
+
     fn replay(&mut self, record: Record, mut body: Input<'_>) -> Option<()> {
+        if let (Record::Merge, Some(note)) = (record, body.0.strip_prefix(NOTE)) {
+            return self.replay_note(Input(note));
+        }
         if let Record::Node = record {
+            self.has_lost.get_or_insert(false);
             let (is_complete, epoch) = (body.flag()?, body.number()?);
             self.forgetting.generation = self.forgetting.generation.max(body.number()?);
             self.outbox.header.generation = self.forgetting.generation;

@@ -8,12 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use bailiwick_frame::{Args, RequestBuf};
 use smallvec::SmallVec;
 
+use super::differences::Marks;
+use super::losses::Standing;
 use super::requests::Request;
 use super::{Engine, TOO_FEW};
-use crate::codec::{Input, put_fixed};
+use crate::codec::Input;
 use crate::commands::{EXPORT, IMPORT};
 use crate::config::NodeId;
-use crate::context::{Context, Dot};
+use crate::context::Dot;
 use crate::key::Key;
 use crate::wire::Message;
 
@@ -60,6 +62,8 @@ struct Answers {
     from: Nodes,
     /// How many came from owners that have taken over the range.
     complete: usize,
+    /// Those who may have lost what they had of the range.
+    emptied: Nodes,
     retry_at_ms: u64,
 }
 
@@ -74,8 +78,10 @@ enum Verdict {
 
 impl Engine {
     pub(super) fn coordinate(&mut self, request: Request, args: Args<'_>) {
-        let is_enough =
-            self.config.read == 1 && self.is_complete(&request.key) && !self.needs_all(&request);
+        let is_enough = self.config.read == 1
+            && self.is_complete(&request.key)
+            && !self.needs_all(&request)
+            && !self.awaits_clocks();
         let mut lost = Vec::new();
         if is_enough && !self.reads.has(&request.key) {
             match self.execute(&request, args) {
@@ -124,64 +130,69 @@ impl Engine {
         self.retry_reads();
     }
 
-    /// Writes a key, and what a peer needs to tell what this node lacks of it.
-    pub(super) fn put_summary(&self, key: &Key, out: &mut Vec<u8>) {
-        let entry = self.store.get(key);
-        key.encode(out);
-        put_fixed(out, entry.map_or(0, |it| it.digest));
-        entry
-            .map_or(&Context::default(), |it| &it.state.context)
-            .encode(out);
+    /// Asks a peer for its summary of a key, and for what this node lacks.
+    pub(super) fn send_read(&mut self, to: NodeId, id: u64, key: &Key, is_second_pass: bool) {
+        let (mut body, mut marks) = (vec![is_second_pass.into()], Vec::new());
+        self.put_summary(key, &mut body);
+        self.put_question_marks(key, to, &mut marks);
+        self.send_marked(to, Message::Read, id, &marks, &body);
     }
 
-    pub(super) fn read_summary(&self, input: &mut Input<'_>) -> Option<(Key, (u64, Context))> {
-        Some((
-            Key::decode(input, self.config.id)?,
-            (input.fixed()?, Context::decode(input)?),
-        ))
-    }
-
-    /// Writes a key and a delta, unless the summary shows that the peer needs none.
-    pub(super) fn put_difference(
-        &self,
-        key: &Key,
-        (digest, known): &(u64, Context),
-        out: &mut Vec<u8>,
-    ) {
-        if let Some(entry) = self.store.get(key).filter(|it| it.digest != *digest) {
-            key.encode(out);
-            entry.state.encode_beyond(known, out);
-        }
-    }
-
-    pub(super) fn on_read(&mut self, from: NodeId, id: u64, mut body: Input<'_>) -> Option<()> {
-        let mut answer = vec![body.byte()?];
-        let (key, summary) = self.read_summary(&mut body)?;
-        answer.push(self.is_complete(&key).into());
-        if self.store.digest_of(&key) != summary.0 {
+    pub(super) fn on_read(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        mut body: Input<'_>,
+        marks: &Marks,
+    ) -> Option<()> {
+        let (mut answer, mut own_marks) = (vec![body.byte()?], Vec::new());
+        let (key, summary) = self.read_summary(&mut body, marks)?;
+        let Some(standing) = self.standing_for(from, self.store.range_of(&key)) else {
+            return Some(());
+        };
+        answer.push(standing as u8);
+        if self.store.digest_of(&key) != summary.digest {
             self.put_summary(&key, &mut answer);
             self.put_difference(&key, &summary, &mut answer);
         }
-        self.send(from, Message::Copy, id, &answer);
+        self.put_answer_marks(&key, from, marks, &mut own_marks);
+        self.send_marked(from, Message::Copy, id, &own_marks, &answer);
         Some(())
     }
 
-    pub(super) fn on_copy(&mut self, from: NodeId, id: u64, mut body: Input<'_>) -> Option<()> {
-        let (is_second_pass, is_complete) = (body.flag()?, body.flag()?);
+    pub(super) fn on_copy(
+        &mut self,
+        from: NodeId,
+        id: u64,
+        mut body: Input<'_>,
+        marks: &Marks,
+    ) -> Option<()> {
+        let (is_second_pass, standing) = (body.flag()?, Standing::decode(&mut body)?);
+        let is_complete = standing == Standing::Complete;
         let mut is_intact = true;
         if !body.is_done() {
-            let (key, summary) = self.read_summary(&mut body)?;
+            let (key, summary) = self.read_summary(&mut body, marks)?;
+            if self.handoff.is_transfer(id) {
+                self.handoff.allowance -= body.0.len() as i64;
+                self.merge_all(body, self.refusal.is_some())?;
+                self.handoff.add_summary(id, key, summary);
+                return Some(());
+            }
             let (changed, is_whole) = self.merge_all(body, false)?;
             is_intact = is_whole;
-            let mut repair = Vec::new();
+            let (mut repair, mut own_marks) = (Vec::new(), Vec::new());
             if is_complete {
                 self.put_difference(&key, &summary, &mut repair);
             }
             self.counters.read_repairs += changed;
             if !repair.is_empty() {
                 self.counters.read_repairs += 1;
-                self.send(from, Message::Merge, 0, &repair);
+                self.put_answer_marks(&key, from, marks, &mut own_marks);
+                self.send_marked(from, Message::Merge, 0, &own_marks, &repair);
             }
+        }
+        if is_intact {
+            self.note_merged(from, marks);
         }
         if let Some(read) = self.reads.by_id.get_mut(&id)
             && is_intact
@@ -190,6 +201,9 @@ impl Engine {
         {
             read.answers.from.push(from);
             read.answers.complete += usize::from(is_complete);
+            read.answers
+                .emptied
+                .extend((standing == Standing::Lost).then_some(from));
             self.advance_read(id);
         }
         Some(())
@@ -249,7 +263,11 @@ impl Engine {
 
     /// Returns whether the read has succeeded, or `None` if it waits for answers.
     fn ask(&mut self, id: u64) -> Option<bool> {
-        let read = self.reads.by_id.get(&id)?;
+        let read = self
+            .reads
+            .by_id
+            .get(&id)
+            .filter(|_| !self.awaits_clocks())?;
         let mut nodes: Nodes = match self.judge(read) {
             Verdict::Ready => return Some(true),
             Verdict::Impossible => return Some(false),
@@ -266,14 +284,11 @@ impl Engine {
             *it != self.me() && self.is_reachable(*it) && !read.answers.asked.contains(it)
         });
         if !nodes.is_empty() {
-            let (mut body, retry_at_ms) = (
-                vec![read.first_pass.is_some().into()],
-                self.after_periods(2),
-            );
-            self.put_summary(&read.request.key, &mut body);
-            nodes
-                .iter()
-                .for_each(|node| self.send(*node, Message::Read, id, &body));
+            let (key, is_second_pass) = (read.request.key.clone(), read.first_pass.is_some());
+            for node in &nodes {
+                self.send_read(*node, id, &key, is_second_pass);
+            }
+            let retry_at_ms = self.after_periods(2);
             let answers = &mut self.reads.by_id.get_mut(&id)?.answers;
             answers.asked.extend(nodes);
             answers.retry_at_ms = retry_at_ms;
@@ -296,7 +311,6 @@ impl Engine {
             .lost
             .iter()
             .all(|dot| entry.is_some_and(|it| it.state.context.contains(*dot)));
-        let answered = answers.from.len() + 1;
         let ready_if = |is_ready| {
             if is_ready && is_intact {
                 Verdict::Ready
@@ -312,15 +326,33 @@ impl Engine {
             Verdict::AskAll
         } else if !needs_all && !self.config.is_strict() {
             // Stand-ins cannot tell that a key does not exist.
-            let is_known = entry.is_some() || owners.iter().any(has_answered);
-            ready_if(read.request.command.is_write || is_known && answered >= wanted)
-        } else if let Some(first_pass) = &read.first_pass {
-            let twice = first_pass.iter().filter(|it| has_answered(it)).count();
-            ready_if(self.covers_quorum(twice + 1, wanted))
-        } else if self.config.members.len() > self.config.copies {
+            let counted = self.counted(read);
+            let is_known = entry.is_some() || owners.iter().any(|it| counted.contains(it));
+            let is_enough = counted.len() >= wanted || wanted == 1;
+            ready_if(read.request.command.is_write || is_known && is_enough)
+        } else if read.first_pass.is_none() && self.config.members.len() > self.config.copies {
             Verdict::AskAgain
         } else {
-            ready_if(self.covers_quorum(answered, wanted))
+            ready_if(self.covers_quorum(self.counted(read).len(), wanted))
         }
+    }
+
+    /// The members that have answered in every pass, and whose answers count.
+    fn counted(&self, read: &Read) -> Nodes {
+        let mut nodes = read.answers.from.clone();
+        nodes.retain(|it| {
+            read.first_pass
+                .as_ref()
+                .is_none_or(|first| first.contains(it))
+        });
+        nodes.push(self.me());
+        if nodes.len() < self.config.members.len() {
+            let is_emptied =
+                self.standing(self.store.range_of(&read.request.key)) == Standing::Lost;
+            nodes.retain(|it| {
+                !(read.answers.emptied.contains(it) || is_emptied && *it == self.me())
+            });
+        }
+        nodes
     }
 }

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 
+use super::differences::Marks;
+use super::limits::TOO_MANY;
 use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
 use crate::commands::{self, Command, EXPORT, IMPORT, Plan, RESTORE, Split};
@@ -18,9 +20,6 @@ use crate::config::{Conflicts, NodeId};
 use crate::key::Key;
 use crate::plain::PlainKey;
 use crate::wire::Message;
-
-/// Most requests that wait for other nodes.
-const MAX_WAITING: usize = 1 << 20;
 
 /// Size up to which the reply of a write is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
@@ -76,6 +75,13 @@ pub(super) struct Requests {
     /// These two are queued so that no handler runs inside another.
     to_listings: VecDeque<(u64, usize, Vec<u8>)>,
     pub to_self: VecDeque<(Message, u64, Vec<u8>)>,
+}
+
+impl Requests {
+    /// The number of those that wait for a coordinator.
+    pub(super) fn len(&self) -> usize {
+        self.parked.len() + self.forwarded.len()
+    }
 }
 
 impl Engine {
@@ -254,7 +260,7 @@ impl Engine {
     pub(super) fn pump(&mut self) {
         loop {
             if let Some((message, id, body)) = self.requests.to_self.pop_front() {
-                self.dispatch(self.me(), message, id, Input(&body));
+                self.dispatch(self.me(), message, id, Input(&body), &Marks::default());
             } else if let Some((id, index, reply)) = self.requests.to_listings.pop_front() {
                 self.on_key_listed(id, index, &reply);
             } else if self
@@ -293,7 +299,9 @@ impl Engine {
             args,
             protocol,
         );
-        if self.config.takes_keys(self.me()) {
+        if self.has_too_many_waiting() {
+            self.refuse(request.origin, TOO_MANY);
+        } else if self.config.takes_keys(self.me()) {
             self.coordinate(request, args);
         } else if epoch <= self.config.epoch {
             self.route(request, args);
@@ -360,13 +368,10 @@ impl Engine {
     }
 
     fn admit(&mut self, request: Request, args: Args<'_>) {
-        let (parked, forwarded) = (self.requests.parked.len(), self.requests.forwarded.len());
-        let unexecuted = parked + forwarded + self.reads.len();
-        if unexecuted + self.writes.len() >= MAX_WAITING {
-            self.refuse(
-                request.origin,
-                "TRYAGAIN too many requests are waiting for other nodes",
-            );
+        let parked = self.requests.parked.len();
+        let unexecuted = self.requests.len() + self.reads.len();
+        if self.has_too_many_waiting() {
+            self.refuse(request.origin, TOO_MANY);
         } else if parked > 0 || unexecuted > 0 && self.would_overtake(&request.key) {
             self.requests
                 .parked
@@ -414,10 +419,12 @@ impl Engine {
         }
     }
 
-    /// If no owner can be reached, another member stands in.
+    /// If no owner can be reached, another member stands in. An owner whose disk has stalled
+    /// prefers one that can write.
     fn coordinator(&self, key: &Key) -> Option<NodeId> {
         let owners = self.owners_of(key);
-        if owners.contains(&self.me()) {
+        let is_owner = owners.contains(&self.me());
+        if is_owner && !self.journal.is_stalled {
             return Some(self.me());
         }
         let members = self
@@ -431,6 +438,7 @@ impl Engine {
             (
                 rank.is_none(),
                 !is_ready,
+                is_owner && member.id != self.me(),
                 member.region != self.options.region,
                 rank,
             )

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use super::Engine;
+use super::losses::Standing;
 use crate::codec::{Input, put_bytes, put_fixed, put_numbers};
 use crate::config::NodeId;
 use crate::key::Key;
@@ -12,7 +13,7 @@ use crate::wire::Message;
 
 /// What a member has in one range.
 pub(super) struct Inventory {
-    is_complete: bool,
+    standing: Standing,
     digest: u64,
     /// Of all entries, whether they are listed or not.
     entries: usize,
@@ -60,7 +61,7 @@ impl Survey {
     pub(super) fn add(&mut self, from: NodeId, mut body: Input<'_>) -> Option<()> {
         let answer = body.repeated(|it| {
             Some(Inventory {
-                is_complete: it.flag()?,
+                standing: Standing::decode(it)?,
                 digest: it.fixed()?,
                 entries: it.size()?,
                 bytes: it.size()?,
@@ -73,12 +74,15 @@ impl Survey {
         Some(())
     }
 
-    /// The number of members that have answered in every pass so far.
-    pub(super) fn answered(&self) -> usize {
+    /// The number of members that have answered in every pass so far, and whose answers count.
+    pub(super) fn counted(&self, members: usize) -> usize {
         let earlier = self.earlier.as_ref().unwrap_or(&self.answers);
-        self.answers
-            .keys()
-            .filter(|it| earlier.contains_key(it))
+        let answers = || self.answers.iter().filter(|it| earlier.contains_key(it.0));
+        if answers().count() >= members {
+            return members;
+        }
+        answers()
+            .filter(|(_, ranges)| ranges.iter().all(|it| it.standing != Standing::Lost))
             .count()
     }
 
@@ -86,7 +90,7 @@ impl Survey {
         let complete = |at: usize| {
             self.answers
                 .values()
-                .filter(|it| it[at].is_complete)
+                .filter(|it| it[at].standing == Standing::Complete)
                 .count()
         };
         (0..self.ranges.len()).all(|at| complete(at) >= self.quorum)
@@ -147,7 +151,13 @@ impl Engine {
                 && (body.0 == b"*" || (self.options.glob)(body.0, &key.name))
         };
         let (mut answer, mut keys) = (Vec::new(), Vec::new());
-        for range in self.store.ranges.get(ranges)? {
+        for (range, index) in self.store.ranges.get(ranges.clone())?.iter().zip(ranges) {
+            let Some(standing) = self
+                .standing_for(from, index)
+                .filter(|_| !self.awaits_clocks())
+            else {
+                return Some(());
+            };
             let mut count = 0;
             keys.clear();
             for entry in range.entries.iter().filter(|it| is_wanted(&it.key)) {
@@ -159,7 +169,7 @@ impl Engine {
                     keys.push(kind.map_or(u8::MAX, |it| it as u8));
                 }
             }
-            answer.push(range.is_complete.into());
+            answer.push(standing as u8);
             put_fixed(&mut answer, range.digest);
             put_numbers(
                 &mut answer,

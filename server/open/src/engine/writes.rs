@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use bailiwick_frame::{Args, Encoder};
 use smallvec::SmallVec;
 
+use super::limits::{DISK_BEHIND, DISK_STALLED};
 use super::persistence::Held;
 use super::requests::{Origin, Request};
 use super::{BATCH_BYTES, Engine, SEALED, TOO_FEW, UNCERTAIN};
@@ -85,7 +86,8 @@ impl Engine {
             self.spread(key, 0, &delta, quorum.is_removal);
             match outcome {
                 Ok(()) if is_write => {
-                    self.hold(Held::Reply(request.origin, SmallVec::from_slice(&reply)))
+                    let reply = Held::Reply(request.origin, SmallVec::from_slice(&reply));
+                    self.hold_until(request.deadline_ms, reply);
                 }
                 Ok(()) => self.reply(request.origin, &reply),
                 Err(Refusal::Error(error)) => self.refuse(request.origin, &error),
@@ -128,7 +130,9 @@ impl Engine {
     pub(super) fn spread(&mut self, key: &Key, id: u64, delta: &[u8], is_removal: bool) {
         let (me, owners) = (self.me(), self.ring.owners(self.store.range_of(key)));
         for owner in owners.iter().filter(|it| **it != me && !delta.is_empty()) {
-            if self.accepts(*owner, is_removal) {
+            // What a hint has yet to bring, such as a later expiry, must not be overtaken in vain.
+            let can_wait = id == 0 && !is_removal && self.handoff.has_hint(*owner, key);
+            if self.accepts(*owner, is_removal) && !can_wait {
                 self.outbox.send(*owner, Message::Merge, id, delta);
             } else if owners.contains(&me) {
                 self.handoff.add_hint(*owner, key.clone());
@@ -187,7 +191,11 @@ impl Engine {
         if self.config.sealed && request.command.name != IMPORT {
             return Some(SEALED.to_owned());
         } else if self.refusal.is_some() && !(quorum.is_removal && self.is_out_of_memory()) {
-            return self.refusal.clone();
+            return self.refusal.as_ref().map(|it| self.explain(it));
+        } else if self.journal.is_stalled {
+            return Some(DISK_STALLED.to_owned());
+        } else if self.is_disk_behind() && request.command.name != IMPORT {
+            return Some(DISK_BEHIND.to_owned());
         } else if quorum.copies == 1 && !quorum.only_owners {
             return None;
         }

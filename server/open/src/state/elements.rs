@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::removal_log::RemovalLog;
 use super::siblings::Siblings;
 use super::version::{Kind, Slot, Version};
 use crate::context::{Dot, Span};
@@ -16,6 +17,7 @@ pub(crate) struct Elements {
     by_dot: BTreeMap<Dot, (Kind, Name)>,
     by_score: BTreeSet<(i64, Name)>,
     lengths: [usize; 3],
+    pub(super) log: Option<Box<RemovalLog>>,
 }
 
 /// The elements of a key that has none.
@@ -24,6 +26,7 @@ pub(crate) static NO_ELEMENTS: Elements = Elements {
     by_dot: BTreeMap::new(),
     by_score: BTreeSet::new(),
     lengths: [0; 3],
+    log: None,
 };
 
 impl Elements {
@@ -62,6 +65,17 @@ impl Elements {
 
     pub(super) fn is_empty(&self) -> bool {
         self.by_dot.is_empty()
+    }
+
+    pub(super) fn dots(&self) -> impl Iterator<Item = Dot> {
+        self.by_dot.keys().copied()
+    }
+
+    /// Adds removed dots to the log, if there is one.
+    pub(super) fn log_removal(&mut self, span: Span) {
+        if let Some(log) = &mut self.log {
+            log.push(span, self.by_dot.len());
+        }
     }
 
     pub(super) fn versions(&self) -> impl Iterator<Item = (Slot<'_>, &Version)> {

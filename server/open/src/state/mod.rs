@@ -7,7 +7,10 @@
 mod delta;
 mod elements;
 mod expiry;
+mod removal_log;
 mod siblings;
+#[cfg(test)]
+mod tests;
 mod version;
 
 use smallvec::SmallVec;
@@ -17,6 +20,8 @@ use crate::injected_bug::Bug;
 use crate::key::mix;
 pub(crate) use delta::Delta;
 pub(crate) use elements::{Elements, NO_ELEMENTS};
+pub(crate) use expiry::ExpiredTallies;
+pub(crate) use removal_log::{Mark, RemovalLog};
 pub(crate) use siblings::Siblings;
 pub(crate) use version::{Kind, Slot, Tally, Value, Version, WHOLE};
 
@@ -105,17 +110,17 @@ impl State {
     }
 
     pub(crate) fn merge(&mut self, delta: Delta<'_>) {
-        let mut removed = SmallVec::<[Dot; 4]>::new();
-        for span in delta.context.spans() {
-            let dots = self.within(*span).map(|it| it.1.dot);
-            removed.extend(dots.filter(|dot| {
-                delta
-                    .versions
-                    .binary_search_by_key(dot, |it| it.1.dot)
-                    .is_err()
-            }));
-        }
+        let removed: SmallVec<[Dot; 4]> = self.removed_by(&delta).map(|it| it.1.dot).collect();
         removed.into_iter().for_each(|dot| self.remove(dot));
+        if let Some(elements) = self.elements.as_mut().filter(|it| it.log.is_some()) {
+            // These were removed before they got here, but a peer may still have them.
+            let unseen = delta.context.minus(&self.context);
+            let removed = unseen.without(delta.versions.iter().map(|it| it.1.dot).collect());
+            removed
+                .spans()
+                .iter()
+                .for_each(|it| elements.log_removal(*it));
+        }
         for (slot, version) in delta.versions {
             if !self.context.contains(version.dot) {
                 if Bug::SiblingsReplaced.is_on()
@@ -159,6 +164,9 @@ impl State {
         } else {
             return;
         };
+        if let Some(elements) = &mut self.elements {
+            elements.log_removal(Span::of(dot));
+        }
         self.live ^= mix(dot.actor, dot.counter);
         self.notes -= usize::from(version.is_removal() || version.is_expiry());
         self.bytes -= version.bytes().map_or(size_of::<Tally>(), <[u8]>::len);
@@ -168,27 +176,51 @@ impl State {
     pub(crate) fn discard(&mut self, dots: Vec<Dot>) {
         dots.iter().for_each(|dot| self.remove(*dot));
         self.context = self.context.without(dots);
+        if let Some(elements) = &mut self.elements {
+            elements.log = None;
+        }
+    }
+
+    /// Gives a collection a log of removals, unless it has one.
+    pub(crate) fn begin_log(&mut self, id: u64) {
+        if let Some(elements) = &mut self.elements {
+            elements
+                .log
+                .get_or_insert_with(|| RemovalLog::new(id).into());
+        }
+    }
+
+    pub(crate) fn log_mut(&mut self) -> Option<&mut RemovalLog> {
+        self.elements.as_mut()?.log.as_deref_mut()
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
         Delta::encode(&self.context, self.versions(), out);
     }
 
-    /// Encodes a write, which has removed all of `covered` that is not among the `written` dots.
-    pub(crate) fn encode_write(&self, covered: &Context, written: Span, out: &mut Vec<u8>) {
-        Delta::encode(covered, self.within(written), out);
-    }
-
-    /// Encodes all removals, and the versions that a copy with the context `known` lacks.
-    pub(crate) fn encode_beyond(&self, known: &Context, out: &mut Vec<u8>) {
-        let context = self
-            .context
-            .without(self.dots_where(&|_, it| known.contains(it.dot)));
+    /// Encodes what this copy knows of some dots of its context.
+    pub(crate) fn encode_part(&self, dots: &Context, out: &mut Vec<u8>) {
         Delta::encode(
-            &context,
-            self.versions().filter(|it| !known.contains(it.1.dot)),
+            dots,
+            dots.spans().iter().flat_map(|it| self.within(*it)),
             out,
         );
+    }
+
+    /// The dots of which a copy with the context `known` may have to hear: those that it lacks, and
+    /// the removed ones, except for those up to the mark that it has `merged`.
+    pub(crate) fn dots_beyond(&self, known: &Context, merged: Option<Mark>) -> Context {
+        let log = self.elements().log.as_ref();
+        if let Some(mut dots) = log.zip(merged).and_then(|(log, mark)| log.since(mark)) {
+            dots.union(&self.context.minus(known));
+            return dots;
+        }
+        let live = self
+            .elements()
+            .dots()
+            .chain(self.whole.iter().map(|it| it.dot));
+        self.context
+            .without(live.filter(|it| known.contains(*it)).collect())
     }
 
     /// Flips a bit of a string, as bad memory would.
@@ -200,7 +232,20 @@ impl State {
         }
     }
 
-    fn within(&self, span: Span) -> impl Iterator<Item = (Slot<'_>, &Version)> {
+    fn removed_by<'a>(
+        &'a self,
+        delta: &'a Delta<'_>,
+    ) -> impl Iterator<Item = (Slot<'a>, &'a Version)> {
+        let covered = delta.context.spans().iter().flat_map(|it| self.within(*it));
+        covered.filter(|(_, version)| {
+            let found = delta
+                .versions
+                .binary_search_by_key(&version.dot, |it| it.1.dot);
+            found.is_err()
+        })
+    }
+
+    pub(crate) fn within(&self, span: Span) -> impl Iterator<Item = (Slot<'_>, &Version)> {
         let whole = self
             .whole
             .iter()

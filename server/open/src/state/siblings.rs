@@ -80,6 +80,18 @@ impl<'a> Siblings<'a> {
             .then_some(if score.is_nan() { base } else { score })
     }
 
+    /// The removal that has taken the most of a series.
+    pub(crate) fn last_removal(self, of: &Tally) -> Option<(&'a Version, &'a Tally)> {
+        let removals = self.series(of).filter(|(version, _)| version.is_removal());
+        removals.max_by_key(|it| it.1.through)
+    }
+
+    /// Whether a removal has taken this total, or more.
+    pub(crate) fn is_noted(self, tally: &Tally) -> bool {
+        self.last_removal(tally)
+            .is_some_and(|it| it.1.through >= tally.through)
+    }
+
     fn assigned(self) -> impl Iterator<Item = (&'a Version, &'a [u8])> {
         self.0.iter().filter_map(|it| Some((it, it.bytes()?)))
     }
@@ -91,9 +103,6 @@ impl<'a> Siblings<'a> {
 
     /// The part of a total that was removed.
     fn removed(self, of: &Tally) -> i64 {
-        let removals = self.series(of).filter(|(version, _)| version.is_removal());
-        removals
-            .max_by_key(|it| it.1.through)
-            .map_or(0, |it| it.1.total)
+        self.last_removal(of).map_or(0, |it| it.1.total)
     }
 }

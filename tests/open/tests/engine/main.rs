@@ -5,13 +5,16 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod clocks;
+mod costs;
+mod disks;
 mod like_redis;
 mod merges;
 mod repair;
 mod seeds;
 
 use bailiwick_frame::Protocol;
-use bailiwick_open::Config;
+use bailiwick_open::{Config, Counters, Listing};
 use bailiwick_open_simulator::Cluster;
 
 fn started(nodes: u64, config: Config) -> Cluster {
@@ -32,6 +35,14 @@ fn words(reply: &[u8]) -> String {
         .lines()
         .filter(|it| !it.starts_with(['$', '*', '~', '%']));
     lines.collect::<Vec<_>>().join(" ")
+}
+
+fn list(cluster: &mut Cluster, node: usize, listing: Listing) -> String {
+    words(&cluster.call(node, |engine, ticket| engine.list(ticket, listing)))
+}
+
+fn total(cluster: &Cluster, counter: fn(Counters) -> u64) -> u64 {
+    cluster.engines().map(|it| counter(it.counters())).sum()
 }
 
 fn pass(cluster: &mut Cluster, ms: u64) {

@@ -23,7 +23,9 @@ SET k a PX 200 | PEXPIRE k 9000 | GET k | GET k | a
 SET k a PX 200 | PERSIST k | PEXPIRE k 50 | TTL k | :-1
 SET k a | SET k b | PEXPIRE k 50 | GET k | b
 SADD k a | PEXPIRE k 1 | SADD k b | SMEMBERS k | b
-SADD k a | PEXPIRE k 100 | SADD k b | EXISTS k | :0";
+SADD k a | PEXPIRE k 100 | SADD k b | EXISTS k | :0
+INCRBY k 100 | PEXPIRE k 1 | INCR k | GET k | 1
+INCRBY k 100 | PEXPIRE k 9000 | INCR k | GET k | 101";
 
 #[test]
 fn each_type_merges_as_documented() {
@@ -39,6 +41,55 @@ fn each_type_merges_as_documented() {
         pass(cluster, 500);
         (0..3).for_each(|node| assert_eq!(run(cluster, node, parts[3]), parts[4], "{case}"));
     }
+}
+
+/// Before the cut, on the side that misses the expiry | its next write | after healing | its reply.
+const AFTER_EXPIRY: &str = "\
+INCRBY k 100 | INCR k | GET k | 1
+HINCRBY k f 100 | HINCRBY k f 1 | HGET k f | 1
+ZINCRBY k 100 m | ZINCRBY k 1 m | ZSCORE k m | ,1";
+
+#[test]
+fn an_expired_counter_does_not_come_back_with_a_later_increment() {
+    for (case, is_read_early) in AFTER_EXPIRY
+        .lines()
+        .flat_map(|it| [(it, false), (it, true)])
+    {
+        let parts: Vec<&str> = case.split(" | ").collect();
+        let cluster = &mut started(3, config(3, 3, 1, 1));
+        run(cluster, 0, parts[0]);
+        cut_off(cluster, 0);
+        run(cluster, 1, "PEXPIRE k 50");
+        pass(cluster, 200);
+        run(cluster, 0, parts[1]);
+        if is_read_early {
+            // The writer hears of the expiry and acts on it before its own hint has left.
+            cluster.engine(0).set_limits(300, 1);
+            run(cluster, 0, &format!("SET a {:04000}", 0));
+        }
+        cluster.heal();
+        for _ in 0..if is_read_early { 10 } else { 0 } {
+            run(cluster, 0, parts[2]);
+        }
+        cluster.engine(0).set_limits(300, 1 << 20);
+        pass(cluster, 1000);
+        (0..3).for_each(|node| assert_eq!(run(cluster, node, parts[2]), parts[3], "{case}"));
+    }
+}
+
+#[test]
+fn a_counter_keeps_its_total_if_its_life_was_extended_apart() {
+    let cluster = &mut started(3, config(3, 3, 1, 1));
+    run(cluster, 0, "INCRBY k 100");
+    run(cluster, 0, "PEXPIRE k 200");
+    cut_off(cluster, 0);
+    run(cluster, 0, "PEXPIRE k 60000");
+    pass(cluster, 400);
+    cluster.heal();
+    cluster.step();
+    assert_eq!(run(cluster, 0, "INCR k"), ":101");
+    pass(cluster, 500);
+    (0..3).for_each(|node| assert_eq!(run(cluster, node, "GET k"), "101"));
 }
 
 #[test]

@@ -1,10 +1,10 @@
 //! Placement, repair and rebalancing, and the traffic that they cause.
 
 use bailiwick_frame::Protocol;
-use bailiwick_open::{Counters, Listing};
+use bailiwick_open::Listing;
 use bailiwick_open_simulator::{Cluster, config};
 
-use crate::{cut_off, pass, run, started, words};
+use crate::{cut_off, list, pass, run, started, total};
 
 /// Of a key and its value.
 const KEY_BYTES: u64 = 110;
@@ -17,21 +17,10 @@ fn fill(cluster: &mut Cluster, node: usize, keys: std::ops::Range<u64>) {
     pass(cluster, 20);
 }
 
-fn total(cluster: &Cluster, counter: fn(Counters) -> u64) -> u64 {
-    cluster
-        .engines()
-        .map(|it| counter(it.status().counters))
-        .sum()
-}
-
 fn traffic_until(cluster: &mut Cluster, condition: impl Fn(&Cluster) -> bool) -> u64 {
     let before = total(cluster, |it| it.bytes_sent);
     assert!(cluster.run_until(condition));
     total(cluster, |it| it.bytes_sent) - before
-}
-
-fn list(cluster: &mut Cluster, node: usize, listing: Listing) -> String {
-    words(&cluster.call(node, |engine, ticket| engine.list(ticket, listing)))
 }
 
 #[test]

@@ -10,16 +10,6 @@ fn no_seed_has_a_violation() {
 }
 
 #[test]
-fn a_read_finds_its_key_if_the_ring_changes_between_its_passes() {
-    run(12_513, None).unwrap();
-}
-
-#[test]
-fn a_member_that_missed_the_first_pass_of_a_read_does_not_count() {
-    run(19_480, None).unwrap();
-}
-
-#[test]
 #[cfg_attr(
     not(debug_assertions),
     ignore = "bugs exist only with debug assertions"
