@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::{Host, NODE_SERVICES, NodeServices, ROOT_GROUP};
 use bailiwick_cluster::node_key::PublicKey;
+use bailiwick_cluster::open;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::link::{Class, Frame, Hello};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
@@ -78,7 +79,8 @@ impl ClusterUsers {
     ) -> (Arc<UserService>, impl FnOnce() + Send + use<>) {
         let mut state = self.state.lock();
         // A node that has served before would have a copy if it had heard of users.
-        let has_served = host.known_groups().iter().any(|group| *group != ROOT_GROUP);
+        let has_served = host.known_groups().iter().any(|group| *group != ROOT_GROUP)
+            || open::stored_prefixes(host.data().path()).is_ok_and(|it| !it.is_empty());
         if has_served && !state.cache_is_damaged {
             state.exchange.set_informed();
         }

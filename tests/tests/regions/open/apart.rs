@@ -154,6 +154,57 @@ fn copies_come_back_from_snapshots_and_damaged_ones_from_other_nodes() {
 }
 
 #[test]
+fn a_cut_snapshot_is_counted_as_damage_and_its_keys_come_back() {
+    let mut world = start(
+        Layout::three(1).with("--checkpoint-log-size", "1mb"),
+        "c:",
+        "",
+    );
+    fill(&mut world.cluster.lines(1), "c:", 60, &"v".repeat(20_000));
+    wait_until("a snapshot is written", || snapshot(&world, 2).is_some()).unwrap();
+    world.cluster.kill(2).unwrap();
+    let path = snapshot(&world, 2).unwrap();
+    let bytes = fs::read(&path).unwrap();
+    let half = bytes.windows(64).position(|run| run == [b'v'; 64]).unwrap();
+    fs::write(path, &bytes[..half]).unwrap();
+    world.cluster.restart(2).unwrap();
+    check(
+        &mut world.cluster.lines(2),
+        &[("INFO cluster", "damaged=1,")],
+    );
+    world
+        .cluster
+        .wait_for_output(2, "has lost its end")
+        .unwrap();
+    eventually(&world, 2, "INFO cluster", "lost_copies=0,");
+    eventually(&world, 2, "INFO cluster", ",keys=60,");
+}
+
+#[test]
+fn a_node_in_no_group_serves_its_open_prefix_after_a_restart_alone() {
+    let options = Options {
+        group: vec![1],
+        ..Options::direct(2)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    check(
+        &mut cluster.lines(2),
+        &[("PREFIX CREATE c: OPEN", "+OK"), ("SADD c:cart book", ":1")],
+    );
+    (1..=2).try_for_each(|node| cluster.kill(node)).unwrap();
+    cluster.restart(2).unwrap();
+    check(
+        &mut cluster.lines(2),
+        &[
+            ("SADD c:cart pen", ":1"),
+            ("SCARD c:cart", ":2"),
+            ("SELECT 1", "+OK"),
+            ("SCARD c:cart", ":0"),
+        ],
+    );
+}
+
+#[test]
 fn writes_are_refused_while_memory_or_disk_are_full() {
     let options = Options {
         on_small_disk: vec![1],
