@@ -345,7 +345,7 @@ fn noop_handler(context: &ReadContext<'_>, noop: Noop, args: Args<'_>) -> Option
         return None;
     }
     if let Some(entry) = entry.filter(|_| context.touch) {
-        context.clock.touch(entry);
+        context.count_access(entry);
     }
     Some(noop.reply.handler())
 }
@@ -364,8 +364,7 @@ impl<'a> View<'a> {
         let now_ns = boot_ns();
         let now_ms = group.time_ms_at(&state, now_ns);
         let tuning = group.tuning();
-        let limit = tuning.max_memory_bytes;
-        let is_full = limit > 0 && state.keyspace.memory_bytes() as u64 > limit;
+        let is_full = group.memory_bytes() > group.allowance(&tuning).ceiling_bytes;
         Self {
             clock: AccessClock::new(tuning.access, now_ms, fastrand::u64(..)),
             takes_writes: !is_full && state.upstream.mode != FollowMode::ReadOnly,

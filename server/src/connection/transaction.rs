@@ -102,15 +102,9 @@ impl Connection {
         if group.group_replica().is_some() && !group.standing().leads() {
             return false;
         }
-        let (limit, eviction) = {
-            let tuning = group.tuning();
-            (tuning.max_memory_bytes, tuning.eviction)
-        };
-        limit > 0
-            && eviction == Eviction::None
-            && group
-                .glance()
-                .is_some_and(|state| state.keyspace.memory_bytes() as u64 > limit)
+        let tuning = group.tuning();
+        tuning.eviction == Eviction::None
+            && group.memory_bytes() > group.allowance(&tuning).ceiling_bytes
     }
 
     /// Updates the size of the queue that lists of clients show.

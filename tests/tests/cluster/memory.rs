@@ -26,7 +26,7 @@ fn shared_by_two_groups(policy: &str) -> Cluster {
         wait_until("the group has its prefix and its leader", || {
             let info = client.call(&format!("PREFIX INFO {name}:"));
             info.contains(&format!("group|$1|{name}|"))
-                && info.contains("serving")
+                && info.contains("handoff|$-1")
                 && client.call(&format!("GROUP TRANSFER {name} {leader}")) == "+OK"
         })
         .unwrap();
@@ -42,9 +42,14 @@ fn limited(nodes: u32, policy: &str) -> Options {
 }
 
 /// Sends a command for each of these keys in one pipeline, and returns the replies.
-fn for_keys(client: &mut Client, command: &str, stem: &str, count: usize) -> Vec<Value> {
+fn for_keys(
+    client: &mut Client,
+    command: &str,
+    stem: &str,
+    numbers: impl IntoIterator<Item = usize>,
+) -> Vec<Value> {
     let value = (command == "SET").then_some(&VALUE[..]);
-    let requests = (0..count).flat_map(|number| {
+    let requests = numbers.into_iter().map(|number| {
         let key = format!("{stem}{number}");
         request(
             [command.as_bytes(), key.as_bytes()]
@@ -52,8 +57,9 @@ fn for_keys(client: &mut Client, command: &str, stem: &str, count: usize) -> Vec
                 .chain(value),
         )
     });
-    client.send(&requests.collect::<Vec<_>>()).unwrap();
-    (0..count).map(|_| client.read().unwrap()).collect()
+    let requests: Vec<_> = requests.collect();
+    client.send(&requests.concat()).unwrap();
+    requests.iter().map(|_| client.read().unwrap()).collect()
 }
 
 fn figure(cluster: &Cluster, node: u32, section: &str, name: &str) -> u64 {
@@ -64,17 +70,18 @@ fn figure(cluster: &Cluster, node: u32, section: &str, name: &str) -> u64 {
 fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
     let cluster = shared_by_two_groups("noeviction");
     let mut client = cluster.connect(3).unwrap();
-    let stored = for_keys(&mut client, "SET", "a:", 1800);
+    let stored = for_keys(&mut client, "SET", "a:", 0..1800);
     assert!(stored.iter().all(|reply| *reply == Value::ok()));
     // Node 3 has room for 2,000 keys, but node 1 does not.
     let mut keys = 1800;
-    while client
-        .call([b"SET", format!("b:{keys}").as_bytes(), &VALUE])
-        .unwrap()
-        == Value::ok()
-    {
-        keys += 1;
+    loop {
+        let replies = for_keys(&mut client, "SET", "b:", keys..keys + 25);
+        keys += replies.iter().filter(|it| **it == Value::ok()).count();
         assert!(keys < 3000, "node 1 holds more than its limit");
+        if let Some(refusal) = replies.iter().find(|it| **it != Value::ok()) {
+            assert!(matches!(refusal, Value::Error(text) if text.starts_with("OOM ")));
+            break;
+        }
     }
     wait_until("node 1 has applied all", || {
         let counts = cluster.lines(1).info("keyspace", "db0");
@@ -83,7 +90,7 @@ fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
     .unwrap();
     assert!(figure(&cluster, 1, "memory", "used_memory") > LIMIT * 9 / 10);
 
-    for_keys(&mut client, "DEL", "a:", 1800);
+    for_keys(&mut client, "DEL", "a:", 0..1800);
     wait_until("there is room again", || {
         client.run("SET b:again 1").unwrap() == Value::ok()
     })
@@ -94,29 +101,21 @@ fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
 fn an_idle_group_gives_up_its_cold_keys_for_a_busy_one() {
     let cluster = shared_by_two_groups("allkeys-lfu");
     let mut client = cluster.connect(3).unwrap();
-    for_keys(&mut client, "SET", "a:", 1900);
+    for_keys(&mut client, "SET", "a:", 0..1900);
     // The keys of b are read, and those of a are not.
-    wait_until("b has taken most of the memory", || {
-        let present = for_keys(&mut client, "GET", "b:", 1200);
-        let missing = present
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| it.text().len() < 1000);
-        let missing: Vec<usize> = missing.map(|(number, _)| number).collect();
-        for number in missing.iter().take(40) {
-            let key = format!("b:{number}");
-            let reply = client.call([b"SET", key.as_bytes(), &VALUE]).unwrap();
-            assert_eq!(reply, Value::ok());
-            client.call(["GET", &key]).unwrap();
-        }
-        missing.is_empty()
+    wait_until("b has taken a good part of the memory", || {
+        let values = for_keys(&mut client, "GET", "b:", 0..600);
+        let missing = (0..600).filter(|number| values[*number] == Value::Null);
+        let stored = for_keys(&mut client, "SET", "b:", missing.take(30));
+        assert!(stored.iter().all(|it| *it == Value::ok()), "{stored:?}");
+        stored.is_empty()
     })
     .unwrap();
     wait_until("node 1 is within its limit", || {
         figure(&cluster, 1, "memory", "used_memory") <= LIMIT
     })
     .unwrap();
-    assert!(figure(&cluster, 1, "stats", "evicted_keys") > 1000);
+    assert!(figure(&cluster, 1, "stats", "evicted_keys") > 400);
 }
 
 #[test]

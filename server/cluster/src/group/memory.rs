@@ -244,6 +244,12 @@ impl Group {
         self.shared.memory.allowance(tuning)
     }
 
+    /// Whether this node leads the group, and finds a key that the policy would evict.
+    #[must_use]
+    pub fn can_evict(&self) -> bool {
+        self.standing().leads() && self.coldness().is_some()
+    }
+
     /// Runs one step of a walk over the keyspace's memory. It does not wait for a script.
     pub fn defragment(
         &self,
