@@ -9,6 +9,7 @@
 //! only for this node's disk or has a timeout.
 
 mod entering;
+mod gate;
 mod membership;
 mod own_entry;
 
@@ -214,6 +215,7 @@ impl Running {
         self.node.entrance.get_or_init(|| entrance.clone());
         match membership {
             Some(mut membership) => {
+                membership.host.gate = gate::gate_of(&self.node);
                 let (config, listener) = (membership.host.clone(), membership.listener.take());
                 let host = Host::open(data, config, random_bytes()?, listener)?;
                 start_member(&self.node, host, &membership, self.status.clone(), now)?;
@@ -449,6 +451,8 @@ fn host_config(
         reserve_bytes: settings.disk_reserve_bytes,
         secret,
         encryption: settings.peer_encryption,
+        // It is set when there is a node with users, before the peer port is served.
+        gate: bailiwick_replication::link::Gate::default(),
         ring: settings.ring,
         certificates,
     })

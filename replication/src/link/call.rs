@@ -2,10 +2,10 @@
 //!
 //! A link needs both nodes to know each other's number and address. A node that joins, or that has
 //! moved, makes a call first. Calls are always encrypted, and both sides prove their keys and the
-//! cluster's secret as they do for a link (`secure`).
+//! cluster's secret or a password as they do for a link (`secure`).
 //!
 //! ```text
-//! caller: OPENING    called: MAGIC, has a certificate u8    caller: has a certificate u8
+//! caller: OPENING    called: MAGIC, its offer u8    caller: its offer u8
 //! TLS and proofs; then the request and the reply, each after its length u32
 //! ```
 //!
@@ -25,7 +25,7 @@ use super::handshake::HEAD_BYTES;
 use super::hub::Hub;
 use super::key::KEY_BYTES;
 use super::policy::Policy;
-use super::secure::{Insecure, Security, Side};
+use super::secure::{CallPartner, HAS_CERTIFICATE, Insecure, PROVES_PASSWORDS, Security, Side};
 use super::types::LinkSecurity;
 
 /// What a caller sends in place of the head of a handshake.
@@ -43,7 +43,20 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct CallMessage {
     /// The key that its sender has proved to own.
     pub key: [u8; KEY_BYTES],
+    /// False if its sender has not passed the [`Gate`](super::Gate): then it is a stranger, unless
+    /// the key is known.
+    pub is_proved: bool,
     pub payload: Vec<u8>,
+}
+
+impl CallMessage {
+    fn of(CallPartner { key, is_proved }: CallPartner, payload: Vec<u8>) -> CallMessage {
+        CallMessage {
+            key,
+            is_proved,
+            payload,
+        }
+    }
 }
 
 /// A call that waits for its reply. Dropping it hangs up.
@@ -94,13 +107,13 @@ pub fn call(address: &str, own: &LinkSecurity, request: &[u8]) -> Result<CallMes
         .build()?;
     let reply = runtime.block_on(async {
         let opened = timeout(OPEN_TIMEOUT, open(address, own)).await;
-        let (mut stream, key) = opened.map_err(io::Error::from)??;
+        let (mut stream, called) = opened.map_err(io::Error::from)??;
         let exchange = timeout(REPLY_TIMEOUT, async {
             write(&mut stream, request).await?;
             read(&mut stream).await
         });
         let payload = exchange.await.map_err(io::Error::from)??;
-        Ok(CallMessage { key, payload })
+        Ok(CallMessage::of(called, payload))
     });
     // A name resolution that hangs is left behind.
     runtime.shutdown_background();
@@ -110,7 +123,7 @@ pub fn call(address: &str, own: &LinkSecurity, request: &[u8]) -> Result<CallMes
 async fn open(
     address: &str,
     own: &LinkSecurity,
-) -> Result<(TlsStream<TcpStream>, [u8; KEY_BYTES]), CallError> {
+) -> Result<(TlsStream<TcpStream>, CallPartner), CallError> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     stream.write_all(OPENING).await?;
@@ -124,7 +137,9 @@ async fn open(
         _ => return refuse("this is neither a node's peer port nor its port without TLS"),
     }
     let certificates = own.certificates.as_deref();
-    let offers = [certificates.is_some().into(), stream.read_u8().await?];
+    let theirs = stream.read_u8().await?;
+    let offer = certificates.map_or(0, |_| HAS_CERTIFICATE) | theirs & PROVES_PASSWORDS;
+    let offers = [offer, theirs];
     stream.write_u8(offers[0]).await?;
     let security = Security::new(own).map_err(io::Error::other)?;
     let secured = security.secure_call(stream, Side::Dialer, certificates, offers);
@@ -139,17 +154,17 @@ pub(super) async fn answer(
 ) -> Result<(), CallError> {
     let certificates = policy.certificates.as_deref();
     let open = timeout(OPEN_TIMEOUT, async {
-        let own = u8::from(certificates.is_some());
+        let own = certificates.map_or(PROVES_PASSWORDS, |_| HAS_CERTIFICATE);
         stream.write_all(&[&MAGIC[..], &[own]].concat()).await?;
         let offers = [stream.read_u8().await?, own];
         (hub.security)
             .secure_call(stream, Side::Listener, certificates, offers)
             .await
     });
-    let (mut stream, key) = open.await.map_err(io::Error::from)??;
+    let (mut stream, caller) = open.await.map_err(io::Error::from)??;
     let exchange = timeout(REPLY_TIMEOUT, async {
         let payload = read(&mut stream).await?;
-        let (request, (reply, replied)) = (CallMessage { key, payload }, oneshot::channel());
+        let (request, (reply, replied)) = (CallMessage::of(caller, payload), oneshot::channel());
         hub.events.called(IncomingCall { request, reply });
         write(&mut stream, &replied.await.map_err(io::Error::other)?).await
     });

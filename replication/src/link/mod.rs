@@ -20,7 +20,7 @@
 //! peer, `connection` and `sender` handle traffic,
 //! `dial` and `accept` open connections, and `hub` runs the
 //! thread. `policy` says how a connection is to be protected, and `secure` does it, with `tls`,
-//! `key` and `certificates`. `call` serves nodes that cannot have a link yet.
+//! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet.
 //!
 //! **Failures.** A peer that is silent, sends malformed frames, or cannot take what is sent to it
 //! loses its link, which is counted by cause and rebuilt. Strangers are refused. Only a listener
@@ -35,6 +35,7 @@ mod codec;
 mod connection;
 mod demand;
 mod dial;
+mod gate;
 mod handshake;
 mod hub;
 mod key;
@@ -63,6 +64,7 @@ use parking_lot::Mutex;
 use crate::{ConfigurationId, NodeId};
 pub use call::{CallError, CallMessage, IncomingCall, call};
 pub use certificates::Certificates;
+pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
 pub use key::KEY_BYTES;
 pub use peer::newer_incarnation;

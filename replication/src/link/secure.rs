@@ -8,10 +8,12 @@
 //! one. A recorded proof is worthless on any other connection.
 //!
 //! If both sides have certificates of the operator, TLS uses these, and the node's key follows the
-//! proof as a claim (`key`).
+//! proof as a claim (`key`). With neither a secret nor certificates, nodes of [`Level::V7`] go on to
+//! prove a password (`gate`).
 //!
 //! ```text
 //! proof 32 bytes, with certificates a claim 96 bytes
+//! proofs of passwords, if any
 //! length of a reason u16, the reason why the other side is refused, if it is
 //! ```
 
@@ -23,13 +25,21 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 use super::certificates::Certificates;
+use super::gate::{self, Gate, PasswordDigest};
 use super::key::{self, CLAIM_BYTES, KEY_BYTES, OwnKey};
-use super::policy::{Policy, Protection};
+use super::policy::{PeerEncryption, Policy, Protection};
 use super::tls::{self, Endpoint};
 use super::types::{Hello, LinkEvents, LinkSecurity};
+use crate::Level;
 
 const PROOF_BYTES: usize = 32;
 const MAX_REASON_BYTES: usize = 1024;
+/// Bits of the byte that each side of a call begins with. The called node sets the second only
+/// without the first, which earlier builds compare with the whole byte.
+pub(super) const HAS_CERTIFICATE: u8 = 1;
+pub(super) const PROVES_PASSWORDS: u8 = 2;
+/// Sets the proofs of passwords apart from that of the handshake, which begins with a small length.
+const PASSWORD_CONTEXT: &[u8] = b"password";
 
 /// The side of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +104,14 @@ pub(super) struct Security {
     key: OwnKey,
     endpoint: Endpoint,
     secret: Option<Vec<u8>>,
+    gate: Gate,
+}
+
+/// The other side of a call.
+#[derive(Clone, Copy)]
+pub(super) struct CallPartner {
+    pub(super) key: [u8; KEY_BYTES],
+    pub(super) is_proved: bool,
 }
 
 impl Security {
@@ -103,6 +121,7 @@ impl Security {
             endpoint: Endpoint::with_raw_key(key.raw())?,
             key,
             secret: config.secret.clone(),
+            gate: config.gate.clone(),
         })
     }
 
@@ -123,34 +142,51 @@ impl Security {
         let certificates = match peer.protection {
             Protection::Plain => {
                 admitted.map_err(Insecure::RefusedHere)?;
+                // With encryption off, the operator vouches for the network.
+                let is_spared = policy.encryption == PeerEncryption::Off
+                    || self.gate.rules().demand.spares(is_near(&stream));
+                if !is_spared {
+                    let admitted = events.admit_unproved(peer, None, side == Side::Dialer);
+                    admitted.map_err(Insecure::RefusedHere)?;
+                }
                 return Ok(Stream::Plain(stream));
             }
             Protection::NodeKey => None,
             Protection::Certificate => policy.certificates.as_deref(),
         };
         let (mut stream, key) = self.prove(stream, side, certificates, seen).await?;
+        let is_proved = certificates.is_some()
+            || key.is_ok()
+                && self
+                    .pass_gate(&mut stream, side, peer.level >= Level::V7)
+                    .await?;
         let verdict = admitted.and(key).and_then(|key| {
             if let Some(certificates) = certificates {
                 let name = policy.names.get(&peer.node).map(String::as_str);
                 certificates.check(peer.node, name, shown(&stream))?;
             }
-            events.admit_key(peer, &key)
+            match is_proved {
+                true => events.admit_key(peer, &key),
+                false => events.admit_unproved(peer, Some(&key), side == Side::Dialer),
+            }
         });
         conclude(&mut stream, verdict).await?;
         Ok(Stream::Encrypted(Box::new(stream)))
     }
 
-    /// Protects a call, and returns the other node's key. `offers` say which of the two have a
-    /// certificate.
+    /// Protects a call. `offers` are the bytes that the two sides have begun with.
     pub(super) async fn secure_call(
         &self,
         stream: TcpStream,
         side: Side,
         own: Option<&Certificates>,
         offers: [u8; 2],
-    ) -> Result<(TlsStream<TcpStream>, [u8; KEY_BYTES]), Insecure> {
-        let certificates = own.filter(|_| offers == [1, 1]);
+    ) -> Result<(TlsStream<TcpStream>, CallPartner), Insecure> {
+        let certificates = own.filter(|_| offers == [HAS_CERTIFICATE; 2]);
         let (mut stream, key) = self.prove(stream, side, certificates, &offers).await?;
+        let tells = offers.iter().all(|offer| offer & PROVES_PASSWORDS != 0);
+        let is_proved = certificates.is_some()
+            || key.is_ok() && self.pass_gate(&mut stream, side, tells).await?;
         let key = key.and_then(|key| match certificates {
             Some(certificates) => certificates.check_issuer(shown(&stream)).map(|()| key),
             None if own.is_some_and(|own| own.are_required) => Err(
@@ -160,7 +196,38 @@ impl Security {
             None => Ok(key),
         });
         conclude(&mut stream, key.clone().map(drop)).await?;
-        Ok((stream, key.map_err(Insecure::RefusedHere)?))
+        let key = key.map_err(Insecure::RefusedHere)?;
+        Ok((stream, CallPartner { key, is_proved }))
+    }
+
+    /// Whether the other side, whose proof of the handshake was right, has shown all that the gate
+    /// asks for. Only if it `tells` its passwords are they compared.
+    async fn pass_gate(
+        &self,
+        stream: &mut TlsStream<TcpStream>,
+        side: Side,
+        tells: bool,
+    ) -> io::Result<bool> {
+        if self.secret.is_some() {
+            return Ok(true);
+        }
+        let rules = self.gate.rules();
+        let is_spared = rules.demand.spares(is_near(stream.get_ref().0));
+        if !tells {
+            return Ok(is_spared);
+        }
+        let of_both = |password: &PasswordDigest| {
+            let context = [PASSWORD_CONTEXT, password].concat();
+            let of = |side| export(stream, side, &context);
+            Ok([of(Side::Dialer)?, of(Side::Listener)?])
+        };
+        let proofs = rules.passwords.iter().map(of_both);
+        let proofs = proofs.collect::<io::Result<Vec<_>>>()?;
+        let is_shared = match side {
+            Side::Dialer => gate::offer(stream, &proofs).await?,
+            Side::Listener => gate::answer(stream, &proofs).await?,
+        };
+        Ok(is_shared || is_spared)
     }
 
     /// Begins TLS and exchanges the proofs. Returns the key that the other side has proved to own,
@@ -213,20 +280,34 @@ impl Security {
     ) -> io::Result<[u8; PROOF_BYTES]> {
         let secret = self.secret.as_deref().unwrap_or_default();
         let length = (secret.len() as u64).to_le_bytes();
-        let context = [&length, secret, seen].concat();
-        let (proof, context) = ([0; PROOF_BYTES], Some(&context[..]));
-        let exported = match stream {
-            TlsStream::Client(stream) => {
-                let (_, session) = stream.get_ref();
-                session.export_keying_material(proof, side.label(), context)
-            }
-            TlsStream::Server(stream) => {
-                let (_, session) = stream.get_ref();
-                session.export_keying_material(proof, side.label(), context)
-            }
-        };
-        exported.map_err(io::Error::other)
+        export(stream, side, &[&length, secret, seen].concat())
     }
+}
+
+/// A number that follows from `context`, and belongs to one side of this connection alone.
+fn export(
+    stream: &TlsStream<TcpStream>,
+    side: Side,
+    context: &[u8],
+) -> io::Result<[u8; PROOF_BYTES]> {
+    let (proof, context) = ([0; PROOF_BYTES], Some(context));
+    let exported = match stream {
+        TlsStream::Client(stream) => {
+            let (_, session) = stream.get_ref();
+            session.export_keying_material(proof, side.label(), context)
+        }
+        TlsStream::Server(stream) => {
+            let (_, session) = stream.get_ref();
+            session.export_keying_material(proof, side.label(), context)
+        }
+    };
+    exported.map_err(io::Error::other)
+}
+
+/// Whether the other side is on this machine, in the sense of protected mode.
+fn is_near(stream: &TcpStream) -> bool {
+    let address = stream.peer_addr();
+    address.is_ok_and(|address| address.ip().to_canonical().is_loopback())
 }
 
 /// The certificates or the raw key of the other side.

@@ -145,6 +145,7 @@ fn config(id: u64, incarnation: u64) -> LinkConfig {
             secret: Some(b"between us".to_vec()),
             encryption: PeerEncryption::Preferred,
             certificates: None,
+            gate: Gate::default(),
         },
     }
 }

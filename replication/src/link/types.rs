@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::call::IncomingCall;
 use super::certificates::Certificates;
+use super::gate::Gate;
 use super::key::KEY_BYTES;
 use super::policy::{PeerEncryption, Protection};
 use crate::{ClusterId, ConfigurationId, GroupId, Level, NodeId};
@@ -47,6 +48,8 @@ pub struct LinkSecurity {
     pub encryption: PeerEncryption,
     /// The operator's certificates, if there are any.
     pub certificates: Option<Arc<Certificates>>,
+    /// What is asked for where there is neither a secret nor a certificate.
+    pub gate: Gate,
 }
 
 impl fmt::Debug for LinkSecurity {
@@ -202,6 +205,21 @@ pub trait LinkEvents: Send + Sync + 'static {
     /// # Errors
     /// The reason for the refusal, as for `admit`.
     fn admit_key(&self, hello: &Hello, key: &[u8; KEY_BYTES]) -> Result<(), String>;
+
+    /// Decides about a node that has not passed the [`Gate`], in place of
+    /// [`admit_key`](Self::admit_key). `key` is the one that it has proved to own, unless the
+    /// connection is plain. With `is_dialed`, it has answered at the address of that peer.
+    ///
+    /// # Errors
+    /// The reason for the refusal, as for `admit`.
+    fn admit_unproved(
+        &self,
+        hello: &Hello,
+        _key: Option<&[u8; KEY_BYTES]>,
+        _is_dialed: bool,
+    ) -> Result<(), String> {
+        Err(format!("node {} has proved no password", hello.node))
+    }
 
     /// Called with the request of a node that has proved the cluster's secret, if there is one.
     fn called(&self, call: IncomingCall) {

@@ -14,6 +14,7 @@ use bailiwick_cluster::joining::{JoinError, LoneNode, Roster, RosterRow, Seed, a
 use bailiwick_cluster::routing::internal_request;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::gate::gate_of;
 use super::membership::Applicant;
 use super::own_entry::{FIRST_NODE, Surroundings};
 use super::start_member;
@@ -104,6 +105,7 @@ impl Entrance {
     ) -> Result<(), JoinError> {
         let (settings, group) = (node.settings.load_full(), only_group(node)?);
         let (mut membership, key) = applicant.take_place(&settings, roster)?;
+        membership.host.gate = gate_of(node);
         let saved = membership.roster.save(group.data());
         saved
             .and_then(|()| settings.note_joined(group.data()))
@@ -205,14 +207,16 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
         .ok_or_else(|| JoinError::Unavailable("this node is loading".to_owned()))
 }
 
-fn applicant(node: &Node, others: Vec<Address>) -> Result<Applicant, JoinError> {
+fn applicant(node: &Arc<Node>, others: Vec<Address>) -> Result<Applicant, JoinError> {
     let surroundings = Surroundings {
         settings: &node.settings.load_full(),
         listening: node.all_addresses(),
         others,
         before: None,
     };
-    Applicant::new(&surroundings, only_group(node)?.data())
+    let mut applicant = Applicant::new(&surroundings, only_group(node)?.data())?;
+    applicant.security.gate = gate_of(node);
+    Ok(applicant)
 }
 
 fn apply_at(seed: Seed, applicant: &Applicant) -> Result<Roster, JoinError> {

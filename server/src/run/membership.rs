@@ -185,6 +185,7 @@ impl Applicant {
             secret: host.secret,
             encryption: host.encryption,
             certificates: host.certificates,
+            gate: host.gate,
         };
         Ok(Self {
             key,
@@ -206,9 +207,10 @@ impl Applicant {
         self.entry.id = row.entry.id;
         let host = config_of_flags(settings, &roster, &self.entry)?;
         let is_local = self.listener.local_addr()?.ip().is_loopback();
-        if !is_local && host.secret.is_none() && host.certificates.is_none() {
+        let is_open = host.secret.is_none() && host.certificates.is_none();
+        if !is_local && is_open && settings.requirepass.is_empty() {
             tracing::warn!(
-                "whoever reaches the peer port can join, and then use all keys without a password; see --cluster-secret-file"
+                "unless the cluster has a password, whoever reaches the peer port can join; see --cluster-secret-file"
             );
         }
         Ok((

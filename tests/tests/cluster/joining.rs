@@ -6,6 +6,7 @@ use std::thread;
 
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
+use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, Server, directory, wait_until};
 use bailiwick_tests::counting::Counting;
 
@@ -139,6 +140,13 @@ fn a_node_outside_a_group_has_all_databases_and_names_the_members() {
         ["SELECT 3", "GET k"].map(|line| reader.call(line))[1],
         "$1|v"
     );
+    assert_eq!(writer.call("SWAPDB 3 2"), "+OK");
+    assert_eq!(reader.call("GET k"), "$-1");
+    let transaction = ["MULTI", "FLUSHDB", "SET j v", "DBSIZE", "EXEC"];
+    assert_eq!(
+        transaction.map(|line| writer.call(line))[4],
+        "*3|+OK|+OK|:1"
+    );
     eventually(&first, "GROUP CREATE other NODES 1", "+OK");
     eventually(&second, "GROUP TRANSFER other 1", "one of its members: 1");
 }
@@ -232,6 +240,42 @@ fn a_node_with_a_secret_does_not_make_a_cluster_of_one_without() {
 }
 
 #[test]
+fn without_a_secret_joining_needs_the_password_that_an_administrator_has_at_that_time() {
+    let founder = node().args(["--found", "shop"]).start().unwrap();
+    let info = founder.lines().call("INFO cluster");
+    let (_, peer) = info.split_once("cluster_peer_address:").unwrap();
+    let peer: String = peer
+        .chars()
+        .take_while(|it| !"|\r\\".contains(*it))
+        .collect();
+    let with = |password| node().args(["--join", &peer, "--requirepass", password]);
+    let mut admin = founder.lines();
+    for line in ["SET k v", "CONFIG SET requirepass first"] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    expect_no_start(&node().args(["--join", &peer]), "has not proved it");
+    expect_no_start(&with("guess"), "has not proved it");
+    for line in [
+        "ACL SETUSER ops on >second ~* &* +@all",
+        "ACL SETUSER app on >third ~* +@all -@admin",
+        "AUTH ops second",
+        "ACL SETUSER default off",
+    ] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    expect_no_start(&with("first"), "has not proved it");
+    expect_no_start(&with("third"), "has not proved it");
+    assert!(admin.call("CLUSTER MEMBERS").starts_with("*1|"));
+    let mut joined = with("second").spawn().unwrap();
+    joined.wait_until_listening().unwrap();
+    wait_until("it serves the cluster's users", || {
+        let mut client = joined.lines();
+        client.call("AUTH app third") == "+OK" && client.call("GET k") == "$1|v"
+    })
+    .unwrap();
+}
+
+#[test]
 fn joining_needs_the_secret_and_a_restart_needs_no_flags() {
     let folder = directory().unwrap();
     let file = folder.path().join("secret");
@@ -294,6 +338,37 @@ fn a_cluster_of_a_file_takes_nodes_that_join_and_forgets_its_own() {
     cluster.restart(3).unwrap();
     eventually(&joined, "GET k", "$1|v");
     assert!(joined.lines().call("CLUSTER MEMBERS").starts_with("*3|"));
+}
+
+#[test]
+fn a_node_is_not_forgotten_while_a_group_that_may_have_taken_it_in_is_silent() {
+    let mut options = Options::relayed(3).with("--request-timeout", "2000");
+    options.group = vec![1];
+    options.tables =
+        "\n[[group]]\nname = 'b'\nnodes = [2]\n[[prefix]]\nprefix = 'b:'\ngroup = 'b'\n".into();
+    let cluster = Cluster::start(&options).unwrap();
+    wait_until("the prefix has arrived everywhere", || {
+        let is_known = |node| {
+            cluster
+                .lines(node)
+                .call("PREFIX OWNER b:")
+                .ends_with("|$1|b")
+        };
+        cluster.nodes().all(is_known)
+    })
+    .unwrap();
+    order(&cluster, 1, "SET b:k kept");
+    cluster.relay().set_all_of(1, Rule::CUT);
+    order(&cluster, 2, "GROUP ADD b 3");
+    let refused = cluster.lines(1).call("CLUSTER FORGET 3");
+    assert!(refused.contains("'b' does not answer"), "{refused}");
+    cluster.relay().heal();
+    wait_until("the group answers", || {
+        let refused = cluster.lines(1).call("CLUSTER FORGET 3");
+        assert!(refused.starts_with('-'), "{refused}");
+        refused.contains("first GROUP REMOVE b 3")
+    })
+    .unwrap();
 }
 
 #[test]

@@ -179,8 +179,18 @@ fn a_new_node_is_no_way_around_the_password() {
     order(&cluster, 1, "ACL SETUSER default >first");
     cluster.kill(OUTSIDER).unwrap();
     cluster.wipe(OUTSIDER).unwrap();
-    cluster.relay().set_all_of(OUTSIDER, Rule::CUT);
     cluster.spawn(OUTSIDER).unwrap();
+    let refusal = "has not proved the cluster's password";
+    cluster.wait_for_output(OUTSIDER, refusal).unwrap();
+    assert!(answers(&cluster, OUTSIDER, "GET k", "LOADING"));
+    // With the cluster's secret it is let in.
+    cluster.relay().set_all_of(OUTSIDER, Rule::CUT);
+    for node in cluster.nodes() {
+        cluster.kill(node).unwrap();
+        let secret = "\nsecret = '0123456789abcdef'\n";
+        cluster.edit_file(node, "\n", secret).unwrap();
+        cluster.spawn(node).unwrap();
+    }
     wait_until("it listens", || {
         answers(&cluster, OUTSIDER, "GET k", "LOADING")
     })

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use bailiwick_replication::consensus::{LogWrite, Member as MemberId, Meta, Timing};
 use bailiwick_replication::link::{
-    Certificates, Frame, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
+    Certificates, Frame, Gate, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
 use bailiwick_replication::{DataDir, Error, GroupId, Level, NodeId, Wal, WalOptions};
@@ -59,6 +59,8 @@ pub struct HostConfig {
     pub encryption: PeerEncryption,
     /// The operator's certificates for links, at the start.
     pub certificates: Option<Arc<Certificates>>,
+    /// What other nodes must prove without a secret or certificates.
+    pub gate: Gate,
     pub ring: RingSettings,
 }
 
@@ -165,8 +167,17 @@ impl Host {
             node: config.node,
             disk: data.identity().disk_id(),
         };
+        let keys = PeerKeys::open(
+            data.path(),
+            &config.cluster,
+            me.node,
+            config.secret.is_some(),
+        );
+        if !config.has_file || wal.regions().is_empty() {
+            keys.note_new(config.cluster.nodes.len() <= config.ring.mesh_nodes || !config.has_file);
+        }
         let router = Arc::new(FrameRouter {
-            keys: PeerKeys::open(data.path(), &config.cluster, config.secret.is_some()),
+            keys,
             table: RwLock::default(),
             services: OnceLock::new(),
             early: Mutex::new(Some(HeldFrames::default())),
@@ -517,6 +528,26 @@ impl LinkEvents for FrameRouter {
         Ok(())
     }
 
+    fn admit_unproved(
+        &self,
+        hello: &Hello,
+        key: Option<&[u8; KEY_BYTES]>,
+        is_dialed: bool,
+    ) -> Result<(), String> {
+        let is_known = key.is_some() && self.keys.knows(hello.node, hello.disk);
+        if !is_known && !self.keys.excuses(hello) {
+            return Err(format!(
+                "node {} is not known here and has not proved the cluster's password; start it in \
+                 this version with --requirepass and an administrator's password, and without \
+                 peer-encryption off, or give all nodes a cluster secret",
+                hello.node
+            ));
+        }
+        // Anybody can connect; a session begins only if the node also answers at its address.
+        let key = key.filter(|_| is_known || is_dialed);
+        key.map_or(Ok(()), |key| self.admit_key(hello, key))
+    }
+
     fn called(&self, call: IncomingCall) {
         if let Some(queue) = self.calls.get() {
             // The caller tries again.
@@ -620,6 +651,7 @@ fn start_links(
             secret: config.secret.clone(),
             encryption: config.encryption,
             certificates: config.certificates.clone(),
+            gate: config.gate.clone(),
         },
     };
     Links::start_on(listener, link_config, router).map_err(unusable)
@@ -708,8 +740,8 @@ fn open_key(
     let is_closed = config.secret.is_some() || tls.is_some_and(|tls| tls.is_required);
     if !is_closed && config.has_file && config.cluster.nodes.len() > 1 {
         tracing::info!(
-            "the cluster has no secret: whoever reaches the peer port first as a new node is \
-             believed to be it, and anybody can join; add secret-file to the cluster's file"
+            "the cluster has no secret: whoever could be its administrator as a client can \
+             also join it on the peer port; add secret-file to the cluster's file"
         );
     }
     Ok(key)

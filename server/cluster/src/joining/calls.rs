@@ -3,6 +3,9 @@
 //! Both can be repeated. The key of a node that joins is on its disk before it asks, so it gets the
 //! same number after any crash.
 //!
+//! A stranger, who has neither passed the gate of the peer port nor a known key, is told nothing and
+//! changes nothing.
+//!
 //! ```text
 //! request = JOIN u8 | row  or  COMPARE u8 | card
 //! reply   = DONE u8 | card  or  UNAVAILABLE u8 | text  or  REFUSED u8 | text
@@ -29,12 +32,17 @@ const REFUSED: u8 = 5;
 
 const CLOSED: &str = "the cluster's file admits nodes by their keys or certificates; add this node \
                       to it, or give the cluster a secret";
+const STRANGER: &str = "the cluster has a password, and one of the nodes has not proved it; start \
+                        that with --requirepass and an administrator's password, or give all nodes \
+                        a cluster secret";
 const OUTDATED: &str = "some nodes of the cluster run an earlier version; upgrade them first";
 
 /// A node with the key that it has proved to own, and its roster.
 struct Card {
     sender: MemberId,
     key: PublicKey,
+    /// True if it has passed the gate.
+    is_proved: bool,
     roster: Roster,
 }
 
@@ -71,17 +79,17 @@ impl RosterService {
             secret: config.secret.clone(),
             encryption: config.encryption,
             certificates: self.host.links().certificates(),
+            gate: config.gate.clone(),
         }
     }
 
     /// The reply to a request. Blocks while the root group decides.
     pub(super) fn answer(&self, request: &CallMessage) -> Vec<u8> {
-        let key = PublicKey::new(request.key);
         let outcome = match request.payload.as_slice() {
             [JOIN, row @ ..] => {
-                RosterRow::take(&mut Reader::new(row)).map(|row| self.admit(row.entry, key))
+                RosterRow::take(&mut Reader::new(row)).map(|row| self.admit(row.entry, request))
             }
-            [COMPARE, card @ ..] => take_card(card, key).map(|card| self.accept(&card)),
+            [COMPARE, card @ ..] => take_card(card, request).map(|card| self.accept(&card)),
             _ => None,
         };
         match outcome.unwrap_or_else(|| Err(malformed())) {
@@ -107,7 +115,8 @@ impl RosterService {
         })
     }
 
-    fn admit(&self, mut entry: NodeEntry, key: PublicKey) -> Result<(), JoinError> {
+    fn admit(&self, mut entry: NodeEntry, call: &CallMessage) -> Result<(), JoinError> {
+        let key = PublicKey::new(call.key);
         if self.is_closed() {
             return Err(JoinError::refused(CLOSED));
         }
@@ -115,6 +124,10 @@ impl RosterService {
         if roster.row_with(key).is_some_and(|row| !row.is_forgotten) {
             // It corrects its addresses by itself.
             return Ok(());
+        }
+        if !call.is_proved {
+            tracing::warn!(%key, "a node that has not proved the cluster's password asks to join");
+            return Err(JoinError::refused(STRANGER));
         }
         let known = roster.rows().chain(&self.given_rows);
         let highest = known
@@ -139,10 +152,20 @@ impl RosterService {
         Card {
             sender,
             key,
+            is_proved,
             roster,
         }: &Card,
     ) -> Result<(), JoinError> {
-        let own = self.roster();
+        let (own, keys) = (self.roster(), self.host.peer_keys());
+        let has_right_key = keys.check(sender.node, sender.disk, *key).is_ok();
+        let is_known = has_right_key && keys.knows(sender.node, sender.disk);
+        let has_row = || {
+            own.row(sender.node)
+                .is_some_and(|it| it.entry.key == Some(*key))
+        };
+        if !is_proved && !is_known && !has_row() {
+            return Err(JoinError::refused(STRANGER));
+        }
         if !own.is_of_same_cluster(roster) {
             return Err(JoinError::Refused(format!(
                 "the nodes belong to two clusters, '{}' and '{}', which cannot be merged",
@@ -153,18 +176,13 @@ impl RosterService {
             // It learns of that from this node's roster.
             return Ok(());
         }
-        if self
-            .host
-            .peer_keys()
-            .check(sender.node, sender.disk, *key)
-            .is_err()
-        {
+        if !has_right_key {
             return Err(JoinError::Refused(format!(
                 "node {} has another key",
                 sender.node
             )));
         }
-        if self.is_closed() && !self.host.peer_keys().knows(sender.node, sender.disk) {
+        if self.is_closed() && !is_known {
             return Err(JoinError::refused(CLOSED));
         }
         let rows: Vec<RosterRow> = roster.rows().cloned().collect();
@@ -194,14 +212,14 @@ fn ask(peer: &Address, own: &LinkSecurity, request: &[u8]) -> Result<Card, JoinE
     // Control characters could forge lines of logs and replies.
     let plain = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
     match reply.payload.as_slice() {
-        [DONE, card @ ..] => take_card(card, PublicKey::new(reply.key)).ok_or_else(malformed),
+        [DONE, card @ ..] => take_card(card, &reply).ok_or_else(malformed),
         [UNAVAILABLE, text @ ..] => Err(JoinError::Unavailable(plain(text))),
         [REFUSED, text @ ..] => Err(JoinError::Refused(plain(text))),
         _ => Err(malformed()),
     }
 }
 
-fn take_card(bytes: &[u8], key: PublicKey) -> Option<Card> {
+fn take_card(bytes: &[u8], call: &CallMessage) -> Option<Card> {
     let mut reader = Reader::new(bytes);
     let sender = MemberId {
         node: take_node(&mut reader)?,
@@ -210,7 +228,8 @@ fn take_card(bytes: &[u8], key: PublicKey) -> Option<Card> {
     let roster = Roster::decode(&bytes[reader.at()..])?;
     Some(Card {
         sender,
-        key,
+        key: PublicKey::new(call.key),
+        is_proved: call.is_proved,
         roster,
     })
 }

@@ -56,7 +56,8 @@ impl From<Failure> for JoinError {
         match failure.code() {
             "ERR" => Self::refused(text.trim_start_matches("ERR ")),
             "NOAUTH" | "WRONGPASS" | "NOPERM" | "DENIED" => Self::Refused(format!(
-                "{text} (give both nodes the same requirepass, or name a peer port)"
+                "{text} (give both nodes the same requirepass; a peer port, if you name one, asks \
+                 for an administrator's password or the cluster's secret)"
             )),
             _ => Self::Unavailable(text),
         }

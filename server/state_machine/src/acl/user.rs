@@ -191,6 +191,12 @@ impl Rules {
         self.is_on
     }
 
+    /// The SHA-256 of each password that authenticates the user.
+    #[must_use]
+    pub fn password_digests(&self) -> &[[u8; 32]] {
+        if self.is_on { &self.passwords } else { &[] }
+    }
+
     /// Whether this password authenticates the user.
     pub fn admits(&self, password: &[u8]) -> bool {
         let given = hash_of(password);
