@@ -1,6 +1,8 @@
 //! A region that is lost for good: recovery of its prefixes, and what happens if it comes back
 //! nevertheless.
 
+use std::thread;
+
 use anyhow::ensure;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World};
@@ -147,4 +149,24 @@ fn prefixes_that_were_changing_hands_with_a_lost_region_serve_again() {
     let mut found = scan(&mut world.connect("us").unwrap(), "");
     found.sort();
     assert_eq!(found, ["eu:a", "us:b"]);
+}
+
+#[test]
+fn moves_that_wait_for_a_lost_region_hold_up_no_move_between_others() {
+    // No attempt ends by its timeout during the test.
+    let layout = Layout::three(1).with("--request-timeout", "600000");
+    let mut world = World::start(&layout).unwrap();
+    let (us, ap) = (world.node_in("us"), world.node_in("ap"));
+    // The moves are decided with one answer of ap, and need several more.
+    world.cluster.relay().set_both(us, ap, Rule::slow(150, 0));
+    thread::scope(|scope| {
+        for room in 0..12 {
+            let (world, order) = (&world, format!("PREFIX CREATE us:{room:02}: GROUP ap"));
+            scope.spawn(move || expect(world, "us", &order, &Value::ok()));
+        }
+    });
+    world.cluster.kill(ap).unwrap();
+    expect(&world, "us", "PREFIX CREATE us:z: GROUP eu", &Value::ok());
+    world.wait_until_settled(us, "us:z:").unwrap();
+    assert_eq!(world.owner(us, "us:z:").unwrap().group, "eu");
 }

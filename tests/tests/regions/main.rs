@@ -6,7 +6,7 @@
 //! under load while leaders die, `membership` what nodes know of each other, `clients` client
 //! libraries, `locks` tokens of locks that move, `blocking` clients that wait for keys, `pubsub`
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
-//! separated meanwhile, `open` open prefixes.
+//! separated meanwhile, `scripts` scripts and functions in all groups, `open` open prefixes.
 
 #![allow(
     clippy::unwrap_used,
@@ -26,6 +26,7 @@ mod open;
 mod prefixes;
 mod pubsub;
 mod replies;
+mod scripts;
 mod serving;
 
 use bailiwick_harness::client::{Client, Value};
