@@ -1,8 +1,9 @@
 //! Reports to systemd, for services of `Type=notify`.
 //!
-//! The start is complete when the node has loaded its own data, however long that takes. It does
-//! not wait for other nodes: whoever starts the machines of a new cluster one after the other would
-//! never get past the first. The status line says what the node still waits for.
+//! The start is complete when the node has loaded its own data, and has caught up with the members
+//! that are running, however long that takes. It does not wait for other nodes: whoever starts the
+//! machines of a cluster one after the other would never get past the first. The status line says
+//! what the node still waits for.
 //!
 //! A report that cannot be sent is logged once and repeated; the node runs regardless.
 
@@ -88,7 +89,19 @@ fn message(node: &Node, is_loaded: bool) -> String {
     if node.attention.has(Condition::Closing) {
         "STOPPING=1\nSTATUS=Stopping".to_owned()
     } else if is_loaded && !node.attention.has(Condition::Loading) {
-        "READY=1\nSTATUS=Ready for commands".to_owned()
+        if node.check_started().is_err() {
+            return format!(
+                "EXTEND_TIMEOUT_USEC={}\nSTATUS=Catching up, {} s after the start",
+                EXTENSION.as_micros(),
+                node.started.elapsed().as_secs(),
+            );
+        }
+        match node.readiness() {
+            Ok(()) => "READY=1\nSTATUS=Ready for commands".to_owned(),
+            // A shutdown has begun in between.
+            Err(_) if node.attention.has(Condition::Closing) => message(node, is_loaded),
+            Err(reason) => format!("READY=1\nSTATUS=Not ready: {reason}"),
+        }
     } else if is_loaded && node.core.host().is_some() {
         let reason = node.why_not_ready().to_string();
         format!("READY=1\nSTATUS={}", reason.trim_start_matches("LOADING "))

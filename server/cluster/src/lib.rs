@@ -23,6 +23,7 @@ pub mod directory;
 pub mod group;
 pub mod group_replicas;
 pub mod handoff;
+pub mod health;
 pub mod joining;
 pub mod node_core;
 pub mod node_key;

@@ -36,6 +36,8 @@ extraVolumeMounts: []
 clusterDomain: cluster.local
 # Time for the last checkpoint.
 terminationGracePeriodSeconds: 600
+# Time for which a pod that is told to end goes on while its groups need it for their majority.
+majorityWaitSeconds: 86400
 resources: {}
 podAnnotations: {}
 nodeSelector: {}

@@ -67,8 +67,15 @@ static PREFIXES: &[Metric<Node>] = &[
     ),
 ];
 
+static HEALTH: &[Metric<Node>] = &[(
+    "bailiwick_ready",
+    "1 if the node has loaded, and keeps up with a majority of each of its groups.",
+    |node| Some(node.readiness().is_ok().into()),
+)];
+
 pub(super) fn write(node: &Node, out: &mut Exposition) {
     write_identity(node, out);
+    out.table(HEALTH, node);
     let Some(host) = node.core.host() else {
         return;
     };

@@ -366,11 +366,13 @@ impl Clients {
         self.next_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Adds a connection, unless there are already `max`, or the system has no room for more.
+    /// Adds a connection, unless there are already `max`, or the system has no room for more. The
+    /// Unix socket has a few places more, for health checks.
     pub fn add(&self, client: Arc<Client>, max: usize) -> bool {
         self.accepted.fetch_add(1, Ordering::Relaxed);
         let mut connected = self.connected.lock();
-        if connected.len() >= max || !open_files::admit() {
+        let spare = usize::from(client.has(ClientFlag::Unix)) * open_files::PROBES;
+        if connected.len() >= max + spare || !open_files::admit() {
             self.rejected.fetch_add(1, Ordering::Relaxed);
             return false;
         }

@@ -1,10 +1,21 @@
-//! Errors for clients while the node cannot serve them.
+//! Whether the node can serve clients, and the errors for them while it cannot.
 //!
-//! The code is always `LOADING`: libraries know that it is temporary, and try again or let a
+//! **Invariant: a node that says it is ready has loaded, reaches the leader and a majority of each
+//! of its groups, and keeps up with them.** `/readyz`, `CLUSTER INFO`, the metric and systemd's
+//! status all come from [`Node::readiness`]. PING is weaker: it fails while the node loads and
+//! catches up after a start, but not without a majority. Libraries drop connections whose PING
+//! fails, and open prefixes and `READONLY` reads would still be served on them.
+//!
+//! The code of errors is always `LOADING`: libraries know that it is temporary, and try again or let a
 //! connection wait. The text gives the reason, since a node that waits for others would wait for
 //! ever if nobody started them.
 
+use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::group::Observer as _;
+use bailiwick_cluster::health::Health;
+use bailiwick_cluster::routing::topology::Topology;
 use bailiwick_replication::NodeId;
+use bailiwick_replication::link::LinkState;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::Node;
@@ -12,7 +23,63 @@ use super::Node;
 /// Maximum number of nodes named in an error; the log names all.
 const NAMED: usize = 8;
 
+/// The reasons why a node is not ready. Anybody may ask, so they name nothing of the cluster.
+const CLOSING: &str = "ERR the node is shutting down";
+const LOADING: &str =
+    "LOADING the node is loading its data, or waits for the other nodes of a new cluster";
+const NO_LEADER: &str =
+    "CLUSTERDOWN a group of this node has no leader within reach; see GROUP LIST and the log";
+const BEHIND: &str = "LOADING the node is catching up with its group; see GROUP INFO";
+
 impl Node {
+    /// Says whether clients should be sent to this node.
+    ///
+    /// # Errors
+    /// The reason why not: a code and a sentence.
+    pub fn readiness(&self) -> Result<(), &'static str> {
+        if self.attention.has(Condition::Closing) {
+            Err(CLOSING)
+        } else if self.attention.has(Condition::Loading) {
+            Err(LOADING)
+        } else if self.topology().is_some_and(|all| !has_leaders(&all)) {
+            Err(NO_LEADER)
+        } else if self.has_group(|health| !health.keeps_up) {
+            Err(BEHIND)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Fails while the node, after its start, is getting what its groups have decided without it.
+    ///
+    /// # Errors
+    /// The error for PING.
+    pub fn check_started(&self) -> Result<(), CommandError> {
+        let may_answer = |link: &LinkState| !matches!(link, LinkState::Down | LinkState::Refused);
+        // A node that finds nobody has nothing to wait for.
+        let has_company = || {
+            let links = self.core.host().map(|host| host.link_status());
+            let mut links = links.iter().flatten();
+            links.any(|link| may_answer(&link.state))
+        };
+        match self.has_group(|health| health.is_starting) && has_company() {
+            true => Err(CommandError::text(BEHIND)),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether this node can stop without taking the majority from a group that has another member
+    /// missing or behind.
+    #[must_use]
+    pub fn may_stop(&self) -> bool {
+        !self.has_group(|health| health.is_needed)
+    }
+
+    /// Whether this node is a member of a replicated group in which its health is like that.
+    fn has_group(&self, is_meant: impl Fn(&Health) -> bool) -> bool {
+        self.notifications.health().any(is_meant)
+    }
+
     /// Returns the reason why commands that need data cannot run yet.
     #[must_use]
     pub fn why_not_ready(&self) -> CommandError {
@@ -70,6 +137,15 @@ impl Node {
         ids.filter(|id| *id != host.me().node && !connected.contains(id))
             .collect()
     }
+}
+
+/// Whether all groups of this node have a leader; for a node without groups, whether any has. The
+/// loss of a distant region must not take all other nodes out of service.
+fn has_leaders(topology: &Topology) -> bool {
+    let is_led = |group| topology.working_leader(group).is_some();
+    let groups = || topology.groups.values();
+    let mut own = groups().filter(|group| group.members.contains(&topology.me));
+    own.all(is_led) && groups().any(is_led)
 }
 
 /// Formats nodes as `node 2`, `nodes 2 and 3`, or `nodes 1, 2 and 5 more`.

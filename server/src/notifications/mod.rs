@@ -33,6 +33,7 @@ use std::sync::{Arc, OnceLock};
 use arc_swap::ArcSwap;
 use bailiwick_cluster::attention::{Attention, Condition};
 use bailiwick_cluster::group::{Host, Observer};
+use bailiwick_cluster::health::GroupHealth;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange, class};
 use bailiwick_state_machine::commands::{Published, ScriptCalls, events};
@@ -61,6 +62,7 @@ pub struct Notifications {
     cluster_peers: OnceLock<ClusterView>,
     attention: Arc<Attention>,
     on_calls: Box<OnCalls>,
+    health: GroupHealth,
 }
 
 /// Callback that records the commands that scripts called.
@@ -87,6 +89,7 @@ impl Notifications {
             cluster_peers: OnceLock::new(),
             attention,
             on_calls,
+            health: GroupHealth::default(),
         }
     }
 
@@ -287,6 +290,10 @@ impl ExchangeObserver for Notifications {
 }
 
 impl Observer for Notifications {
+    fn health(&self) -> &GroupHealth {
+        &self.health
+    }
+
     fn set_incarnation(&self, node: u32, incarnation: u64) {
         self.tracking.set_incarnation(node, incarnation);
     }

@@ -1,5 +1,6 @@
 //! Health checks.
 
+use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::server::wait_until;
 
 use crate::client::Http;
@@ -18,4 +19,28 @@ fn a_leader_without_a_majority_is_alive_but_not_ready() {
     assert_eq!(status("GET /healthz"), 200);
     others.iter().for_each(|node| cluster.spawn(*node).unwrap());
     wait_until("it is ready again", || status("GET /readyz") == 200).unwrap();
+}
+
+#[test]
+fn a_member_that_returns_is_ready_only_when_it_has_caught_up() {
+    let mut cluster = start_cluster();
+    let leader = cluster.wait_for_leader().unwrap();
+    let away = cluster.nodes().find(|node| *node != leader).unwrap();
+    cluster.kill(away).unwrap();
+    let (mut client, value) = (cluster.connect(leader).unwrap(), "x".repeat(1 << 20));
+    for key in 0..30 {
+        client.call(["SET", &key.to_string(), &value]).unwrap();
+    }
+    let applied = |cluster: &Cluster, node| {
+        let offset = cluster
+            .lines(node)
+            .info("replication", "master_repl_offset");
+        offset.parse::<u64>().unwrap()
+    };
+    let needed = applied(&cluster, leader);
+    cluster.restart(away).unwrap();
+    let address = cluster.http_address(away);
+    let status = || Http::connect(address).call("GET /readyz", &[], "").status;
+    wait_until("it is ready", || status() == 200).unwrap();
+    assert!(applied(&cluster, away) >= needed);
 }

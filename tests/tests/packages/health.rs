@@ -81,9 +81,59 @@ fn a_node_is_healthy_from_the_beginning_of_its_cluster_until_it_ends() {
     let cluster = format!("cluster = 'shop'\n{}{}", node(1), node(2));
     let mut first = Pod::start(0, free[0], &cluster, "");
     first.expect_health(1, "LOADING Node 1 waits for node 2");
-    let _second = Pod::start(1, free[1], &cluster, "");
+    let mut second = Pod::start(1, free[1], &cluster, "");
     first.expect_health(0, "PONG");
     first.expect_health_with(None, 0, "NOAUTH");
+    second.node.kill().unwrap();
+    first.expect_health(1, "CLUSTERDOWN");
     first.node.kill().unwrap();
     first.expect_health(1, "Could not connect");
+}
+
+#[test]
+fn a_pod_may_not_stop_while_the_majority_depends_on_it() {
+    let free = free_addresses(6).unwrap();
+    let node = |id: usize| {
+        let (client, peer) = (free[id - 1], free[id + 2]);
+        format!("[[node]]\nid = {id}\nregion = 'a'\nclient = '{client}'\npeer = '{peer}'\n")
+    };
+    let cluster = format!("cluster = 'shop'\n{}{}{}", node(1), node(2), node(3));
+    let mut pods = [0, 1, 2].map(|pod| Pod::start(pod, free[pod], &cluster, ""));
+    pods.iter().for_each(|pod| pod.expect_health(0, "PONG"));
+    let socket = pods[0].directory.path().join("bailiwick.sock");
+    let may_stop = || {
+        let mut check = Command::new(packaging("container/bailiwick-health"));
+        check.args(["--wait-to-stop", "0"]).arg(&socket);
+        let output = check.env("REDISCLI_AUTH", PASSWORD).output();
+        output.unwrap().status.success()
+    };
+    wait_until("any node may stop", may_stop).unwrap();
+    pods[2].node.kill().unwrap();
+    wait_until("the others have to stay", || !may_stop()).unwrap();
+    pods[1].node.kill().unwrap();
+    wait_until("there is no majority to keep", may_stop).unwrap();
+}
+
+#[test]
+fn probes_get_in_when_clients_have_taken_all_places() {
+    let free = free_addresses(2).unwrap();
+    let (client, peer) = (free[0], free[1]);
+    let cluster = format!(
+        "cluster = 'shop'\n[[node]]\nid = 1\nregion = 'a'\nclient = '{client}'\npeer = '{peer}'\n"
+    );
+    let pod = Pod::start(0, client, &cluster, "max-clients = 2\n");
+    pod.expect_health(0, "PONG");
+    let mut held = Vec::new();
+    wait_until("two clients are in", || {
+        let mut client = pod.node.connect().unwrap();
+        if client
+            .run("PING")
+            .is_ok_and(|it| it.text().contains("NOAUTH"))
+        {
+            held.push(client);
+        }
+        held.len() == 2
+    })
+    .unwrap();
+    pod.expect_health(0, "PONG");
 }

@@ -12,6 +12,7 @@ use bailiwick_state_machine::commands::{CallRecording, Counters, Published, Scri
 
 use super::Shared;
 use super::clock::boot_ns;
+use crate::health::GroupHealth;
 
 /// Observer of what happens to keys.
 pub trait Observer: Send + Sync {
@@ -33,6 +34,8 @@ pub trait Observer: Send + Sync {
     /// Reports that the state of this group was replaced by a later one; the changes in between are
     /// unknown.
     fn replaced(&self, group: GroupId);
+    /// The place for the verdicts on how this node keeps up with its groups.
+    fn health(&self) -> &GroupHealth;
 }
 
 impl Shared {

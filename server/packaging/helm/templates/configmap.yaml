@@ -12,3 +12,5 @@ data:
     {{- include "bailiwick.settings" . | nindent 4 }}
   start.sh: |
     {{- .Files.Get "start.sh" | nindent 4 }}
+  stop.sh: |
+    {{- .Files.Get "stop.sh" | nindent 4 }}

@@ -10,7 +10,13 @@ spec:
   replicas: {{ .Values.replicas }}
   # A new cluster begins when all nodes have met, so no pod may wait for another to be ready.
   podManagementPolicy: Parallel
-  # Time for a node to catch up before an upgrade stops the next one.
+  # Clusters that know maxUnavailable stop no pod while another is not ready. Others do, and then the
+  # preStop hook waits.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 1
+  # Time for clients to find a node again before an upgrade stops the next one.
   minReadySeconds: 15
   selector:
     matchLabels:
@@ -27,7 +33,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      terminationGracePeriodSeconds: {{ add .Values.terminationGracePeriodSeconds .Values.majorityWaitSeconds }}
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
       tolerations: {{ toJson .Values.tolerations }}
@@ -79,11 +85,18 @@ spec:
               containerPort: 6379
             - name: peer
               containerPort: 7379
+          lifecycle:
+            preStop:
+              exec:
+                command:
+                  - sh
+                  - -c
+                  - sh /etc/bailiwick/stop.sh {{ int .Values.majorityWaitSeconds }} "$POD_NAME.{{ .Release.Name }}-nodes"
           readinessProbe:
             exec:
               command: [bailiwick-health]
             periodSeconds: 5
-            timeoutSeconds: 5
+            timeoutSeconds: 10
           # Any reply will do: a restart does not help a node that loads or waits for others.
           livenessProbe:
             exec:
@@ -91,6 +104,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: {{ int .Values.terminationGracePeriodSeconds }}
           resources: {{ toJson .Values.resources }}
           securityContext:
             allowPrivilegeEscalation: false

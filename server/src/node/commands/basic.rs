@@ -22,6 +22,7 @@ pub(super) fn ping(context: &mut NodeContext<'_>) -> NodeOutcome {
     if args.len() > 2 {
         return Err(CommandError::arity("ping"));
     }
+    context.node.check_started()?;
     match args.get(1) {
         message if context.session.only_listens() => {
             let mut out = context.encoder();

@@ -31,7 +31,10 @@ pub(super) fn cluster(which: NodeCommand, context: &mut NodeContext<'_>) -> Node
     let topology = context.node.topology().ok_or(NO_CLUSTER)?;
     let port = context.session.port;
     match which {
-        C::ClusterInfo => verbatim(context, &info(&topology)),
+        C::ClusterInfo => {
+            let text = info(&topology) + &health(context.node);
+            verbatim(context, &text);
+        }
         C::ClusterMyid => {
             let me = topology.nodes.get(&topology.me);
             let name = me.map_or("", |node| &node.name);
@@ -116,6 +119,17 @@ fn info(topology: &Topology) -> String {
     lines.field("cluster_stats_messages_sent", 0);
     lines.field("cluster_stats_messages_received", 0);
     lines.field("total_cluster_links_buffer_limit_exceeded", 0);
+    lines.into_text()
+}
+
+/// Returns the fields of CLUSTER INFO that are about this node.
+fn health(node: &Node) -> String {
+    let (mut lines, readiness) = (Lines::default(), node.readiness());
+    lines.field("node_ready", u8::from(readiness.is_ok()));
+    if let Err(reason) = readiness {
+        lines.field("node_not_ready_reason", reason);
+    }
+    lines.field("node_may_stop", u8::from(node.may_stop()));
     lines.into_text()
 }
 

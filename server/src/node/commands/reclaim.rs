@@ -48,7 +48,7 @@ pub(super) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         let view = directory.snapshot();
         let groups = view.groups().map(|group| group.id).collect();
         let mut ask = |group, command: &[Vec<u8>]| order::run(&node.core, group, command);
-        let mut reclaim = Reclaim::new(&mut ask, groups, now_ms() as u64);
+        let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node));
         let plan = plan(&node, &prefix, &mut reclaim)?;
         if !is_forced {
             let lines = describe(&node, &prefix, &plan);
@@ -71,6 +71,15 @@ pub(super) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         out.ok();
         Ok(())
     })
+}
+
+/// The time from which fencing tokens go on. That of a group follows the majority of its clocks, so
+/// this node's own counts only if it is in none.
+fn time_ms(node: &Node) -> u64 {
+    let groups = node.core.group_replicas.all();
+    let current = groups.values().filter(|it| it.standing().shows_copies());
+    let times = current.filter_map(|group| Some(group.time_ms(&*group.state_unless_held()?)));
+    times.max().unwrap_or_else(now_ms) as u64
 }
 
 /// Finds out what is lost, and refuses if nothing is.

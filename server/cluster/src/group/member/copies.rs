@@ -12,14 +12,26 @@
 //!
 //! **Failures.** A member that starts while there is no leader cannot know what it has shown
 //! before. Its clients wait for a leader, and get `CLUSTERDOWN` in the end.
+//!
+//! Whether the copy stays current afterwards is judged by `lag`.
+
+mod lag;
 
 use bailiwick_replication::LogIndex;
 
 use super::Member;
+use lag::Lag;
+
+/// How current this node's copy of the state is.
+#[derive(Default)]
+pub(super) struct Copies {
+    stage: CopyStage,
+    lag: Lag,
+}
 
 /// The progress towards showing copies.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum Copies {
+enum CopyStage {
     /// This node is no member.
     #[default]
     None,
@@ -34,20 +46,21 @@ pub(super) enum Copies {
 impl Member {
     /// Asks, once, up to where the log has to be applied.
     pub(super) fn advance_copies(&mut self, now: u64) {
+        self.watch_lag(now);
         let is_member = self.replica.is_member();
-        match self.copies {
-            Copies::None if is_member => {
+        match self.copies.stage {
+            CopyStage::None if is_member => {
                 let token = self.reads.next_token();
-                self.copies = Copies::Asked(token);
+                self.copies.stage = CopyStage::Asked(token);
                 self.replica.read(token, now);
             }
             _ if is_member => {}
-            Copies::None => {}
+            CopyStage::None => {}
             held => {
-                if let Copies::Asked(token) = held {
+                if let CopyStage::Asked(token) = held {
                     self.replica.forget_read(token);
                 }
-                self.copies = Copies::None;
+                self.copies.stage = CopyStage::None;
                 self.shared.standing.set_shows_copies(false);
             }
         }
@@ -55,19 +68,19 @@ impl Member {
 
     /// Handles a leader's answer with the decided index; true if it answers this module's question.
     pub(super) fn note_read(&mut self, token: u64, index: LogIndex) -> bool {
-        let is_own = matches!(self.copies, Copies::Asked(asked) if asked == token);
+        let is_own = matches!(self.copies.stage, CopyStage::Asked(asked) if asked == token);
         if is_own {
-            self.copies = Copies::Behind(index);
+            self.copies.stage = CopyStage::Behind(index);
         }
         is_own
     }
 
     /// Shows copies if enough has been applied.
     pub(super) fn show_copies(&mut self) {
-        if let Copies::Behind(index) = self.copies
+        if let CopyStage::Behind(index) = self.copies.stage
             && index <= self.replica.applied()
         {
-            self.copies = Copies::Shown;
+            self.copies.stage = CopyStage::Shown;
             self.shared.standing.set_shows_copies(true);
         }
     }
