@@ -9,6 +9,8 @@ use super::response::HttpError;
 /// Number of words, and bytes of each, that are enough to find a command and check its arity.
 const HEAD_WORDS: usize = 32;
 const HEAD_WORD_BYTES: usize = 64;
+/// Bytes by which a short word is longer in Redis's protocol than in JSON.
+const FRAMING_BYTES: usize = 6;
 /// Number of words after which other connections of the thread get a turn.
 const TURN_WORDS: usize = 8192;
 
@@ -64,6 +66,10 @@ impl CommandBatch {
 
     async fn put_json(&mut self, json: &[u8], company: Company) -> HeadOfCommand {
         let (mut elements, start) = (Elements::of(json)?, self.bytes.len());
+        // Growing step by step would leave as much again in the allocator.
+        let commas = json.iter().filter(|byte| **byte == b',').count();
+        self.bytes
+            .reserve(json.len() + FRAMING_BYTES * (commas + 4));
         let (mut head, mut count) = (Vec::new(), 0);
         while let Some(element) = elements.take()? {
             let word = json::argument(element)?;
