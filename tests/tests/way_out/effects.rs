@@ -204,3 +204,25 @@ fn a_replica_follows_commands_that_it_does_not_have() {
     await_reply(&mut client, "EXISTS gone", ":0");
     assert_same(&master, &replica, "after the writes");
 }
+
+#[test]
+fn a_replica_follows_trims_that_regard_groups() {
+    let master = node();
+    let (replica, mut client) = (replica_of(master.port()), master.lines());
+    run_all(
+        &mut client,
+        &[
+            r#"EVAL "for i = 1, 500 do redis.call('xadd', 'x', i, 'f', 'v') end" 0"#,
+            "XDEL x 2",
+            "XGROUP CREATE x g 0 ENTRIESREAD 9999",
+            "XGROUP CREATE x h 300",
+            r#"EVAL "redis.call('xreadgroup', 'group', 'g', 'c', 'streams', 'x', '>')" 0"#,
+            "XACK x g 1 4 5 250 400",
+            "XADD x ACKED MAXLEN 10 * f v",
+        ],
+    );
+    assert_eq!(client.call("XLEN x"), ":496");
+    assert_same(&master, &replica, "with holes");
+    run_all(&mut client, &["XTRIM x MINID 120 DELREF"]);
+    assert_same(&master, &replica, "with fewer pending entries");
+}

@@ -44,7 +44,7 @@ pub use crc::Crc;
 pub use input::{Malformed, Stop};
 pub use output::{put_length, put_string};
 
-use crate::{Entry, Layout, Object, ValueRef};
+use crate::{Entry, Layout, Object, ObjectRef, ValueRef};
 use input::Input;
 
 /// Newest version whose dumps can be read: that of Redis 8.8.
@@ -142,6 +142,23 @@ pub enum RestoreError {
 pub fn dump(entry: &Entry) -> Vec<u8> {
     let mut out = Vec::new();
     write::put_value(entry.value(), &mut out);
+    put_footer(&mut out);
+    out
+}
+
+/// Like [`dump`], but in [`VALUE_VERSION`] for a stream that would otherwise lose the time when a
+/// consumer last received an entry.
+#[must_use]
+pub fn dump_with_active_times(entry: &Entry) -> Vec<u8> {
+    let ValueRef::Object(ObjectRef::Stream(value)) = entry.value() else {
+        return dump(entry);
+    };
+    let mut consumers = value.groups().flat_map(|(_, group)| group.consumers());
+    if consumers.all(|consumer| consumer.active_ms == Some(consumer.seen_ms)) {
+        return dump(entry);
+    }
+    let mut out = vec![kind::STREAM_3];
+    stream_value::put(value, true, &mut out);
     put_footer(&mut out);
     out
 }

@@ -367,7 +367,7 @@ pub fn put(stream: &RdbStream, out: &mut Vec<u8>) {
     }
     let len = stream.nodes.iter().map(Vec::len).sum();
     let first = stream.nodes.first().map(|node| node[0].id);
-    put_rest(stream, len, first, out);
+    put_rest(stream, (len, first), false, out);
 }
 
 pub(super) fn put_node(node: &[RdbStreamEntry], out: &mut Vec<u8>) {
@@ -376,7 +376,13 @@ pub(super) fn put_node(node: &[RdbStreamEntry], out: &mut Vec<u8>) {
 }
 
 /// Writes what follows the nodes, which had `len` entries beginning with `first`.
-pub(super) fn put_rest(stream: &RdbStream, len: usize, first: Option<Id>, out: &mut Vec<u8>) {
+/// `with_active` selects the third version of the format.
+pub(super) fn put_rest(
+    stream: &RdbStream,
+    (len, first): (usize, Option<Id>),
+    with_active: bool,
+    out: &mut Vec<u8>,
+) {
     put_length(len as u64, out);
     put_id(stream.last_id, out);
     put_id(first.unwrap_or_default(), out);
@@ -385,11 +391,11 @@ pub(super) fn put_rest(stream: &RdbStream, len: usize, first: Option<Id>, out: &
     put_length(stream.groups.len() as u64, out);
     for (name, group) in &stream.groups {
         put_bytes(name, out);
-        put_group(group, out);
+        put_group(group, with_active, out);
     }
 }
 
-fn put_group(group: &RdbGroup, out: &mut Vec<u8>) {
+fn put_group(group: &RdbGroup, with_active: bool, out: &mut Vec<u8>) {
     put_id(group.last_id, out);
     put_length(group.entries_read.unwrap_or(UNKNOWN), out);
     put_length(group.pending.len() as u64, out);
@@ -406,6 +412,9 @@ fn put_group(group: &RdbGroup, out: &mut Vec<u8>) {
     for (name, consumer) in &group.consumers {
         put_bytes(name, out);
         out.extend_from_slice(&consumer.seen_at_ms.to_le_bytes());
+        if with_active {
+            out.extend_from_slice(&consumer.active_at_ms.unwrap_or(-1).to_le_bytes());
+        }
         let ids = owned.remove(&name[..]).unwrap_or_default();
         put_length(ids.len() as u64, out);
         for id in ids {

@@ -79,14 +79,19 @@ pub fn to_plain(value: &Stream) -> stream::RdbStream {
 }
 
 /// Writes a stream like [`stream::put`], with one node in its plain form at a time.
-pub(super) fn put(value: &Stream, out: &mut impl Sink) {
+pub(super) fn put(value: &Stream, with_active: bool, out: &mut impl Sink) {
     put_length(value.len().div_ceil(NODE_ENTRIES) as u64, out.buffer());
     let mut first = None;
     for node in plain_nodes(value) {
         first.get_or_insert(node[0].id);
         stream::put_node(&node, out.buffer());
     }
-    stream::put_rest(&without_nodes(value), value.len(), first, out.buffer());
+    stream::put_rest(
+        &without_nodes(value),
+        (value.len(), first),
+        with_active,
+        out.buffer(),
+    );
 }
 
 fn plain_nodes(value: &Stream) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {

@@ -38,7 +38,7 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
         ValueRef::Object(ObjectRef::SortedSet(set)) => put_sorted_set(set, out),
         ValueRef::Object(ObjectRef::Stream(value)) => {
             out.kind(kind::STREAM_2);
-            stream_value::put(value, out);
+            stream_value::put(value, false, out);
         }
     }
 }

@@ -4,11 +4,15 @@
 //! A pending entry is stored once for the group, with the consumer that owns it, and its ID once
 //! for that consumer. Pending entries refer to consumers by slot number, which has no meaning
 //! outside: consumers are ordered by name.
+//!
+//! An index by the time of delivery finds idle entries without a walk over the others. It is not
+//! part of the content: replicas may differ in which deleted entries it still has.
 
 use std::collections::BTreeMap;
 use std::mem::size_of;
 use std::sync::Arc;
 
+use super::Entries;
 use super::id::StreamId;
 use super::id_map::IdMap;
 
@@ -77,6 +81,7 @@ impl Consumer {
 /// A consumer group.
 ///
 /// Invariants: the ID of every pending entry is in the map of its consumer, and of no other;
+/// `by_time` has only pending entries, and all of them that the stream has or may get;
 /// `consumer_bytes` is the sum over all consumers.
 #[derive(Clone, Debug)]
 pub struct Group {
@@ -85,6 +90,9 @@ pub struct Group {
     /// Number of entries ever added up to and including `last_id`; `None` if unknown.
     pub entries_read: Option<u64>,
     pending: IdMap<Pending>,
+    by_time: IdMap<(), (i64, StreamId)>,
+    /// Collects the entries that stop being pending, while the stream asks for them.
+    pub(super) released: Option<Vec<StreamId>>,
     slots: Vec<Option<Arc<Consumer>>>,
     /// Empty slots.
     free: Vec<Slot>,
@@ -100,6 +108,8 @@ impl Group {
             last_id,
             entries_read,
             pending: IdMap::default(),
+            by_time: IdMap::default(),
+            released: None,
             slots: Vec::new(),
             free: Vec::new(),
             names: BTreeMap::new(),
@@ -163,7 +173,7 @@ impl Group {
         self.consumer_bytes -= consumer.heap_bytes();
         self.free.push(slot);
         for (id, ()) in consumer.pending.range(StreamId::MIN) {
-            self.pending.remove(id);
+            self.take_pending(id);
         }
         Some(consumer.pending_len())
     }
@@ -205,12 +215,55 @@ impl Group {
             }
             self.edit(pending.consumer, |consumer| consumer.pending.insert(id, ()));
         }
+        if let Some(before) = before {
+            self.by_time.remove((before.delivered_ms, id));
+        }
+        self.by_time.insert((pending.delivered_ms, id), ());
         self.pending.insert(id, pending);
+    }
+
+    /// Returns up to `count` pending entries that were delivered by `latest_ms` and still exist,
+    /// those that have been idle for longest first. A deleted entry is looked at only once.
+    pub fn idle(
+        &mut self,
+        entries: &Entries<'_>,
+        latest_ms: i64,
+        count: usize,
+    ) -> Vec<(StreamId, Pending)> {
+        let (mut found, mut gone) = (Vec::new(), Vec::new());
+        let first = entries.log.first_id().unwrap_or(StreamId::MAX);
+        for ((delivered_ms, id), ()) in self.by_time.skip(0) {
+            if delivered_ms > latest_ms || found.len() == count {
+                break;
+            }
+            if id >= first && entries.has(id) {
+                found.push((id, self.pending(id).expect("the index has pending entries")));
+            } else if id <= entries.last_id {
+                gone.push((delivered_ms, id));
+            }
+        }
+        for key in gone {
+            self.by_time.remove(key);
+        }
+        found
+    }
+
+    /// Indexes the pending entries from `start` on again, because their IDs may be reused.
+    pub(super) fn reindex_from(&mut self, start: StreamId) {
+        for (id, pending) in self.pending.range(start) {
+            self.by_time.insert((pending.delivered_ms, id), ());
+        }
+    }
+
+    /// Returns the number of entries in the index by time.
+    #[cfg(test)]
+    pub(super) fn indexed_len(&self) -> usize {
+        self.by_time.len()
     }
 
     /// Removes a pending entry; false if there is none.
     pub fn remove_pending(&mut self, id: StreamId) -> bool {
-        let Some(removed) = self.pending.remove(id) else {
+        let Some(removed) = self.take_pending(id) else {
             return false;
         };
         self.edit(removed.consumer, |consumer| consumer.pending.remove(id));
@@ -222,6 +275,7 @@ impl Group {
         2 * size_of::<usize>()
             + size_of::<Self>()
             + self.pending.heap_bytes()
+            + self.by_time.heap_bytes()
             + self.slots.capacity() * size_of::<Option<Arc<Consumer>>>()
             + self.free.capacity() * size_of::<Slot>()
             + self.consumer_bytes
@@ -231,6 +285,13 @@ impl Group {
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         self.pending.check_invariants();
+        self.by_time.check_invariants();
+        for ((delivered_ms, id), ()) in self.by_time.skip(0) {
+            assert_eq!(
+                self.pending(id).map(|it| it.delivered_ms),
+                Some(delivered_ms)
+            );
+        }
         let mut count = 0;
         for (name, &slot) in &self.names {
             let consumer = self.consumer(slot);
@@ -247,6 +308,16 @@ impl Group {
         let held = self.slots.iter().flatten().count();
         assert_eq!(held, self.names.len());
         assert_eq!(self.slots.len() - held, self.free.len());
+    }
+
+    /// Removes a pending entry from the group, but not from its consumer.
+    fn take_pending(&mut self, id: StreamId) -> Option<Pending> {
+        let removed = self.pending.remove(id)?;
+        self.by_time.remove((removed.delivered_ms, id));
+        if let Some(released) = &mut self.released {
+            released.push(id);
+        }
+        Some(removed)
     }
 
     /// Assigns a slot to a consumer with a new name.

@@ -17,20 +17,20 @@ const PAGE_MAX: usize = 128;
 /// Maximum number of records in two neighbouring pages that are merged.
 const JOINED_MAX: usize = PAGE_MAX / 2;
 
-type IdPage<V> = Vec<(StreamId, V)>;
+type IdPage<V, K> = Vec<(K, V)>;
 
-/// A map ordered by ID.
+/// A map ordered by ID, or by a key `K` that contains the ID.
 ///
 /// Invariants: no page is empty or has more than [`PAGE_MAX`] records; IDs are ascending within
 /// pages and from page to page; `len` and `page_bytes` are sums over all pages.
 #[derive(Clone, Debug)]
-pub(super) struct IdMap<V> {
-    pages: VecDeque<Arc<IdPage<V>>>,
+pub(super) struct IdMap<V, K = StreamId> {
+    pages: VecDeque<Arc<IdPage<V, K>>>,
     len: usize,
     page_bytes: usize,
 }
 
-impl<V: Copy> IdMap<V> {
+impl<V: Copy, K: Copy + Ord> IdMap<V, K> {
     /// Number of records.
     pub(super) fn len(&self) -> usize {
         self.len
@@ -38,18 +38,18 @@ impl<V: Copy> IdMap<V> {
 
     /// Returns the heap memory used in bytes. Constant time.
     pub(super) fn heap_bytes(&self) -> usize {
-        self.pages.capacity() * size_of::<Arc<IdPage<V>>>() + self.page_bytes
+        self.pages.capacity() * size_of::<Arc<IdPage<V, K>>>() + self.page_bytes
     }
 
     /// Returns the value of an ID.
-    pub(super) fn get(&self, id: StreamId) -> Option<V> {
+    pub(super) fn get(&self, id: K) -> Option<V> {
         let page = self.pages.get(self.page_of(id)?)?;
         let at = page.binary_search_by_key(&id, |record| record.0).ok()?;
         Some(page[at].1)
     }
 
     /// Sets the value of an ID.
-    pub(super) fn insert(&mut self, id: StreamId, value: V) {
+    pub(super) fn insert(&mut self, id: K, value: V) {
         let last = self.pages.back().and_then(|page| page.last());
         if last.is_none_or(|&(last, _)| last < id) {
             return self.push(id, value);
@@ -71,7 +71,7 @@ impl<V: Copy> IdMap<V> {
     }
 
     /// Removes an ID and returns its value.
-    pub(super) fn remove(&mut self, id: StreamId) -> Option<V> {
+    pub(super) fn remove(&mut self, id: K) -> Option<V> {
         let number = self.page_of(id)?;
         let found = self.pages[number].binary_search_by_key(&id, |record| record.0);
         let at = found.ok()?;
@@ -88,14 +88,14 @@ impl<V: Copy> IdMap<V> {
     }
 
     /// Returns the records from `start` on, in order.
-    pub(super) fn range(&self, start: StreamId) -> impl Iterator<Item = (StreamId, V)> {
+    pub(super) fn range(&self, start: K) -> impl Iterator<Item = (K, V)> {
         let from = self.page_of(start).unwrap_or(0).min(self.pages.len());
         let records = self.pages.range(from..).flat_map(|page| page.iter());
         records.copied().skip_while(move |&(id, _)| id < start)
     }
 
     /// Returns the records in order, starting at number `from`.
-    pub(super) fn skip(&self, from: usize) -> impl Iterator<Item = (StreamId, V)> {
+    pub(super) fn skip(&self, from: usize) -> impl Iterator<Item = (K, V)> {
         let (mut number, mut left) = (0, from);
         while let Some(page) = self.pages.get(number)
             && left >= page.len()
@@ -108,7 +108,7 @@ impl<V: Copy> IdMap<V> {
     }
 
     /// Returns the lowest and the highest ID.
-    pub(super) fn ends(&self) -> Option<(StreamId, StreamId)> {
+    pub(super) fn ends(&self) -> Option<(K, K)> {
         let (first, last) = (self.pages.front()?.first()?, self.pages.back()?.last()?);
         Some((first.0, last.0))
     }
@@ -117,7 +117,7 @@ impl<V: Copy> IdMap<V> {
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
         let mut before = None;
-        for (id, _) in self.range(StreamId::MIN) {
+        for (id, _) in self.skip(0) {
             assert!(before < Some(id));
             before = Some(id);
         }
@@ -129,12 +129,12 @@ impl<V: Copy> IdMap<V> {
     }
 
     /// Returns the page that an ID belongs to: the last one whose first ID is not higher.
-    fn page_of(&self, id: StreamId) -> Option<usize> {
+    fn page_of(&self, id: K) -> Option<usize> {
         let behind = self.pages.partition_point(|page| page[0].0 <= id);
         behind.checked_sub(1)
     }
 
-    fn push(&mut self, id: StreamId, value: V) {
+    fn push(&mut self, id: K, value: V) {
         self.len += 1;
         match self.pages.back() {
             Some(page) if page.len() < PAGE_MAX => {
@@ -161,12 +161,12 @@ impl<V: Copy> IdMap<V> {
         self.edit(first, |page| page.extend_from_slice(&next));
     }
 
-    fn insert_page(&mut self, at: usize, page: IdPage<V>) {
+    fn insert_page(&mut self, at: usize, page: IdPage<V, K>) {
         self.page_bytes += bytes_of(&page);
         self.pages.insert(at, Arc::new(page));
     }
 
-    fn take_page(&mut self, at: usize) -> Arc<IdPage<V>> {
+    fn take_page(&mut self, at: usize) -> Arc<IdPage<V, K>> {
         let page = self.pages.remove(at).expect("callers name a page");
         self.page_bytes -= bytes_of(&page);
         if self.pages.len() * 4 < self.pages.capacity() {
@@ -176,7 +176,7 @@ impl<V: Copy> IdMap<V> {
     }
 
     /// Changes a page, copying it if it is shared.
-    fn edit<R>(&mut self, at: usize, change: impl FnOnce(&mut IdPage<V>) -> R) -> R {
+    fn edit<R>(&mut self, at: usize, change: impl FnOnce(&mut IdPage<V, K>) -> R) -> R {
         let page = &mut self.pages[at];
         let before = bytes_of(page);
         let page = Arc::make_mut(page);
@@ -186,7 +186,7 @@ impl<V: Copy> IdMap<V> {
     }
 }
 
-impl<V> Default for IdMap<V> {
+impl<V, K> Default for IdMap<V, K> {
     fn default() -> Self {
         Self {
             pages: VecDeque::new(),
@@ -197,8 +197,8 @@ impl<V> Default for IdMap<V> {
 }
 
 /// Returns the memory used by a page in bytes, including the two counters that precede it.
-fn bytes_of<V>(page: &IdPage<V>) -> usize {
-    2 * size_of::<usize>() + size_of::<IdPage<V>>() + page.capacity() * size_of::<(StreamId, V)>()
+fn bytes_of<V, K>(page: &IdPage<V, K>) -> usize {
+    2 * size_of::<usize>() + size_of::<IdPage<V, K>>() + page.capacity() * size_of::<(K, V)>()
 }
 
 #[cfg(test)]

@@ -17,6 +17,8 @@ use crate::layout::Thresholds;
 #[derive(Clone)]
 struct NodeLink {
     first: StreamId,
+    /// Number of the node's entries if each is known to be pending in a group, otherwise 0.
+    held: u32,
     node: Arc<StreamNode>,
 }
 
@@ -51,6 +53,8 @@ pub(super) struct Log {
     links: VecDeque<NodeLink>,
     len: usize,
     node_bytes: usize,
+    /// False if no node is marked as held.
+    has_held: bool,
 }
 
 impl Log {
@@ -123,6 +127,7 @@ impl Log {
         self.node_bytes += bytes_of(&node);
         self.links.push_back(NodeLink {
             first: node.first,
+            held: 0,
             node: Arc::new(node),
         });
     }
@@ -185,6 +190,42 @@ impl Log {
         let removed = self.edit(0, |node| node.remove_front(gone));
         self.len -= removed;
         removed as u64
+    }
+
+    /// Marks a node as held: each of its entries is pending in a group. The mark only saves work.
+    pub(super) fn hold(&mut self, at: usize) {
+        let link = &mut self.links[at];
+        link.held = link.node.live;
+        self.has_held = true;
+    }
+
+    /// Whether a node may be marked as held.
+    pub(super) fn has_held(&self) -> bool {
+        self.has_held
+    }
+
+    /// Removes the mark of the node that an ID belongs to.
+    pub(super) fn unhold(&mut self, id: StreamId) {
+        if let Some(at) = self.find(id) {
+            self.links[at].held = 0;
+        }
+    }
+
+    /// Removes all marks.
+    pub(super) fn unhold_all(&mut self) {
+        if std::mem::take(&mut self.has_held) {
+            self.links.iter_mut().for_each(|link| link.held = 0);
+        }
+    }
+
+    /// Returns the number of held nodes from `at` on that `may_pass` accepts, without reading
+    /// them. It gets the number of a node's entries, and an ID that is higher than theirs.
+    pub(super) fn held_from(&self, at: usize, may_pass: impl Fn(usize, StreamId) -> bool) -> usize {
+        let links = self.links.range(at..);
+        let pairs = links.clone().zip(links.skip(1));
+        pairs
+            .take_while(|(link, next)| link.held > 0 && may_pass(link.held as usize, next.first))
+            .count()
     }
 
     /// Whether the entry exists.
@@ -281,7 +322,8 @@ impl Log {
 
     /// Changes a node, copying it if it is shared.
     fn edit<R>(&mut self, at: usize, change: impl FnOnce(&mut StreamNode) -> R) -> R {
-        let node = &mut self.links[at].node;
+        let NodeLink { node, held, .. } = &mut self.links[at];
+        *held = 0;
         let before = bytes_of(node);
         let node = Arc::make_mut(node);
         let result = change(node);

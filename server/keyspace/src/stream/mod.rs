@@ -35,7 +35,7 @@ pub use group::{Consumer, Group, Pending, Slot};
 pub use id::StreamId;
 pub use log::{Kept, Trim};
 pub use node::{Pairs, StreamEntry};
-pub use references::References;
+pub use references::{References, Trimmed};
 
 /// Estimated memory for a group's name, without its bytes.
 const NAME_BYTES: usize = 32;
@@ -136,6 +136,12 @@ impl Stream {
         max_deleted_id: Option<StreamId>,
     ) {
         assert!(id >= self.top_id(), "{id} before {}", self.top_id());
+        if id < self.body.last_id {
+            let names: Vec<_> = self.body.groups.keys().cloned().collect();
+            for name in names {
+                self.edit_group(&name, |group, _| group.reindex_from(id));
+            }
+        }
         self.body.last_id = id;
         self.body.entries_added = entries_added.unwrap_or(self.body.entries_added);
         self.body.max_deleted_id = max_deleted_id.unwrap_or(self.body.max_deleted_id);
@@ -197,6 +203,7 @@ impl Stream {
             return false;
         };
         self.body.group_bytes -= group_bytes(name, &group);
+        self.body.log.unhold_all();
         true
     }
 
@@ -217,7 +224,11 @@ impl Stream {
             last_id: body.last_id,
             entries_added: body.entries_added,
         };
+        group.released = body.log.has_held().then(Vec::new);
         let result = change(group, &entries);
+        for id in group.released.take().unwrap_or_default() {
+            body.log.unhold(id);
+        }
         body.group_bytes = body.group_bytes - before + group_bytes(name, group);
         Some(result)
     }
@@ -289,6 +300,18 @@ impl<'a> Entries<'a> {
     #[must_use]
     pub fn get(&self, id: StreamId) -> Option<StreamEntry<'a>> {
         self.log.range(id, id).next()
+    }
+
+    /// Returns the ID of the first entry, or 0-0 if there is none.
+    #[must_use]
+    pub fn first_id(&self) -> StreamId {
+        self.log.first_id().unwrap_or_default()
+    }
+
+    /// Returns the highest ID of an entry that was deleted by ID.
+    #[must_use]
+    pub fn max_deleted_id(&self) -> StreamId {
+        self.max_deleted_id
     }
 
     /// Returns the ID of the last entry, or 0-0 if there is none.

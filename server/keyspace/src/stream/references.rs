@@ -1,4 +1,11 @@
 //! Removing entries with regard to the consumer groups that refer to them.
+//!
+//! A trim that spares unacknowledged entries would read the same backlog again for each new entry.
+//! So it marks the nodes whose entries are all pending, and later trims pass these unread.
+//! Invariant: the marks change no result. A node loses its mark when it changes, or when one of its
+//! entries stops being pending in any group.
+
+use std::collections::BTreeMap;
 
 use super::{Kept, Stream, StreamId, Trim};
 
@@ -14,17 +21,103 @@ pub enum References {
     Acknowledged,
 }
 
+/// The result of a trim.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trimmed {
+    /// Number of entries removed.
+    pub count: u64,
+    /// Those of them that came behind an entry that had to stay.
+    pub holes: Vec<StreamId>,
+    /// Those of them that are no longer pending, by the name of the group.
+    pub released: BTreeMap<Vec<u8>, Vec<StreamId>>,
+    /// Number of nodes that were read entry by entry.
+    pub nodes_read: usize,
+}
+
 impl Stream {
     /// Prepares the removal of an entry. Returns the number of groups in which it is no longer
     /// pending, or `None` if it has to stay.
     pub fn release(&mut self, id: StreamId, references: References) -> Option<u64> {
+        let groups = self.released_from(id, references)?;
+        Some(groups.len() as u64)
+    }
+
+    /// Like [`Stream::trim`], but entry by entry if groups matter. As in Redis, it ends with the first
+    /// node that could not go as a whole, even if entries before it had to stay.
+    pub fn trim_with(&mut self, trim: Trim, references: References) -> Trimmed {
+        let mut trimmed = Trimmed::default();
+        let last_removable = match references {
+            References::Keep => {
+                trimmed.count = self.trim(trim);
+                return trimmed;
+            }
+            References::Delete => None,
+            // Without this bound, each XADD would walk the whole backlog of a slow group.
+            References::Acknowledged => self.groups().map(|(_, group)| group.last_id).min(),
+        };
+        let is_surplus = |len: usize, id| match trim.kept {
+            Kept::Latest(kept) => len as u64 > kept,
+            Kept::From(first) => id < first,
+        };
+        let is_allowed = |count: u64| trim.limit == 0 || count <= trim.limit;
+        let (mut at, mut has_spared) = (0, false);
+        while at < self.body.log.node_count() {
+            if references == References::Acknowledged {
+                let passed = self.body.log.held_from(at, |live, behind| {
+                    is_surplus(self.len() + 1 - live, behind)
+                        && is_allowed(trimmed.count + live as u64)
+                });
+                (at, has_spared) = (at + passed, has_spared || passed > 0);
+            }
+            let (node, nodes) = (self.body.log.node(at), self.body.log.node_count());
+            if last_removable.is_some_and(|last| node.first > last)
+                || !is_surplus(self.len(), node.first)
+                || !is_allowed(trimmed.count + u64::from(node.live))
+            {
+                break;
+            }
+            trimmed.nodes_read += 1;
+            let ids: Vec<_> = node.entries().map(|entry| entry.id).collect();
+            let is_last = !is_surplus(self.len() + 1 - ids.len(), node.last);
+            let mut is_held = true;
+            for id in ids {
+                if !is_surplus(self.len(), id) {
+                    is_held = false;
+                    break;
+                }
+                let Some(groups) = self.released_from(id, references) else {
+                    has_spared = true;
+                    is_held &= self.groups().any(|(_, group)| group.pending(id).is_some());
+                    continue;
+                };
+                trimmed.count += u64::from(self.body.log.remove(id));
+                trimmed.holes.extend(has_spared.then_some(id));
+                for name in groups {
+                    trimmed.released.entry(name).or_default().push(id);
+                }
+            }
+            if is_last {
+                break;
+            }
+            if self.body.log.node_count() == nodes {
+                if is_held {
+                    self.body.log.hold(at);
+                }
+                at += 1;
+            }
+        }
+        trimmed
+    }
+
+    /// Like [`Stream::release`], but returns the names of the groups.
+    fn released_from(&mut self, id: StreamId, references: References) -> Option<Vec<Vec<u8>>> {
         match references {
-            References::Keep => Some(0),
+            References::Keep => Some(Vec::new()),
             References::Acknowledged => {
                 let mut groups = self.groups();
                 groups
                     .all(|(_, group)| group.last_id >= id && group.pending(id).is_none())
-                    .then_some(0)
+                    .then(Vec::new)
             }
             References::Delete => {
                 let holders = self
@@ -34,45 +127,11 @@ impl Stream {
                 for name in &names {
                     self.edit_group(name, |group, _| group.remove_pending(id));
                 }
-                Some(names.len() as u64)
+                Some(names)
             }
         }
-    }
-
-    /// Like [`Stream::trim`], but entry by entry if groups matter. As in Redis, it ends with the first
-    /// node that could not go as a whole, even if entries before it had to stay.
-    pub fn trim_with(&mut self, trim: Trim, references: References) -> u64 {
-        let last_removable = match references {
-            References::Keep => return self.trim(trim),
-            References::Delete => None,
-            // Without this bound, each XADD would walk the whole backlog of a slow group.
-            References::Acknowledged => self.groups().map(|(_, group)| group.last_id).min(),
-        };
-        let is_surplus = |len: usize, id| match trim.kept {
-            Kept::Latest(kept) => len as u64 > kept,
-            Kept::From(first) => id < first,
-        };
-        let (mut removed, mut at) = (0, 0);
-        while at < self.body.log.node_count() {
-            let (node, nodes) = (self.body.log.node(at), self.body.log.node_count());
-            if last_removable.is_some_and(|last| node.first > last)
-                || !is_surplus(self.len(), node.first)
-                || trim.limit > 0 && removed + u64::from(node.live) > trim.limit
-            {
-                break;
-            }
-            let ids: Vec<_> = node.entries().map(|entry| entry.id).collect();
-            let is_last = !is_surplus(self.len() + 1 - ids.len(), node.last);
-            for id in ids {
-                if is_surplus(self.len(), id) && self.release(id, references).is_some() {
-                    removed += u64::from(self.body.log.remove(id));
-                }
-            }
-            if is_last {
-                break;
-            }
-            at += usize::from(self.body.log.node_count() == nodes);
-        }
-        removed
     }
 }
+
+#[cfg(test)]
+mod tests;

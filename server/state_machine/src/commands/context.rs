@@ -23,6 +23,10 @@ pub struct Counters {
     pub expired: Cell<u64>,
     /// Number of hash fields removed because they had expired.
     pub expired_fields: Cell<u64>,
+    /// Those of the expired keys that a write removed, not the background.
+    pub expired_by_writes: Cell<u64>,
+    /// Those of the expired fields that were removed in the background.
+    pub expired_fields_active: Cell<u64>,
     /// Number of keys evicted to free memory.
     pub evicted: Cell<u64>,
     /// Number of changes to the keyspace.

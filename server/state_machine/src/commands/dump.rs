@@ -11,8 +11,8 @@ use bailiwick_replication::Level;
 
 use super::flags::{DENYOOM, READONLY, WRITE};
 use super::{
-    Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, ReadContext, WriteContext,
-    is_option, parse,
+    Category, Command, CommandError, Counters, DEFAULT, Handler, Keys, Outcome, ReadContext,
+    WriteContext, is_option, parse,
 };
 use crate::commands::key_uses;
 
@@ -58,6 +58,7 @@ pub(super) static COMMANDS: &[Command] = &[
 
 fn dump(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     match ctx.get(args.arg(1)) {
+        Some(entry) if ctx.level >= Level::V7 => out.bulk(&rdb::dump_with_active_times(entry)),
         Some(entry) => out.bulk(&rdb::dump(entry)),
         None => out.null(),
     }
@@ -123,6 +124,8 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     let at_ms = base_ms.saturating_add_unsigned(ttl);
     if ttl > 0 && at_ms <= ctx.now_ms {
         ctx.remove(key);
+        Counters::add(&ctx.counters.expired, 1);
+        Counters::add(&ctx.counters.expired_by_writes, 1);
         out.ok();
         return Ok(());
     }

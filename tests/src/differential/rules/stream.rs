@@ -34,8 +34,9 @@ fn same_description(_: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
     close_times(&comparable(ours), &comparable(theirs))
 }
 
-/// Fields that Redis 7.0 does not have, or that tell how long ago something was.
-const LEFT_OUT: [&str; 3] = ["active-time", "inactive", "idle"];
+/// Fields that Redis 7.0 does not have or miscounts after a trim, or that tell how long ago
+/// something was.
+const LEFT_OUT: [&str; 5] = ["active-time", "inactive", "idle", "entries-read", "lag"];
 
 /// Numbers in these replies above this limit are times since 1970.
 const TIMES: i64 = 1_000_000_000_000;

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 
 use bailiwick_frame::put_request;
+use bailiwick_keyspace::stream::Trimmed;
 
 /// Size above which the effects of an entry are given up: a script can produce any amount.
 const MAX_BYTES: usize = 1 << 30;
@@ -38,6 +39,8 @@ struct Recording {
     /// Number of counted changes whose effects have been recorded.
     accounted: u64,
     with_functions: bool,
+    /// What the running command has trimmed from a stream, which its reply does not tell.
+    trimmed: Trimmed,
 }
 
 /// A position within an item, to which a script that is undone returns.
@@ -73,6 +76,15 @@ impl Effects {
     /// Records that a key was removed.
     pub(crate) fn delete(&self, database: usize, key: &[u8]) {
         self.push(database, &[b"UNLINK", key]);
+    }
+
+    /// Keeps the result of a trim for the rule of the running command.
+    pub(crate) fn note_trim(&self, trimmed: Trimmed) {
+        self.with(|recording| recording.trimmed = trimmed);
+    }
+
+    pub(super) fn take_trim(&self) -> Trimmed {
+        self.with(|recording| std::mem::take(&mut recording.trimmed))
     }
 
     /// Records a request.

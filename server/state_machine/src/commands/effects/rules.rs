@@ -1,4 +1,7 @@
 //! What a replica gets for each command.
+//!
+//! Invariant: a command that changes a part of a value sends no more than its request, its reply
+//! and that part take. Only commands that compute a whole value send one.
 
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::rdb;
@@ -31,7 +34,7 @@ impl<'a> Executed<'a> {
             // The keys of a handoff become visible by a change of the authority, which the
             // receiver of the effects is told of.
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
-            ("xgroup", _) if is_ok => self.unchanged(),
+            ("xgroup", _) if is_ok => self.group(),
             ("", name) if is_ok => self.by_name(name),
             _ => self.all_values(),
         }
@@ -128,7 +131,7 @@ impl<'a> Executed<'a> {
         self.send(&[b"FUNCTION", b"RESTORE", &libraries, b"FLUSH"]);
     }
 
-    fn unchanged(&self) {
+    pub(super) fn unchanged(&self) {
         self.send_with(&[], self.args.iter());
     }
 

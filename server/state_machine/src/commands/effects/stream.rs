@@ -12,6 +12,9 @@ use super::rules::Executed;
 use crate::commands::stream::id;
 use crate::commands::{Command, WriteContext, is_option};
 
+/// Maximum number of IDs in one request; servers limit the number of arguments.
+const REQUEST_IDS: usize = 10_000;
+
 /// Whether the request is an XREADGROUP whose consumer does not exist yet.
 pub(super) fn adds_consumer(ctx: &WriteContext<'_>, command: &Command, args: Args<'_>) -> bool {
     command.name == "xreadgroup"
@@ -23,36 +26,38 @@ pub(super) fn adds_consumer(ctx: &WriteContext<'_>, command: &Command, args: Arg
 }
 
 impl Executed<'_> {
-    /// XADD, with the ID that was chosen and the length that was left.
+    /// XADD, with the ID that was chosen.
     pub(super) fn add(&self) {
-        let (key, has_trimmed) = (self.args.arg(1), self.changes > 1);
-        let (id_at, heeds_groups) = trim_options(self.args);
-        let stream = stream_at(self.ctx, key).filter(|_| !(has_trimmed && heeds_groups));
-        let Some(stream) = stream else {
-            return self.all_values();
-        };
-        let rest = self.replied().chain(self.args.iter().skip(id_at + 1));
-        if has_trimmed {
-            let len = stream.len().to_string();
-            self.send_with(&[b"XADD", key, b"MAXLEN", len.as_bytes()], rest);
-        } else {
-            self.send_with(&[b"XADD", key], rest);
-        }
+        let fields = self.args.iter().skip(id_position(self.args) + 1);
+        self.send_with(&[b"XADD", self.args.arg(1)], self.replied().chain(fields));
+        self.trim();
     }
 
-    /// XTRIM, with the length that was left.
+    /// A trim, with the length that was left, and what it did because of consumer groups.
     pub(super) fn trim(&self) {
-        let (key, (_, heeds_groups)) = (self.args.arg(1), trim_options(self.args));
-        match stream_at(self.ctx, key).filter(|_| !heeds_groups) {
-            Some(stream) => {
-                self.send(&[
-                    b"XTRIM",
-                    key,
-                    b"MAXLEN",
-                    stream.len().to_string().as_bytes(),
-                ]);
-            }
-            None => self.all_values(),
+        let (key, trimmed) = (self.args.arg(1), self.ctx.counters.effects.take_trim());
+        let Some(stream) = stream_at(self.ctx, key).filter(|_| trimmed.count > 0) else {
+            return;
+        };
+        for (name, ids) in &trimmed.released {
+            self.send_ids(&[b"XACK", key, name], ids, &|_| true);
+        }
+        if !trimmed.holes.is_empty() {
+            self.send_ids(&[b"XDEL", key], &trimmed.holes, &|_| true);
+            // Unlike a trim, XDEL raises this ID. XSETID would ignore 0-0, and 0-1 does as well.
+            let deleted = stream.max_deleted_id().max(StreamId { ms: 0, seq: 1 });
+            let rest = format!("{} MAXDELETEDID {deleted}", stream.last_id());
+            self.send_with(&[b"XSETID", key], words(&rest));
+        }
+        let len = stream.len().to_string();
+        self.send(&[b"XTRIM", key, b"MAXLEN", len.as_bytes()]);
+    }
+
+    /// XGROUP. Servers differ in what they make of an ENTRIESREAD that is too high.
+    pub(super) fn group(&self) {
+        self.unchanged();
+        if (5..self.args.len()).any(|at| is_option(self.args, at, "entriesread")) {
+            self.position(self.args.arg(2), self.args.arg(3));
         }
     }
 
@@ -113,20 +118,28 @@ impl Executed<'_> {
                 self.send_with(&[b"XCLAIM", key, name, consumer], words(&rest));
             }
         }
+        self.position(key, name);
+    }
+
+    /// Sends how far a group has read.
+    fn position(&self, key: &[u8], name: &[u8]) {
+        let Some(group) = stream_at(self.ctx, key).and_then(|stream| stream.group(name)) else {
+            return;
+        };
         let read = group.entries_read.and_then(|read| i64::try_from(read).ok());
         let rest = format!("{} ENTRIESREAD {}", group.last_id, read.unwrap_or(-1));
         self.send_with(&[b"XGROUP", b"SETID", key, name], words(&rest));
     }
 
-    fn send_ids(
+    fn send_ids<'i>(
         &self,
         head: &[&[u8]],
-        ids: &BTreeSet<StreamId>,
+        ids: impl IntoIterator<Item = &'i StreamId>,
         is_meant: &dyn Fn(StreamId) -> bool,
     ) {
-        let ids = ids.iter().filter(|&&id| is_meant(id));
+        let ids = ids.into_iter().filter(|&&id| is_meant(id));
         let ids: Vec<String> = ids.map(StreamId::to_string).collect();
-        if !ids.is_empty() {
+        for ids in ids.chunks(REQUEST_IDS) {
             self.send_with(head, ids.iter().map(String::as_bytes));
         }
     }
@@ -157,19 +170,16 @@ fn reader(args: Args<'_>) -> Option<(&[u8], &[u8])> {
     found
 }
 
-/// Returns where the options of a valid XADD or XTRIM end, and whether one of them may involve
-/// consumer groups.
-fn trim_options(args: Args<'_>) -> (usize, bool) {
-    let (mut at, mut heeds_groups) = (2, false);
+/// Returns the index of the ID in a valid XADD.
+fn id_position(args: Args<'_>) -> usize {
+    let mut at = 2;
     let is_word = |word: &[u8]| word.first().is_some_and(u8::is_ascii_alphabetic);
     while args.get(at).is_some_and(is_word) {
         let is = |option| is_option(args, at, option);
         if is("maxlen") || is("minid") || is("limit") {
             at += 1 + usize::from(matches!(args.get(at + 1), Some(b"~" | b"=")));
-        } else {
-            heeds_groups |= !is("nomkstream") && !is("keepref");
         }
         at += 1;
     }
-    (at, heeds_groups)
+    at
 }

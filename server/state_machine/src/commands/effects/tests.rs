@@ -1,6 +1,7 @@
 //! Effects that a comparison of the final data with a real replica would not show.
 
 use crate::commands::testing::{Fixture, START_MS, run};
+use crate::commands::{Flag, Group, all};
 
 fn effects_of(fixture: &mut Fixture, line: &str) -> String {
     fixture.counters.effects.switch_on(true);
@@ -31,7 +32,10 @@ fn effects_leave_nothing_to_the_replica() {
         ("SPOP s", "SREM s a"),
         ("RPUSH l a", "RPUSH l a"),
         ("BLPOP other l 0", "LPOP l"),
-        ("XADD x MAXLEN ~ 0 7-* f v", "XADD x MAXLEN 0 7-0 f v"),
+        (
+            "XADD x MAXLEN ~ 0 7-* f v",
+            "MULTI XADD x 7-0 f v XTRIM x MAXLEN 0 EXEC",
+        ),
         (
             "EVAL \"redis.call('incr', 'a') redis.call('incr', 'b') error()\" 0",
             "MULTI incr a incr b EXEC",
@@ -50,4 +54,55 @@ fn an_expired_key_is_deleted_before_a_command_could_see_it() {
         effects_of(&mut fixture, "INCR k"),
         "MULTI UNLINK k INCR k EXEC"
     );
+}
+
+/// Small changes of the large values of [`with_large_values`].
+const SMALL_CHANGES: &str = "APPEND k x; SETRANGE k 1 y; SETBIT k 1 1; BITFIELD k SET u8 0 1; \
+    GETEX k EX 99; PERSIST k; EXPIRE l 99; COPY h h2; RENAME h2 h3; MOVE h3 1; \
+    LPUSH l a; RPUSH l a; LPUSHX l a; RPUSHX l a; LPOP l; RPOP l; LSET l 0 b; \
+    LINSERT l BEFORE b c; LREM l 1 c; LTRIM l 1 -1; LMOVE l l LEFT RIGHT; RPOPLPUSH l l; \
+    LMPOP 1 l LEFT; BLPOP l 0; BRPOP l 0; BLMOVE l l LEFT RIGHT 0; BRPOPLPUSH l l 0; \
+    BLMPOP 0 1 l LEFT; SADD s a b; SREM s a; SMOVE s t b; SPOP s; \
+    HSET h a 1; HMSET h b 1; HSETNX h c 1; HDEL h c; HINCRBY h a 1; HINCRBYFLOAT h a 1; \
+    HEXPIRE h 99 FIELDS 1 a; HPEXPIRE h 999 FIELDS 1 a; HEXPIREAT h 9999999999 FIELDS 1 a; \
+    HPEXPIREAT h 9999999999999 FIELDS 1 a; HPERSIST h FIELDS 1 a; HGETEX h EX 9 FIELDS 1 a; \
+    HSETEX h EX 9 FIELDS 1 b 2; HGETDEL h FIELDS 1 a; \
+    ZADD z 0 a; ZINCRBY z 1 a; ZREM z a; ZREMRANGEBYRANK z 0 0; ZREMRANGEBYSCORE z 9 9; \
+    ZREMRANGEBYLEX y - [1; ZPOPMIN z; ZPOPMAX z; ZMPOP 1 z MIN; BZPOPMIN z 0; BZPOPMAX z 0; \
+    BZMPOP 0 1 z MIN; GEOADD z 1 1 a; \
+    XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 9 STREAMS x >; XACK x g 1 3; \
+    XADD x ACKED MAXLEN 9 * f v; XADD x DELREF MINID 3 * f v; XACK x g 5; \
+    XTRIM x MAXLEN 9 ACKED; XTRIM x MINID 5 DELREF; XDEL x 20; XDELEX x DELREF IDS 1 6; \
+    XACKDEL x g IDS 1 7; XCLAIM x g d 0 8; XAUTOCLAIM x g e 0 0; XSETID x 9999999999999; \
+    XREADGROUP GROUP g c COUNT 2 CLAIM 0 STREAMS x >";
+
+fn with_large_values() -> Fixture {
+    let mut fixture = Fixture::default();
+    let fill = "for i = 1, 500 do redis.call('append', 'k', i) redis.call('rpush', 'l', i) \
+        redis.call('sadd', 's', i) redis.call('hset', 'h', i, i) redis.call('zadd', 'z', i, i) \
+        redis.call('zadd', 'y', 0, i) redis.call('xadd', 'x', i, 'f', 'v') end";
+    assert_eq!(run(&mut fixture, &format!("EVAL \"{fill}\" 0")), "nil");
+    fixture
+}
+
+#[test]
+fn no_command_sends_a_whole_value_for_a_small_change() {
+    let mut fixture = with_large_values();
+    for line in SMALL_CHANGES.split("; ") {
+        let effects = effects_of(&mut fixture, line);
+        assert!((1..1000).contains(&effects.len()), "{line}: {effects}");
+    }
+    let groups = [
+        Group::List,
+        Group::Set,
+        Group::Hash,
+        Group::SortedSet,
+        Group::Stream,
+    ];
+    let edits = all().filter(|it| it.is_write() && groups.contains(&it.group));
+    for command in edits.filter(|it| it.parent.is_empty() && !it.has(Flag::Internal)) {
+        let line = format!("; {} ", command.name.to_uppercase());
+        let is_covered = command.name.ends_with("store") || SMALL_CHANGES.contains(&line);
+        assert!(is_covered, "{} is not tried", command.name);
+    }
 }

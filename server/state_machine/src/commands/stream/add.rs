@@ -1,7 +1,7 @@
 //! XADD and XTRIM: adding entries and trimming old ones.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::stream::{Kept, References, Stream, Trim};
+use bailiwick_keyspace::stream::{Kept, References, Stream, Trim, Trimmed};
 use bailiwick_keyspace::{StreamId, Threshold, Thresholds};
 use bailiwick_replication::Level;
 
@@ -199,12 +199,14 @@ fn xadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let thresholds = ctx.keyspace.thresholds;
     let trimmed = ctx.edit_or_create(key, |stream: &mut Stream| {
         stream.append(id, &pairs, &thresholds);
-        let trimmed = options.trim.map_or(0, |trim| {
+        let trimmed = options.trim.map_or_else(Trimmed::default, |trim| {
             stream.trim_with(trim, options.references.unwrap_or_default())
         });
-        (trimmed, 1 + trimmed)
+        let changes = 1 + trimmed.count;
+        (trimmed, changes)
     })?;
-    if trimmed > 0 {
+    if trimmed.count > 0 {
+        ctx.counters.effects.note_trim(trimmed);
         announce(ctx, key, "xtrim");
     }
     write_id(id, out);
@@ -237,10 +239,13 @@ fn xtrim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let trim = options
         .trim
         .expect("options without a strategy were refused");
-    let removed = ctx.edit(args.arg(1), |stream: &mut Stream| {
-        let removed = stream.trim_with(trim, options.references.unwrap_or_default());
-        (removed, removed)
+    let trimmed = ctx.edit(args.arg(1), |stream: &mut Stream| {
+        let trimmed = stream.trim_with(trim, options.references.unwrap_or_default());
+        let changes = trimmed.count;
+        (trimmed, changes)
     })?;
-    out.integer(removed.unwrap_or(0) as i64);
+    let trimmed = trimmed.unwrap_or_default();
+    out.integer(trimmed.count as i64);
+    ctx.counters.effects.note_trim(trimmed);
     Ok(())
 }

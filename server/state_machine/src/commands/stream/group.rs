@@ -10,7 +10,7 @@ use super::super::{
     Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome, WriteContext,
     is_option,
 };
-use super::{ROW, bad_subcommand, id, no_group_in};
+use super::{ROW, bad_subcommand, id, lag, no_group_in};
 use crate::commands::flags::{DENYOOM, FAST, WRITE};
 use crate::commands::key_uses;
 
@@ -163,7 +163,8 @@ fn create(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         b"$" => stream.map_or(StreamId::MIN, Stream::last_id),
         word => id::strict(word, 0)?,
     };
-    let group = Group::new(last_id, options.entries_read);
+    let added = stream.map_or(0, Stream::entries_added);
+    let group = Group::new(last_id, lag::given(options.entries_read, added, ctx.level));
     if stream.is_none() {
         let mut stream = Stream::default();
         stream.add_group(name, group);
@@ -192,9 +193,10 @@ fn set_id(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         b"$" => stream.last_id(),
         word => id::lenient(word, 0)?,
     };
+    let entries_read = lag::given(options.entries_read, stream.entries_added(), ctx.level);
     edit(ctx, args, |group| {
         group.last_id = last_id;
-        group.entries_read = options.entries_read;
+        group.entries_read = entries_read;
     })?;
     announce(ctx, args.arg(2), "xgroup-setid");
     ctx.note_changes(1);

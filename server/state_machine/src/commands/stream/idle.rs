@@ -7,7 +7,7 @@
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::StreamId;
-use bailiwick_keyspace::stream::{Entries, Group, Pending, Stream};
+use bailiwick_keyspace::stream::{Pending, Stream};
 use bailiwick_replication::Level;
 
 use super::ROW;
@@ -39,25 +39,6 @@ pub fn recheck_of(command: &Command, args: Args<'_>) -> Option<RequestBuf> {
     ))
 }
 
-/// Returns up to `count` entries that were delivered by `latest_ms` and still exist, those that have
-/// been idle for longest first.
-pub(super) fn claimable(
-    group: &Group,
-    entries: &Entries<'_>,
-    latest_ms: i64,
-    count: usize,
-) -> Vec<(StreamId, Pending)> {
-    let pending = group.pending_from(StreamId::MIN);
-    let mut idle: Vec<_> = pending
-        .filter(|(_, it)| it.delivered_ms <= latest_ms)
-        .collect();
-    idle.sort_by_key(|(_, pending)| pending.delivered_ms);
-    idle.into_iter()
-        .filter(|(id, _)| entries.has(*id))
-        .take(count)
-        .collect()
-}
-
 fn recheck(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let request = ReadRequest::parse(args, true, ctx.now_ms, ctx.level)?;
     let ((name, _), min_idle_ms) = request
@@ -67,24 +48,55 @@ fn recheck(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     // An entry that is delivered from now on is not due any sooner.
     let mut wait_ms = min_idle_ms;
     for (key, _) in request.streams() {
-        let group = ctx
-            .peek_object::<Stream>(key)?
-            .and_then(|stream| stream.group(name));
-        let mut is_due = false;
-        for (_, pending) in group.iter().flat_map(|it| it.pending_from(StreamId::MIN)) {
-            match pending
-                .delivered_ms
-                .saturating_add(min_idle_ms)
-                .saturating_sub(ctx.now_ms)
-            {
-                ..=0 => is_due = true,
-                left_ms => wait_ms = wait_ms.min(left_ms),
-            }
-        }
+        let (is_due, left_ms) = match ctx.level >= Level::V7 {
+            true => first_due(ctx, (key, name), min_idle_ms)?,
+            false => first_due_of_all(ctx, (key, name), min_idle_ms)?,
+        };
+        wait_ms = wait_ms.min(left_ms);
         if is_due {
             ctx.keyspace.awaited.note_change(ctx.database, key);
         }
     }
     out.integer(wait_ms);
     Ok(())
+}
+
+/// Returns whether an entry of a group can be claimed, and the time until the first one can.
+fn first_due(
+    ctx: &mut WriteContext<'_>,
+    (key, name): (&[u8], &[u8]),
+    min_idle_ms: i64,
+) -> Result<(bool, i64), CommandError> {
+    let first = ctx.edit(key, |stream: &mut Stream| {
+        let first = stream.edit_group(name, |group, entries| group.idle(entries, i64::MAX, 1));
+        (first.and_then(|mut first| first.pop()), 0)
+    })?;
+    let left_ms = first.flatten().map_or(i64::MAX, |(_, pending)| {
+        left_ms(pending, min_idle_ms, ctx.now_ms)
+    });
+    Ok((left_ms <= 0, left_ms.max(0)))
+}
+
+/// [`first_due`] below [`Level::V7`], where deleted entries count and the time is that of the first
+/// entry that is not due yet.
+fn first_due_of_all(
+    ctx: &WriteContext<'_>,
+    (key, name): (&[u8], &[u8]),
+    min_idle_ms: i64,
+) -> Result<(bool, i64), CommandError> {
+    let stream = ctx.peek_object::<Stream>(key)?;
+    let group = stream.and_then(|stream| stream.group(name));
+    let (mut is_due, mut wait_ms) = (false, i64::MAX);
+    for (_, pending) in group.iter().flat_map(|it| it.pending_from(StreamId::MIN)) {
+        match left_ms(pending, min_idle_ms, ctx.now_ms) {
+            ..=0 => is_due = true,
+            left_ms => wait_ms = wait_ms.min(left_ms),
+        }
+    }
+    Ok((is_due, wait_ms))
+}
+
+fn left_ms(pending: Pending, min_idle_ms: i64, now_ms: i64) -> i64 {
+    let due_ms = pending.delivered_ms.saturating_add(min_idle_ms);
+    due_ms.saturating_sub(now_ms)
 }

@@ -3,6 +3,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Consumer, Group, Stream};
+use bailiwick_replication::Level;
 
 use super::super::parse::integer;
 use super::super::{
@@ -10,7 +11,7 @@ use super::super::{
     is_option,
 };
 use super::reply::{at_most, write_entries, write_entry, write_id};
-use super::{ROW, bad_subcommand, no_group_in};
+use super::{ROW, bad_subcommand, lag, no_group_in};
 use crate::commands::flags::READONLY;
 use crate::commands::key_uses;
 
@@ -113,30 +114,19 @@ fn groups(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         out.bulk(name);
         number("consumers", group.consumer_count() as i64, out);
         number("pending", group.pending_len() as i64, out);
-        write_progress(stream, group, out);
+        write_progress(stream, group, ctx.level, out);
     }
     Ok(())
 }
 
 /// Writes how far a group has read, and how far it lags behind.
-fn write_progress(stream: &Stream, group: &Group, out: &mut Encoder<'_>) {
+fn write_progress(stream: &Stream, group: &Group, level: Level, out: &mut Encoder<'_>) {
     out.bulk(b"last-delivered-id");
     write_id(group.last_id, out);
     out.bulk(b"entries-read");
     write_number_or_null(group.entries_read.map(|read| read as i64), out);
     out.bulk(b"lag");
-    write_number_or_null(lag(stream, group), out);
-}
-
-/// Returns the number of entries that a group has not read, if known.
-fn lag(stream: &Stream, group: &Group) -> Option<i64> {
-    let entries = stream.entries();
-    let read = match group.entries_read {
-        _ if entries.added() == 0 => return Some(0),
-        Some(read) if !entries.has_gaps_from(group.last_id) => read,
-        _ => entries.added_up_to(group.last_id)?,
-    };
-    Some(entries.added().wrapping_sub(read) as i64)
+    write_number_or_null(lag::of(group, &stream.entries(), level), out);
 }
 
 fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -158,7 +148,7 @@ fn stream(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
     out.bulk(b"recorded-first-entry-id");
     write_id(stream.first_id(), out);
     match full {
-        Some(count) => write_full(stream, count, out),
+        Some(count) => write_full(stream, count, ctx.level, out),
         None => write_ends(stream, out),
     }
     Ok(())
@@ -200,7 +190,7 @@ fn write_ends(stream: &Stream, out: &mut Encoder<'_>) {
     }
 }
 
-fn write_full(stream: &Stream, count: u64, out: &mut Encoder<'_>) {
+fn write_full(stream: &Stream, count: u64, level: Level, out: &mut Encoder<'_>) {
     out.bulk(b"entries");
     write_entries(stream.range(StreamId::MIN, StreamId::MAX), count, out);
     out.bulk(b"groups");
@@ -209,7 +199,7 @@ fn write_full(stream: &Stream, count: u64, out: &mut Encoder<'_>) {
         out.map(7);
         out.bulk(b"name");
         out.bulk(name);
-        write_progress(stream, group, out);
+        write_progress(stream, group, level, out);
         number("pel-count", group.pending_len() as i64, out);
         out.bulk(b"pending");
         out.array(group.pending_len().min(at_most(count)));

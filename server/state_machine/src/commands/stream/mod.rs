@@ -11,6 +11,7 @@ pub(super) mod group;
 pub(super) mod id;
 pub(super) mod idle;
 pub(super) mod info;
+mod lag;
 pub(super) mod pending;
 pub(super) mod range;
 pub(super) mod read;

@@ -100,7 +100,7 @@ impl<'a> ReadRequest<'a> {
                 }
                 () if behind > 0 && is_option(args, at, "streams") => {
                     if behind % 2 == 1 {
-                        return Err(unbalanced(is_group));
+                        return Err(unbalanced(is_group, level));
                     }
                     request.first = at + 1;
                     1
@@ -184,14 +184,14 @@ fn only_in_group(option: &str) -> CommandError {
     ))
 }
 
-fn unbalanced(is_group: bool) -> CommandError {
-    let (name, mark) = if is_group {
-        ("xreadgroup", '>')
-    } else {
-        ("xread", '$')
+fn unbalanced(is_group: bool, level: Level) -> CommandError {
+    let (name, marks) = match is_group {
+        true => ("xreadgroup", " or '>'"),
+        false if level >= Level::V7 => ("xread", ", '+', or '$'"),
+        false => ("xread", " or '$'"),
     };
     CommandError::composed(format!(
-        "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{mark}' must be \
+        "ERR Unbalanced '{name}' list of streams: for each stream key an ID{marks} must be \
          specified."
     ))
 }

@@ -10,12 +10,13 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
+use bailiwick_replication::Level;
 
 use super::super::{CommandError, Outcome, WriteContext};
 use super::group::{CONSUMER_CREATED, announce};
 use super::read::{ReadRequest, nothing_new, write_stream_header, write_streams_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
-use super::{id, idle, no_group};
+use super::{id, lag, no_group};
 
 const NO_DOLLAR: CommandError = CommandError::text(
     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
@@ -28,8 +29,8 @@ pub(super) fn xreadgroup(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let now_ms = ctx.now_ms;
-    let request = ReadRequest::parse(args, true, now_ms, ctx.level)?;
+    let (now_ms, level) = (ctx.now_ms, ctx.level);
+    let request = ReadRequest::parse(args, true, now_ms, level)?;
     let (group, consumer) = request
         .group
         .expect("a request without a group was refused");
@@ -45,12 +46,7 @@ pub(super) fn xreadgroup(
             let start = start_of(behind, group, entries);
             let min_idle_ms = request.min_idle_ms.filter(|_| behind == StreamId::MAX);
             let idle = min_idle_ms.map_or_else(Vec::new, |ms| {
-                idle::claimable(
-                    group,
-                    entries,
-                    now_ms.saturating_sub(ms),
-                    at_most(request.count),
-                )
+                group.idle(entries, now_ms.saturating_sub(ms), at_most(request.count))
             });
             if start.is_none() && idle.is_empty() {
                 return None;
@@ -61,6 +57,7 @@ pub(super) fn xreadgroup(
                 entries,
                 slot,
                 now_ms,
+                level,
             };
             match start {
                 Some(start) if behind != StreamId::MAX => {
@@ -124,6 +121,7 @@ struct Delivery<'a> {
     entries: &'a Entries<'a>,
     slot: Slot,
     now_ms: i64,
+    level: Level,
 }
 
 impl Delivery<'_> {
@@ -149,7 +147,7 @@ impl Delivery<'_> {
             .flatten()
             .take(at_most(request.count) - count)
         {
-            self.advance(entry.id);
+            lag::advance(self.group, self.entries, entry.id, self.level);
             write_entry_with(entry, history, out);
             count += 1;
             if request.no_ack {
@@ -182,23 +180,6 @@ impl Delivery<'_> {
             deliveries: before.deliveries.wrapping_add(1),
         };
         self.group.set_pending(id, pending);
-    }
-
-    /// Records that the group has read up to this entry.
-    fn advance(&mut self, id: StreamId) {
-        if id <= self.group.last_id {
-            return;
-        }
-        match self.group.entries_read {
-            Some(read) if !self.entries.has_gaps_from(id) => {
-                self.group.entries_read = Some(read.wrapping_add(1));
-            }
-            _ if self.entries.added() > 0 => {
-                self.group.entries_read = self.entries.added_up_to(id);
-            }
-            _ => {}
-        }
-        self.group.last_id = id;
     }
 
     /// Repeats the consumer's pending entries from `start` on.

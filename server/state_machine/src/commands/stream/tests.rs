@@ -1,6 +1,7 @@
 //! Tests of the stream commands, with a clock that stands still where replies contain times.
 
 use bailiwick_frame::Protocol;
+use bailiwick_replication::Level;
 
 use crate::commands::testing::*;
 
@@ -147,8 +148,8 @@ fn reading_is_a_map_in_the_third_protocol_and_block_is_checked() {
             ),
             (
                 "XREAD STREAMS s t 0",
-                "-ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be \
-                 specified.",
+                "-ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must \
+                 be specified.",
             ),
             (
                 "XREADGROUP GROUP g c BLOCK 5 STREAMS s >",
@@ -255,4 +256,81 @@ fn the_released_level_lacks_the_options_of_redis_8() {
     ] {
         assert!(run(&mut fixture, line).starts_with("-ERR"), "{line}");
     }
+}
+
+/// Returns `entries-read` and `lag` of the first group.
+fn progress(fixture: &mut Fixture) -> String {
+    let info = run(fixture, "XINFO GROUPS s");
+    let (_, progress) = info.split_once("\"entries-read\" ").unwrap();
+    progress.replace("\"lag\" ", "").replace(']', "")
+}
+
+#[test]
+fn the_lag_leaves_out_entries_that_were_trimmed_unread() {
+    let read = "XREADGROUP GROUP g c STREAMS s >";
+    for (level, expected) in [
+        (Level::V6, ["1 20", "4 17", "99 -78"]),
+        (Level::V7, ["1 3", "21 0", "21 0"]),
+    ] {
+        let mut fixture = Fixture {
+            level,
+            ..Fixture::default()
+        };
+        for line in ["XGROUP CREATE s g $ MKSTREAM", "XADD s * f v", read] {
+            run(&mut fixture, line);
+        }
+        for _ in 0..20 {
+            run(&mut fixture, "XADD s MAXLEN 3 * f v");
+        }
+        let lines = ["XLEN s", read, "XGROUP SETID s g $ ENTRIESREAD 99"];
+        let seen = lines.map(|line| {
+            run(&mut fixture, line);
+            progress(&mut fixture)
+        });
+        assert_eq!(seen, expected);
+        // A counter that an earlier level has left behind.
+        run(&mut fixture, "XGROUP SETID s g $ ENTRIESREAD 4");
+        fixture.level = Level::V7;
+        assert_eq!(progress(&mut fixture), "4 0");
+    }
+}
+
+#[test]
+fn a_recheck_waits_for_the_first_entry_that_still_exists() {
+    for (level, expected) in [(Level::V6, "70"), (Level::V7, "100")] {
+        let mut fixture = Fixture {
+            level,
+            ..Fixture::default()
+        };
+        run(&mut fixture, "XGROUP CREATE s g $ MKSTREAM");
+        for line in ["XADD s 1 f v", "XADD s 2 f v"] {
+            fixture.now_ms += 30;
+            run(&mut fixture, line);
+            run(&mut fixture, "XREADGROUP GROUP g c STREAMS s >");
+        }
+        let recheck = "_RECHECK GROUP g c CLAIM 100 STREAMS s >";
+        check(
+            &mut fixture,
+            &[(recheck, "70"), ("XDEL s 1", "1"), (recheck, expected)],
+        );
+    }
+}
+
+#[test]
+fn a_dump_keeps_when_consumers_were_last_active() {
+    let mut fixture = Fixture::default();
+    for line in [
+        "XGROUP CREATE s g $ MKSTREAM",
+        "XGROUP CREATECONSUMER s g never",
+        "XADD s 1 f v",
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XREADGROUP GROUP g c STREAMS s >",
+        r#"EVAL "redis.call('restore', 't', 0, redis.call('dump', 's'))" 0"#,
+    ] {
+        run(&mut fixture, line);
+        fixture.now_ms += 10;
+    }
+    let copy = run(&mut fixture, "XINFO CONSUMERS t g");
+    assert!(copy.contains(r#""idle" 20 "inactive" 30"#), "{copy}");
+    assert_eq!(copy, run(&mut fixture, "XINFO CONSUMERS s g"));
 }
