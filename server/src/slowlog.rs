@@ -22,6 +22,16 @@ const ARG_BYTES_MAX: usize = 128;
 pub struct Slowlog {
     entries: VecDeque<SlowCommand>,
     next_id: u64,
+    /// Figures for INFO, which `CONFIG RESETSTAT` resets.
+    pub totals: SlowTotals,
+}
+
+/// Figures of all slow commands, including those that are no longer kept.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SlowTotals {
+    pub count: u64,
+    pub sum_us: u64,
+    pub max_us: u64,
 }
 
 /// A slow command.
@@ -62,6 +72,9 @@ impl Slowlog {
             });
         }
         self.next_id += 1;
+        self.totals.count += 1;
+        self.totals.sum_us = self.totals.sum_us.saturating_add(duration_us);
+        self.totals.max_us = self.totals.max_us.max(duration_us);
         self.entries.truncate(max_len);
     }
 

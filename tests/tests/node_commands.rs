@@ -13,7 +13,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_harness::lines::Lines;
-use bailiwick_harness::server::{Launch, start};
+use bailiwick_harness::server::{Launch, start, wait_until};
 
 const DEBUG: &[&str] = &["--enable-debug-command", "yes"];
 
@@ -37,7 +37,7 @@ fn a_client_knows_itself_and_is_listed() {
         " db=3 ",
         " flags=N ",
         // The request itself.
-        " multi=-1 qbuf=26 ",
+        " multi=-1 watch=0 qbuf=26 ",
         " cmd=client|info ",
         " lib-name=lib ",
     ] {
@@ -56,6 +56,96 @@ fn a_client_knows_itself_and_is_listed() {
         "{one}"
     );
     assert_eq!(other.call("CLIENT LIST TYPE pubsub"), "$0");
+}
+
+#[test]
+fn clients_are_listed_and_killed_by_valkeys_filters() {
+    let node = start(&[]).unwrap();
+    let (mut worker, mut admin) = (node.lines(), node.lines());
+    for line in [
+        "CLIENT SETNAME w",
+        "CLIENT SETINFO lib-name py",
+        "SELECT 2",
+        "CLIENT NO-TOUCH ON",
+    ] {
+        assert_eq!(worker.call(line), "+OK");
+    }
+    assert_eq!(admin.call("CLIENT SETNAME a"), "+OK");
+    for (filters, expected) in [
+        ("NAME w", "w"),
+        ("NOT-NAME w IP 127.0.0.1", "a"),
+        ("DB 2 LIB-NAME py FLAGS T", "w"),
+        ("DB 2 NOT-FLAGS T", ""),
+        ("USER default NOT-ID 99998 99999 TYPE normal", "wa"),
+        ("SKIPME yes", "w"),
+        ("IDLE 999", ""),
+    ] {
+        let list = admin.call(&format!("CLIENT LIST {filters}"));
+        let is_listed = |name: &char| list.contains(&format!(" name={name} "));
+        assert_eq!(
+            "wa".chars().filter(is_listed).collect::<String>(),
+            expected,
+            "{filters}"
+        );
+    }
+    assert!(admin.call("CLIENT LIST NAME w").contains(" tot-cmds=4"));
+    assert_eq!(admin.call("CLIENT KILL NOT-MAXAGE 1"), "-ERR syntax error");
+    assert_eq!(admin.call("CLIENT KILL LIB-NAME py"), ":1");
+    assert_eq!(worker.read_to_end(), "");
+}
+
+#[test]
+fn touch_is_an_access_even_under_no_touch() {
+    let node = start(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]).unwrap();
+    let mut client = node.lines();
+    client.call("SET k v");
+    client.call("CLIENT NO-TOUCH ON");
+    let mut frequency_after = |line| {
+        (0..20).for_each(|_| drop(client.call(line)));
+        client.call("OBJECT FREQ k")[1..].parse::<u32>().unwrap()
+    };
+    assert!(frequency_after("GET k") < 10);
+    assert!(frequency_after("TOUCH k") > 20);
+}
+
+#[test]
+fn keys_are_counted_by_size_when_asked_and_in_the_background() {
+    let node = start(DEBUG).unwrap();
+    let mut client = node.lines();
+    for line in [
+        "SET e \"\"",
+        "SETRANGE s 2047 x",
+        "RPUSH l 1 2 3",
+        "SELECT 1",
+    ] {
+        client.call(line);
+    }
+    assert_eq!(client.info("all", "db0_distrib_strings_sizes"), "0=1,2K=1");
+    client.call("DEBUG POPULATE 3000 key 20");
+    assert_eq!(client.info("keysizes", "db0_distrib_lists_items"), "2=1");
+    assert_eq!(
+        client.info("keysizes", "db1_distrib_strings_sizes"),
+        "16=3000"
+    );
+    let is_counted = || {
+        client
+            .call("INFO all")
+            .contains("db1_distrib_strings_sizes:16=3000")
+    };
+    wait_until("the keys are counted", is_counted).unwrap();
+}
+
+#[test]
+fn info_tells_of_a_pause_and_of_slow_commands() {
+    let node = start(&["--slowlog-log-slower-than", "0"]).unwrap();
+    let mut client = node.lines();
+    assert_eq!(client.info("clients", "paused_actions"), "none");
+    client.call("CLIENT PAUSE 99999 WRITE");
+    assert_eq!(client.info("clients", "paused_actions"), "write");
+    assert_ne!(client.info("stats", "slowlog_commands_count"), "0");
+    client.call("CONFIG SET slowlog-log-slower-than -1");
+    client.call("CONFIG RESETSTAT");
+    assert_eq!(client.info("stats", "slowlog_commands_count"), "0");
 }
 
 #[test]

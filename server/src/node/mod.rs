@@ -8,6 +8,7 @@ pub mod clients;
 pub mod commands;
 mod entrance;
 mod following;
+pub mod key_sizes;
 mod monitor;
 mod pause;
 pub mod prefix_stats;
@@ -22,7 +23,7 @@ mod users;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Instant;
 
@@ -57,6 +58,7 @@ use crate::replicas::Replicas;
 use crate::slowlog::Slowlog;
 use crate::tls::{Tls, TlsError, peers};
 use clients::{Client, Clients, bump};
+use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;
 use topology::SlotCache;
@@ -119,6 +121,8 @@ pub struct Node {
     pub pause: Pause,
     /// Following Redis servers.
     pub follower: Follower,
+    /// The last count of keys by size.
+    pub key_sizes: KeySizes,
     /// Slow commands.
     pub slowlog: Mutex<Slowlog>,
     /// Latency events.
@@ -131,6 +135,8 @@ pub struct Node {
     pub replicas: Replicas,
     /// Highest observed memory use.
     pub peak_memory_bytes: AtomicU64,
+    /// Time when it was observed, in milliseconds since 1970.
+    pub peak_memory_ms: AtomicI64,
     /// Resident memory of the process before there was any data.
     pub startup_bytes: u64,
     /// Recent activity per second.
@@ -266,6 +272,7 @@ impl Node {
             Arc::new(ClusterUsers::new(users.clone(), core.clone(), data))
         });
         let node = Self {
+            key_sizes: KeySizes::default(),
             slowlog: Mutex::default(),
             settings,
             rates: Mutex::default(),
@@ -289,6 +296,7 @@ impl Node {
             saves: Arc::default(),
             replicas: Replicas::default(),
             peak_memory_bytes: AtomicU64::new(0),
+            peak_memory_ms: AtomicI64::new(now_ms()),
             startup_bytes: system::resident_bytes(),
             active_expire: AtomicBool::new(true),
             digest_like: 0.into(),
@@ -527,7 +535,9 @@ impl Node {
     #[must_use]
     pub fn used_memory_bytes(&self) -> u64 {
         let bytes = self.core.group_replicas.memory().used_bytes();
-        self.peak_memory_bytes.fetch_max(bytes, Ordering::Relaxed);
+        if self.peak_memory_bytes.fetch_max(bytes, Ordering::Relaxed) < bytes {
+            self.peak_memory_ms.store(now_ms(), Ordering::Relaxed);
+        }
         bytes
     }
 }

@@ -152,12 +152,13 @@ static RULES: &[Rule] = &[
     },
 ];
 
-/// Errors that Bailiwick words as Redis 7.2 does, and Redis 7.0 differently: command, 7.0, 7.2.
+/// Errors that Bailiwick words as Redis 8 does, and Redis 7.0 differently: command, 7.0, 8.
 static REWORDED: &[(&str, &str, &str)] = &[
     (
         "XREAD",
         "ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.",
-        "ERR Unbalanced 'xread' list of streams: for each stream key an ID or '$' must be specified.",
+        "ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be \
+         specified.",
     ),
     (
         "XREADGROUP",
@@ -192,6 +193,9 @@ pub(super) fn equivalent(words: &[Vec<u8>], ours: &Value, theirs: &Value) -> boo
 /// Bailiwick's errors are text: bytes of an argument that are not UTF-8 are shown as U+FFFD, where
 /// Redis copies them, and a NUL byte is shown, where Redis drops it and what follows in the quotes.
 pub(super) fn same_error(words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
+    if is_range_checked_first(words, ours, theirs) {
+        return true;
+    }
     if !ours.starts_with(b"-") || !theirs.starts_with(b"-") {
         return false;
     }
@@ -204,6 +208,17 @@ pub(super) fn same_error(words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool 
         name == *command && theirs[1..].trim_end() == *old && ours[1..].trim_end() == *new
     };
     without_nuls(&ours) == without_nuls(&theirs) || REWORDED.iter().any(is_reworded)
+}
+
+/// Redis 8 refuses a bad range of bits before it looks at the key, which in Redis 7.0 hides the
+/// error if it is absent or has another type.
+fn is_range_checked_first(words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
+    let is = |name: &str| words[0].eq_ignore_ascii_case(name.as_bytes());
+    let begins =
+        |reply: &[u8], texts: &[&str]| texts.iter().any(|text| reply.starts_with(text.as_bytes()));
+    (is("BITCOUNT") || is("BITPOS"))
+        && begins(ours, &["-ERR value is not an integer", "-ERR syntax error"])
+        && begins(theirs, &[":0\r", ":-1\r", "-WRONGTYPE"])
 }
 
 /// The text without the parts between a NUL and the quote that follows.

@@ -137,6 +137,10 @@ pub struct Totals {
     pub expired: AtomicU64,
     /// Hash fields removed because they had expired.
     pub expired_fields: AtomicU64,
+    /// Those of the expired keys that a write removed, not the background.
+    pub expired_by_writes: AtomicU64,
+    /// Those of the expired fields that were removed in the background.
+    pub expired_fields_active: AtomicU64,
     /// Keys removed to make room.
     pub evicted: AtomicU64,
     /// Changes to the keyspace.
@@ -163,6 +167,8 @@ impl Totals {
             (&self.misses, &counters.misses),
             (&self.expired, &counters.expired),
             (&self.expired_fields, &counters.expired_fields),
+            (&self.expired_by_writes, &counters.expired_by_writes),
+            (&self.expired_fields_active, &counters.expired_fields_active),
             (&self.evicted, &counters.evicted),
             (&self.changes, &counters.changes),
         ] {
@@ -187,6 +193,8 @@ impl Totals {
             &self.misses,
             &self.expired,
             &self.expired_fields,
+            &self.expired_by_writes,
+            &self.expired_fields_active,
             &self.evicted,
         ] {
             total.store(0, Ordering::Relaxed);

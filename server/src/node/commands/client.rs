@@ -11,6 +11,7 @@ use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{CommandError, is_option};
 
 use super::basic::check_name;
+use super::client_filter::ClientFilter;
 use super::client_line::line;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::clock;
@@ -35,26 +36,19 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let args = context.args;
-    let clients = context.node.clients.all();
-    let listed = if args.len() == 2 {
-        clients
-    } else if args.len() == 4 && is_option(args, 2, "type") {
-        let class = Class::parse(args.arg(3))?;
-        clients
-            .into_iter()
-            .filter(|client| class.holds(client))
-            .collect()
-    } else if args.len() > 3 && is_option(args, 2, "id") {
+    let (args, clients) = (context.args, &context.node.clients);
+    if args.len() > 3 && is_option(args, 2, "id") {
+        // As in Redis, IDs alone are looked up in their order, and need not be valid.
         let id = |arg| parse_canonical_int(arg).and_then(|id| u64::try_from(id).ok());
-        let ids: Option<Vec<u64>> = args.from(3).iter().map(id).collect();
-        let ids = ids.ok_or(CommandError::text("ERR Invalid client ID"))?;
-        ids.iter()
-            .filter_map(|&id| context.node.clients.get(id))
-            .collect()
-    } else {
-        return Err(CommandError::Syntax);
-    };
+        if let Some(ids) = args.from(3).iter().map(id).collect::<Option<Vec<u64>>>() {
+            let listed: Vec<_> = ids.iter().filter_map(|&id| clients.get(id)).collect();
+            return write_lines(&listed, context);
+        }
+        if args.len() == 4 {
+            return Err(CommandError::text("ERR Invalid client ID"));
+        }
+    }
+    let listed = ClientFilter::parse(args.from(2), false, context)?.select(context);
     write_lines(&listed, context)
 }
 
@@ -80,44 +74,6 @@ fn encoded_len(args: Args<'_>) -> u64 {
     let header_len = |number: usize| itoa::Buffer::new().format(number).len() + "*\r\n".len();
     let len_of = |arg: &[u8]| header_len(arg.len()) + arg.len() + "\r\n".len();
     (header_len(args.len()) + args.iter().map(len_of).sum::<usize>()) as u64
-}
-
-/// Classes for `TYPE`. Nodes do not follow one another through the clients' port.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Class {
-    Normal,
-    Pubsub,
-    Replica,
-    Other,
-}
-
-impl Class {
-    fn parse(name: &[u8]) -> Result<Self, CommandError> {
-        let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
-        if is("normal") {
-            Ok(Self::Normal)
-        } else if is("pubsub") {
-            Ok(Self::Pubsub)
-        } else if is("slave") || is("replica") {
-            Ok(Self::Replica)
-        } else if is("master") {
-            Ok(Self::Other)
-        } else {
-            let name = String::from_utf8_lossy(name);
-            Err(CommandError::composed(format!(
-                "ERR Unknown client type '{name}'"
-            )))
-        }
-    }
-
-    fn holds(self, client: &Client) -> bool {
-        match self {
-            Self::Normal => !client.has(ClientFlag::Pubsub) && !client.has(ClientFlag::Replica),
-            Self::Replica => client.has(ClientFlag::Replica),
-            Self::Pubsub => client.has(ClientFlag::Pubsub),
-            Self::Other => false,
-        }
-    }
 }
 
 pub(super) fn set_name(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -179,106 +135,20 @@ fn set_traceparent(context: &mut NodeContext<'_>, value: &[u8]) -> NodeOutcome {
 }
 
 pub(super) fn kill(context: &mut NodeContext<'_>) -> NodeOutcome {
-    if context.args.len() == 3 {
-        let address = String::from_utf8_lossy(context.args.arg(2));
-        let filter = Filter {
-            address: Some(address.as_bytes()),
-            ..Filter::default()
-        };
-        if kill_matching(&filter, context) == 0 {
+    let args = context.args;
+    if args.len() == 3 {
+        if kill_matching(&ClientFilter::of_address(args.arg(2)), context) == 0 {
             return Err(CommandError::text("ERR No such client"));
         }
         return context.ok();
     }
-    let mut filter = Filter {
-        skip_own: true,
-        ..Filter::default()
-    };
-    filter.parse(context.args.from(2))?;
-    if let Some(user) = filter.user {
-        check_user(user, context)?;
-    }
-    let killed = kill_matching(&filter, context);
-    context.encoder().integer(killed);
+    let killed = kill_matching(&ClientFilter::parse(args.from(2), true, context)?, context);
+    context.encoder().integer(killed as i64);
     Ok(Flow::Continue)
 }
 
-/// Filter of `CLIENT KILL`: a client has to match everything that is given.
-#[derive(Default)]
-struct Filter<'a> {
-    id: Option<u64>,
-    address: Option<&'a [u8]>,
-    local_address: Option<&'a [u8]>,
-    class: Option<Class>,
-    user: Option<&'a [u8]>,
-    min_age_s: Option<i64>,
-    skip_own: bool,
-}
-
-impl<'a> Filter<'a> {
-    fn parse(&mut self, options: Args<'a>) -> Result<(), CommandError> {
-        for at in (0..options.len()).step_by(2) {
-            let value = options.get(at + 1).ok_or(CommandError::Syntax)?;
-            let is = |option| is_option(options, at, option);
-            if is("id") {
-                self.id = Some(positive(value, "client-id")?);
-            } else if is("type") {
-                self.class = Some(Class::parse(value)?);
-            } else if is("addr") {
-                self.address = Some(value);
-            } else if is("laddr") {
-                self.local_address = Some(value);
-            } else if is("user") {
-                self.user = Some(value);
-            } else if is("skipme") {
-                self.skip_own = yes_or_no(value)?;
-            } else if is("maxage") {
-                self.min_age_s = Some(positive(value, "maxage")? as i64);
-            } else {
-                return Err(CommandError::Syntax);
-            }
-        }
-        Ok(())
-    }
-
-    fn holds(&self, client: &Client, own_id: u64, now_ms: i64) -> bool {
-        let age_s = (now_ms - client.created_ms) / 1000;
-        self.id.is_none_or(|id| client.id == id)
-            && self
-                .address
-                .is_none_or(|address| client.address.as_bytes() == address)
-            && self
-                .local_address
-                .is_none_or(|local| client.local_address.as_bytes() == local)
-            && self.class.is_none_or(|class| class.holds(client))
-            && self
-                .user
-                .is_none_or(|user| client.user.lock().as_bytes() == user)
-            && self.min_age_s.is_none_or(|min_s| age_s >= min_s)
-            && !(self.skip_own && client.id == own_id)
-    }
-}
-
-fn positive(value: &[u8], name: &str) -> Result<u64, CommandError> {
-    let number = parse_canonical_int(value).and_then(|number| u64::try_from(number).ok());
-    number
-        .filter(|&number| number > 0)
-        .ok_or_else(|| CommandError::composed(format!("ERR {name} should be greater than 0")))
-}
-
-fn check_user(name: &[u8], context: &NodeContext<'_>) -> Result<(), CommandError> {
-    let name = String::from_utf8_lossy(name);
-    match context.node.users.get(&name) {
-        Some(_) => Ok(()),
-        None => Err(CommandError::composed(format!("ERR No such user '{name}'"))),
-    }
-}
-
-fn yes_or_no(value: &[u8]) -> Result<bool, CommandError> {
-    switch(value, "yes", "no")
-}
-
-fn switch(value: &[u8], on: &str, off: &str) -> Result<bool, CommandError> {
+/// Parses a word that switches something on or off.
+pub(super) fn switch(value: &[u8], on: &str, off: &str) -> Result<bool, CommandError> {
     if value.eq_ignore_ascii_case(on.as_bytes()) {
         Ok(true)
     } else if value.eq_ignore_ascii_case(off.as_bytes()) {
@@ -289,21 +159,16 @@ fn switch(value: &[u8], on: &str, off: &str) -> Result<bool, CommandError> {
 }
 
 /// Ends the matching connections; this one only after its reply.
-fn kill_matching(filter: &Filter<'_>, context: &NodeContext<'_>) -> i64 {
-    let (own_id, now_ms) = (context.session.client.id, clock::now_ms());
-    let mut killed = 0;
-    for client in context.node.clients.all() {
-        if !filter.holds(&client, own_id, now_ms) {
-            continue;
-        }
-        killed += 1;
-        if client.id == own_id {
+fn kill_matching(filter: &ClientFilter<'_>, context: &NodeContext<'_>) -> usize {
+    let clients = filter.select(context);
+    for client in &clients {
+        if client.id == context.session.client.id {
             client.closing.store(true, Ordering::Release);
         } else {
             client.kill();
         }
     }
-    killed
+    clients.len()
 }
 
 pub(super) fn pause(context: &mut NodeContext<'_>) -> NodeOutcome {

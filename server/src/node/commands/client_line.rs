@@ -28,6 +28,7 @@ pub fn line(client: &Client, now_ms: i64, command: Option<&str>) -> String {
     let seconds_since = |ms: i64| (now_ms - ms).max(0) / 1000;
     let number = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     let library = client.library.lock();
+    let is_running = command.is_some() || client.has(ClientFlag::Blocked);
     let command = command.map_or_else(|| last_command(client), str::to_owned);
     let (input, output) = (number(&client.input_bytes), number(&client.output_bytes));
     let queued_bytes = number(&client.queued_bytes);
@@ -35,10 +36,17 @@ pub fn line(client: &Client, now_ms: i64, command: Option<&str>) -> String {
     let [sub, psub, ssub] = [0, 1, 2].map(|at| client.subscriptions[at].load(Ordering::Relaxed));
     format!(
         "id={id} addr={address} laddr={local} fd={fd} name={name} age={age} idle={idle} \
-         flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={multi} qbuf={input} \
+         flags={flags} db={database} sub={sub} psub={psub} ssub={ssub} multi={multi} \
+         watch={watched} qbuf={input} \
          qbuf-free=0 argv-mem=0 multi-mem={queued_bytes} rbs=0 rbp=0 obl={output} oll={messages} omem={message_bytes} \
          tot-mem={total} events=r cmd={command} user={user} redir={redirect} resp={protocol} \
-         lib-name={library_name} lib-ver={library_version}",
+         lib-name={library_name} lib-ver={library_version} io-thread=0 \
+         tot-net-in={received} tot-net-out={sent} tot-cmds={commands}",
+        watched = client.watched.load(Ordering::Relaxed),
+        received = number(&client.received_bytes),
+        sent = number(&client.sent_bytes),
+        // Requests are counted when they arrive, but in Redis when they have run.
+        commands = number(&client.commands).saturating_sub(is_running.into()),
         id = client.id,
         address = client.address,
         local = client.local_address,
@@ -58,7 +66,8 @@ pub fn line(client: &Client, now_ms: i64, command: Option<&str>) -> String {
     )
 }
 
-fn flags(client: &Client) -> String {
+/// Returns the flags of a connection as letters.
+pub(super) fn flags(client: &Client) -> String {
     let set = LETTERS.iter().filter(|(flag, _)| client.has(*flag));
     let mut letters: String = set.map(|(_, letter)| letter).collect();
     if client.redirect_is_broken.load(Ordering::Relaxed)
@@ -104,9 +113,9 @@ mod tests {
         let begin =
             "id=7 addr=10.0.0.1:5 laddr=10.0.0.2:6379 fd=9 name= age=3 idle=3 flags=N db=0 ";
         assert!(line.starts_with(begin), "{line}");
-        assert!(line.contains(" multi=-1 qbuf=0 "), "{line}");
+        assert!(line.contains(" multi=-1 watch=0 qbuf=0 "), "{line}");
         assert!(
-            line.ends_with("cmd=NULL user=default redir=-1 resp=2 lib-name= lib-ver="),
+            line.contains(" cmd=NULL user=default redir=-1 resp=2 lib-name= lib-ver= "),
             "{line}"
         );
     }

@@ -88,6 +88,7 @@ pub(super) fn reset_statistics(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     node.errors.lock().clear();
     node.rates.lock().reset();
+    node.slowlog.lock().totals = Default::default();
     node.clients.accepted.store(0, Ordering::Relaxed);
     node.clients.rejected.store(0, Ordering::Relaxed);
     context.ok()

@@ -11,7 +11,9 @@ use bailiwick_cluster::cluster_file::Port;
 use bailiwick_frame::Args;
 
 use super::overview::Overview;
-use super::{Flow, NodeContext, NodeOutcome, info_keyspace, info_state, info_stats, replication};
+use super::{
+    Flow, NodeContext, NodeOutcome, info_keyspace, info_newer, info_state, info_stats, replication,
+};
 use crate::node::Node;
 
 /// Text in the form of INFO: headings and fields.
@@ -50,6 +52,8 @@ struct InfoSection {
 
 type GroupContent = fn(&Node, &Overview<'_>, &mut Lines);
 
+type Walker = fn(&Node, &mut Lines);
+
 /// The function that writes a section.
 #[derive(Clone, Copy)]
 enum Content {
@@ -57,12 +61,15 @@ enum Content {
     /// The contents depend on the port.
     Port(fn(&Node, Port, &mut Lines)),
     Group(GroupContent),
+    /// The function for a request that names the section, which may take long, and for others.
+    Walk(Walker, fn(&Node, &mut Lines)),
 }
 
 /// A section of a reply: complete, or to be completed on a thread that may wait.
 struct Part {
     lines: Lines,
     rest: Option<GroupContent>,
+    walk: Option<Walker>,
 }
 
 static SECTIONS: &[InfoSection] = &[
@@ -85,6 +92,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Persistence",
         by_default: true,
         content: Content::Group(info_state::persistence),
+    },
+    InfoSection {
+        title: "Threads",
+        by_default: false,
+        content: Content::Node(info_newer::threads),
     },
     InfoSection {
         title: "Stats",
@@ -132,6 +144,11 @@ static SECTIONS: &[InfoSection] = &[
         by_default: true,
         content: Content::Node(info_keyspace::keyspace),
     },
+    InfoSection {
+        title: "Keysizes",
+        by_default: false,
+        content: Content::Walk(info_newer::key_sizes, info_newer::recent_key_sizes),
+    },
 ];
 
 /// Prefix of the connection names that a Sentinel uses for its commands.
@@ -139,10 +156,18 @@ const SENTINEL: &str = "sentinel-";
 
 pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, wanted, port) = (context.node, context.args.from(1), context.session.port);
-    let wanted = SECTIONS.iter().filter(|section| is_wanted(section, wanted));
-    let parts: Vec<Part> = wanted.map(|section| section.begin(node, port)).collect();
+    // A transaction runs on the connection's thread, which serves others as well.
+    let may_walk = |section: &InfoSection| {
+        let is_named = |word: &[u8]| word.eq_ignore_ascii_case(section.title.as_bytes());
+        !context.session.runs_transaction && wanted.iter().any(is_named)
+    };
+    let sections = SECTIONS.iter().filter(|section| is_wanted(section, wanted));
+    let parts: Vec<Part> = sections
+        .map(|section| section.begin(node, port, may_walk(section)))
+        .collect();
     let is_for_sentinel = context.session.client.name.lock().starts_with(SENTINEL);
-    if Overview::blocks(node) && parts.iter().any(|part| part.rest.is_some()) {
+    let blocks = |part: &Part| part.walk.is_some() || part.rest.is_some() && Overview::blocks(node);
+    if parts.iter().any(blocks) {
         let node = node.clone();
         return context.blocking(move |out| {
             let text = finish(parts, &node, is_for_sentinel, port);
@@ -156,8 +181,8 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 impl InfoSection {
-    fn begin(&self, node: &Node, port: Port) -> Part {
-        let mut lines = Lines::under(self.title);
+    fn begin(&self, node: &Node, port: Port, may_walk: bool) -> Part {
+        let (mut lines, mut walk) = (Lines::under(self.title), None);
         let rest = match self.content {
             Content::Node(write) => {
                 write(node, &mut lines);
@@ -168,8 +193,16 @@ impl InfoSection {
                 None
             }
             Content::Group(write) => Some(write),
+            Content::Walk(write, _) if may_walk => {
+                walk = Some(write);
+                None
+            }
+            Content::Walk(_, write) => {
+                write(node, &mut lines);
+                None
+            }
         };
-        Part { lines, rest }
+        Part { lines, rest, walk }
     }
 }
 
@@ -183,6 +216,9 @@ fn finish(parts: Vec<Part>, node: &Node, is_for_sentinel: bool, port: Port) -> S
                 ..Overview::for_client(node, port)
             });
             write(node, overview, &mut part.lines);
+        }
+        if let Some(write) = part.walk {
+            write(node, &mut part.lines);
         }
         part.lines.into_text()
     });

@@ -57,7 +57,11 @@ pub(super) fn keyspace(node: &Node, lines: &mut Lines) {
         let mean_ttl_ms = size.ttl_sum_ms / u128::from(expires.max(1));
         let mut counts = format!("keys={keys},expires={expires},avg_ttl={mean_ttl_ms}");
         if size.expiring_hashes > 0 {
-            counts += &format!(",subexpiry={}", size.expiring_hashes);
+            // Redis's name, and Valkey's.
+            counts += &format!(
+                ",subexpiry={0},keys_with_volatile_items={0}",
+                size.expiring_hashes
+            );
         }
         lines.field(&format!("db{number}"), counts);
     }

@@ -17,7 +17,7 @@ use crate::node::stats::CommandTotals;
 use crate::node::{Node, system};
 
 /// Adds fields that are always zero.
-fn zeros(lines: &mut Lines, names: &[&str]) {
+pub(super) fn zeros(lines: &mut Lines, names: &[&str]) {
     for name in names {
         lines.field(name, 0);
     }

@@ -12,9 +12,9 @@ use bailiwick_state_machine::commands::Scripts;
 use super::basic::{REDIS_VERSION, mode_name};
 use super::info::{Lines, percent, ratio};
 use super::info_keyspace::{self, Detail};
-use super::info_redis;
 use super::memory::committed_bytes;
 use super::overview::Overview;
+use super::{info_newer, info_redis};
 use crate::clock;
 use crate::config::EvictionPolicy;
 use crate::node::clients::ClientFlag;
@@ -67,6 +67,7 @@ pub(super) fn server(node: &Node, came_by: Port, lines: &mut Lines) {
     lines.field("executable", executable.display());
     lines.field("config_file", file.display());
     lines.field("io_threads_active", 0);
+    info_newer::server(lines);
     lines.field("worker_threads", settings.worker_threads());
     let kinds = [Port::Plain, Port::Cluster, Port::Tls, Port::ClusterTls];
     let all = kinds.iter().flat_map(|kind| {
@@ -81,6 +82,11 @@ pub(super) fn server(node: &Node, came_by: Port, lines: &mut Lines) {
             &format!("listener{number}"),
             format_args!("name={name},bind={ip},port={port}"),
         );
+    }
+    if !settings.unixsocket.is_empty() {
+        let count: usize = kinds.iter().map(|kind| node.addresses(*kind).len()).sum();
+        let listener = format_args!("name=unix,bind={}", settings.unixsocket);
+        lines.field(&format!("listener{count}"), listener);
     }
 }
 
@@ -110,6 +116,7 @@ pub(super) fn clients(node: &Node, lines: &mut Lines) {
     lines.field("clients_in_timeout_table", 0);
     lines.field("monitors", node.monitors.len());
     info_redis::clients(node, lines);
+    info_newer::clients(node, lines);
 }
 
 /// Memory figures, in bytes.
@@ -202,6 +209,7 @@ pub(super) fn memory(node: &Node, lines: &mut Lines) {
     lines.field("mem_total_replication_buffers", 0);
     lines.field("mem_clients_slaves", 0);
     lines.field("mem_clients_normal", client_bytes(node));
+    info_newer::memory(node, lines);
     lines.field("mem_cluster_links", 0);
     lines.field("mem_aof_buffer", 0);
     lines.field("mem_allocator", ALLOCATOR);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bailiwick_state_machine::commands;
 
 use super::info::Lines;
-use super::info_redis;
+use super::{info_newer, info_redis};
 use crate::node::stats::CommandTotals;
 use crate::node::{Node, system};
 use crate::pubsub::SubscriptionKind;
@@ -67,6 +67,7 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
         node.errors.lock().values().sum::<u64>(),
     );
     info_redis::stats(node, lines);
+    info_newer::stats(node, lines);
 }
 
 /// Writes the counters of key events, over all groups.
@@ -77,7 +78,15 @@ fn keys(node: &Node, lines: &mut Lines) {
         counters.map(|it| it.load(Ordering::Relaxed)).sum::<u64>()
     };
     lines.field("expired_subkeys", load(|totals| &totals.expired_fields));
-    lines.field("expired_keys", load(|totals| &totals.expired));
+    lines.field("expired_fields", load(|totals| &totals.expired_fields));
+    lines.field(
+        "expired_subkeys_active",
+        load(|totals| &totals.expired_fields_active),
+    );
+    let expired = load(|totals| &totals.expired);
+    lines.field("expired_keys", expired);
+    let by_writes = load(|totals| &totals.expired_by_writes);
+    lines.field("expired_keys_active", expired.saturating_sub(by_writes));
     lines.field("expired_stale_perc", "0.00");
     lines.field("expired_time_cap_reached_count", 0);
     lines.field("evicted_keys", load(|totals| &totals.evicted));
@@ -100,6 +109,11 @@ pub(super) fn cpu(_: &Node, lines: &mut Lines) {
     lines.field(
         "used_cpu_user_main_thread",
         format_args!("{:.6}", cpu.user_s),
+    );
+    let active_s = cpu.system_s + cpu.user_s;
+    lines.field(
+        "used_active_time_main_thread",
+        format_args!("{active_s:.6}"),
     );
 }
 

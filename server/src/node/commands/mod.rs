@@ -6,6 +6,7 @@
 mod acl;
 mod basic;
 mod client;
+mod client_filter;
 mod client_line;
 mod cluster;
 mod config;
@@ -18,6 +19,7 @@ mod group;
 mod info;
 mod info_keyspace;
 mod info_master;
+mod info_newer;
 mod info_redis;
 mod info_state;
 mod info_stats;

@@ -4,6 +4,7 @@
 //! BITOP and BITFIELD are in modules of their own and share [`offset`].
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::Level;
 
 use super::bit_scan::{count_ones, first_bit};
 use super::flags::{DENYOOM, FAST, READONLY, WRITE};
@@ -122,25 +123,24 @@ fn getbit(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 }
 
 fn bitcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    // The order matters: an absent key hides an error in the arguments, as in Redis.
-    let Some(found) = ctx.string(args.arg(1))? else {
-        out.integer(0);
-        return Ok(());
+    let range = match args.len() {
+        2 => BitRange::parse(args, 2),
+        4 | 5 => BitRange::parse(args, 2).or_else(|error| {
+            // Earlier levels find such a range empty before they check the unit.
+            let range = BitRange::parse(args.before(4), 2).ok();
+            range
+                .filter(|it| it.is_reversed() && ctx.level < Level::V7)
+                .ok_or(error)
+        }),
+        _ => Err(CommandError::Syntax),
     };
-    let bits = match args.len() {
-        2 => clip(0, -1, 8 * found.len()),
-        4 | 5 => {
-            let (start, end) = (integer(args.arg(2))?, integer(args.arg(3))?);
-            // Redis detects that such a range is empty before it checks the unit.
-            if start < 0 && end < 0 && start > end {
-                out.integer(0);
-                return Ok(());
-            }
-            bit_range(start, end, unit(args, 4)?, found.len())
-        }
-        _ => return Err(CommandError::Syntax),
-    };
-    out.integer(found.with_bytes(|bytes| bits.map_or(0, |bits| count_ones(bytes, bits))) as i64);
+    let count = string_and_range(ctx, args.arg(1), range)?
+        .filter(|(_, range)| !range.is_reversed())
+        .and_then(|(found, range)| {
+            let bits = range.bits(found.len())?;
+            Some(found.with_bytes(|bytes| count_ones(bytes, bits)))
+        });
+    out.integer(count.unwrap_or(0) as i64);
     Ok(())
 }
 
@@ -150,32 +150,66 @@ fn bitpos(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
         1 => true,
         _ => return Err(CommandError::text("ERR The bit argument must be 1 or 0.")),
     };
-    let Some(found) = ctx.string(args.arg(1))? else {
+    let range = match args.len() {
+        // Unlike BITCOUNT, it checks the unit before the end.
+        ..=6 => (args.get(3).map_or(Ok(0), integer))
+            .and(unit(args, 5))
+            .and(BitRange::parse(args, 3)),
+        _ => Err(CommandError::Syntax),
+    };
+    let Some((found, range)) = string_and_range(ctx, args.arg(1), range)? else {
         out.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
-    out.integer(position(found, args, wanted)?);
+    let position = range.bits(found.len()).and_then(|bits| {
+        let position = found.with_bytes(|bytes| first_bit(bytes, bits, wanted));
+        // If the range has no end, the zeros after the string count as well.
+        let behind = (!wanted && args.len() <= 4).then_some(8 * found.len() as i64);
+        position.map(|position| position as i64).or(behind)
+    });
+    out.integer(position.unwrap_or(-1));
     Ok(())
 }
 
-/// Returns the first `wanted` bit of `found` in the range given by `args`, or -1. If the range has
-/// no end, the zeros after the string count as well.
-fn position(found: StringRef<'_>, args: Args<'_>, wanted: bool) -> Result<i64, CommandError> {
-    if args.len() > 6 {
-        return Err(CommandError::Syntax);
+/// Looks the string up. Below [`Level::V7`], an absent key or a wrong type hides a bad range.
+fn string_and_range<'c>(
+    ctx: &ReadContext<'c>,
+    key: &[u8],
+    range: Result<BitRange, CommandError>,
+) -> Result<Option<(StringRef<'c>, BitRange)>, CommandError> {
+    if ctx.level >= Level::V7 {
+        range.clone()?;
     }
-    let start = args.get(3).map_or(Ok(0), integer)?;
-    let unit = unit(args, 5)?;
-    let end = args.get(4).map_or(Ok(-1), integer)?;
-    let Some(bits) = bit_range(start, end, unit, found.len()) else {
-        return Ok(-1);
-    };
-    let position = found.with_bytes(|bytes| first_bit(bytes, bits, wanted));
-    Ok(match position {
-        Some(position) => position as i64,
-        None if !wanted && args.len() <= 4 => 8 * found.len() as i64,
-        None => -1,
-    })
+    ctx.string(key)?
+        .map(|found| Ok((found, range?)))
+        .transpose()
+}
+
+/// The range of a request; the whole string by default.
+#[derive(Clone, Copy)]
+struct BitRange {
+    start: i64,
+    end: i64,
+    unit: RangeUnit,
+}
+
+impl BitRange {
+    fn parse(args: Args<'_>, at: usize) -> Result<Self, CommandError> {
+        Ok(Self {
+            start: args.get(at).map_or(Ok(0), integer)?,
+            end: args.get(at + 1).map_or(Ok(-1), integer)?,
+            unit: unit(args, at + 2)?,
+        })
+    }
+
+    /// Whether it ends before it starts, counted from the end of the string.
+    fn is_reversed(self) -> bool {
+        self.start < 0 && self.end < 0 && self.start > self.end
+    }
+
+    fn bits(self, len: usize) -> Option<(usize, usize)> {
+        bit_range(self.start, self.end, self.unit, len)
+    }
 }
 
 /// Unit of the ends of a range.
@@ -206,6 +240,8 @@ fn bit_range(start: i64, end: i64, unit: RangeUnit, len: usize) -> Option<(usize
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_replication::Level;
+
     use crate::commands::testing::{Fixture, check, run};
 
     #[test]
@@ -270,11 +306,10 @@ mod tests {
                 ("BITCOUNT k 0 0", "4"),
                 ("BITCOUNT k 1 1 byte", "6"),
                 ("BITCOUNT k 5 30 BIT", "17"),
-                ("BITCOUNT k -1 -2 nonsense", "0"),
+                ("BITCOUNT k -1 -2", "0"),
                 ("BITCOUNT k -100 -99", "4"),
                 ("BITCOUNT k 0 -1 nonsense", "-ERR syntax error"),
                 ("BITCOUNT k 0", "-ERR syntax error"),
-                ("BITCOUNT absent x y z", "0"),
                 ("BITPOS k 1 2", "17"),
                 ("BITPOS k 0 -99 -100", "0"),
                 ("BITPOS k 1 11 -1 BIT", "12"),
@@ -282,6 +317,24 @@ mod tests {
                 ("BITPOS k 2", "-ERR The bit argument must be 1 or 0."),
             ],
         );
+    }
+
+    #[test]
+    fn a_bad_range_is_refused_whatever_the_key_holds() {
+        let mut fixture = Fixture::default();
+        run(&mut fixture, "SET k v");
+        let not_integer = "-ERR value is not an integer or out of range";
+        for (line, earlier, expected) in [
+            ("BITCOUNT absent x y", "0", not_integer),
+            ("BITCOUNT absent 0", "0", "-ERR syntax error"),
+            ("BITCOUNT k -1 -2 nonsense", "0", "-ERR syntax error"),
+            ("BITPOS absent 1 x", "-1", not_integer),
+        ] {
+            for (level, expected) in [(Level::V6, earlier), (Level::V7, expected)] {
+                fixture.level = level;
+                check(&mut fixture, &[(line, expected)]);
+            }
+        }
     }
 
     #[test]
@@ -295,7 +348,6 @@ mod tests {
                 ("BITPOS k 0 2", "-1"),
                 ("BITPOS k 0 0 -1", "-1"),
                 ("BITPOS absent 0", "0"),
-                ("BITPOS absent 1 x", "-1"),
                 ("SET empty \"\"", "+OK"),
                 ("BITPOS empty 0", "-1"),
             ],

@@ -101,10 +101,14 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         complexity: "O(N) where N is the number of connections",
         summary: "Closes connections by address or by filters.",
         syntax: "<ip:port \
-                 | <ID client-id | TYPE <NORMAL | MASTER | REPLICA | PUBSUB> \
-                 | USER username | ADDR ip:port | LADDR ip:port | SKIPME <YES | NO>> \
-                 [<ID client-id | TYPE <NORMAL | MASTER | REPLICA | PUBSUB> \
-                 | USER username | ADDR ip:port | LADDR ip:port | SKIPME <YES | NO>> ...]>",
+                 | <ID client-id [client-id ...] | TYPE <NORMAL | MASTER | REPLICA | PUBSUB> \
+                 | USER username | ADDR ip:port | LADDR ip:port | SKIPME <YES | NO> \
+                 | MAXAGE seconds | IDLE seconds | NAME name | FLAGS flags | DB db | IP ip \
+                 | LIB-NAME libname | LIB-VER libver> \
+                 [<ID client-id [client-id ...] | TYPE <NORMAL | MASTER | REPLICA | PUBSUB> \
+                 | USER username | ADDR ip:port | LADDR ip:port | SKIPME <YES | NO> \
+                 | MAXAGE seconds | IDLE seconds | NAME name | FLAGS flags | DB db | IP ip \
+                 | LIB-NAME libname | LIB-VER libver> ...]>",
         parent: "client",
         handler: Handler::Node(NodeCommand::ClientKill),
         ..DEFAULT
@@ -117,8 +121,11 @@ static CLIENT_SUBCOMMANDS: &[Command] = &[
         group: Group::Connection,
         since: "2.4.0",
         complexity: "O(N) where N is the number of connections",
-        summary: "Describes all connections.",
-        syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]]",
+        summary: "Describes all connections, or those that match filters.",
+        syntax: "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] \
+                 [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] \
+                 [MAXAGE seconds] [IDLE seconds] [NAME name] [FLAGS flags] [DB db] [IP ip] \
+                 [LIB-NAME libname] [LIB-VER libver]",
         parent: "client",
         handler: Handler::Node(NodeCommand::ClientList),
         tips: &["nondeterministic_output"],

@@ -22,6 +22,10 @@ pub(crate) fn remove_fields(
     now_ms: i64,
     mut budget: usize,
 ) {
+    let (fields, by_writes) = (
+        counters.expired_fields.get(),
+        counters.expired_by_writes.get(),
+    );
     for (database, key) in keyspace.with_expired_fields(now_ms, budget.div_ceil(HASH_COST)) {
         let mut visited = 0;
         if let Some(entry) = keyspace.remove_if_expired(database, &key, now_ms) {
@@ -38,9 +42,15 @@ pub(crate) fn remove_fields(
         }
         budget = budget.saturating_sub(HASH_COST + visited * FIELD_COST);
         if budget == 0 {
-            return;
+            break;
         }
     }
+    Counters::add(
+        &counters.expired_fields_active,
+        counters.expired_fields.get() - fields,
+    );
+    // `note_key` takes its caller for a write.
+    counters.expired_by_writes.set(by_writes);
 }
 
 /// Records the removal of an entry that had expired, by its own time or with its last field.
@@ -48,6 +58,7 @@ pub(crate) fn remove_fields(
 pub(super) fn note_key(counters: &Counters, database: usize, entry: &Entry, now_ms: i64) {
     let what = if entry.is_key_expired(now_ms) {
         Counters::add(&counters.expired, 1);
+        Counters::add(&counters.expired_by_writes, 1);
         ChangeKind::Expired
     } else {
         note_fields(

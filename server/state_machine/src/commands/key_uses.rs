@@ -3,7 +3,7 @@
 
 use bailiwick_frame::Args;
 
-use super::{Command, Flag, Keys};
+use super::{Command, Flag, Keys, is_option};
 
 /// Flags for each key specification. Each specifies one key, except the last.
 pub type KeyUses = &'static [&'static [&'static str]];
@@ -40,22 +40,21 @@ pub(super) fn of(command: &Command) -> KeyUses {
 /// Returns the flags of the keys in a request, if they depend on its options; those of [`of`]
 /// otherwise.
 pub(super) fn actual(command: &Command, args: Args<'_>) -> KeyUses {
-    let reads = match command.name {
-        "set" => args
-            .iter()
-            .skip(3)
-            .any(|arg| arg.eq_ignore_ascii_case(b"get")),
-        "sort" => return &[READ, OVERWRITE],
-        "bitfield" => {
-            return if bitfield_only_reads(args) {
-                &[READ]
-            } else {
-                &[CHANGE]
-            };
-        }
-        _ => return of(command),
+    let has = |from, options: &[&str]| {
+        let is_one = |at| options.iter().any(|option| is_option(args, at, option));
+        (from..args.len()).any(is_one)
     };
-    if reads { &[CHANGE] } else { &[OVERWRITE] }
+    let compares = |from| has(from, &["ifeq", "ifne", "ifdeq", "ifdne"]);
+    match command.name {
+        "set" if has(3, &["get"]) => &[CHANGE],
+        "set" if compares(3) => &[UPDATE],
+        "set" => &[OVERWRITE],
+        "delex" if !compares(2) => &[DELETE],
+        "sort" => &[READ, OVERWRITE],
+        "bitfield" if bitfield_only_reads(args) => &[READ],
+        "bitfield" => &[CHANGE],
+        _ => of(command),
+    }
 }
 
 fn bitfield_only_reads(args: Args<'_>) -> bool {

@@ -110,6 +110,11 @@ fn exists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 }
 
 fn touch(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    // It is the one command that CLIENT NO-TOUCH does not concern.
+    let ctx = ReadContext {
+        touch: true,
+        ..*ctx
+    };
     let found = args
         .iter()
         .skip(1)

@@ -1,11 +1,10 @@
 //! OBJECT: encoding of a value, and its last access.
 //!
-//! The replies are those of Redis for the same value: small numbers have the reference count that
-//! Redis gives its shared objects, though nothing is shared here. One difference remains: in Redis,
-//! a small number created by COPY is not shared.
+//! The replies are those of Redis 8 for the same value. Nothing is shared, so a reference count is 1.
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Entry, ValueRef};
+use bailiwick_replication::Level;
 
 use super::flags::READONLY;
 use super::{
@@ -14,7 +13,7 @@ use super::{
 };
 use crate::commands::key_uses;
 
-/// Redis preallocates and shares objects for numbers below this.
+/// Redis 7 shares objects for numbers below this, which entries below [`Level::V7`] imitate.
 const SHARED_INTEGERS: i64 = 10_000;
 
 /// The reference count of a shared object in Redis.
@@ -132,7 +131,7 @@ fn idletime(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 fn refcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     inspect(ctx, args, out, |entry, out| {
         out.integer(match entry.value() {
-            ValueRef::Int(0..SHARED_INTEGERS) => SHARED_REFCOUNT,
+            ValueRef::Int(0..SHARED_INTEGERS) if ctx.level < Level::V7 => SHARED_REFCOUNT,
             _ => 1,
         });
         Ok(())
@@ -173,7 +172,7 @@ mod tests {
                 ("OBJECT FREQ a", "nil"),
                 ("SET a 9999", "+OK"),
                 ("OBJECT ENCODING a", "\"int\""),
-                ("OBJECT REFCOUNT a", "2147483647"),
+                ("OBJECT REFCOUNT a", "1"),
                 ("INCR a", "10000"),
                 ("object refcount a", "1"),
                 ("SET b bytes", "+OK"),

@@ -21,13 +21,15 @@ pub(super) enum Walk {
     Elements,
     /// The fields of a hash, whose values can be left out.
     Fields,
+    /// The members of a sorted set, whose scores can be left out.
+    Members,
 }
 
 /// The options after a cursor.
 pub(super) struct ScanOptions<'a> {
     /// Approximate number of elements to visit; at least 1.
     pub(super) count: usize,
-    /// False with NOVALUES.
+    /// False with NOVALUES or NOSCORES.
     pub(super) with_values: bool,
     pattern: Option<Glob<'a>>,
     type_name: Option<&'a [u8]>,
@@ -44,7 +46,9 @@ impl<'a> ScanOptions<'a> {
         };
         let mut indexes = first..args.len();
         while let Some(index) = indexes.next() {
-            if walk == Walk::Fields && is_option(args, index, "novalues") {
+            if walk == Walk::Fields && is_option(args, index, "novalues")
+                || walk == Walk::Members && is_option(args, index, "noscores")
+            {
                 options.with_values = false;
                 continue;
             }

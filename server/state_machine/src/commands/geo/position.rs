@@ -16,7 +16,7 @@ pub(super) const STEPS_MAX: u32 = 26;
 
 const LONGITUDE_MAX: f64 = 180.0;
 /// Limit of the Mercator projection, which Redis uses as well.
-const LATITUDE_MAX: f64 = 85.051_128_78;
+pub(super) const LATITUDE_MAX: f64 = 85.051_128_78;
 
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 

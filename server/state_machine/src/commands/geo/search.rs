@@ -21,9 +21,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         flags: READONLY,
         since: "6.2.0",
         complexity: COST,
-        summary: "Lists the places in a circle or a box.",
-        syntax: "key <FROMMEMBER member | FROMLONLAT longitude latitude> \
+        summary: "Lists the places in a circle, a box or a polygon.",
+        syntax: "key <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
+                 | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         handler: Handler::Read(geosearch),
         key_uses: &[key_uses::READ],
@@ -40,9 +41,10 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         },
         since: "6.2.0",
         complexity: COST,
-        summary: "Stores the places in a circle or a box.",
-        syntax: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> \
+        summary: "Stores the places in a circle, a box or a polygon.",
+        syntax: "destination source <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
+                 | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         handler: Handler::Write(geosearchstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
@@ -176,7 +178,7 @@ fn search<'a, 's>(
 ) -> Result<(GeoRequest<'a>, Vec<GeoMatch<'s>>), CommandError> {
     let source = if form == GeoSyntax::SearchStore { 2 } else { 1 };
     let set = ctx.object::<SortedSet>(args.arg(source))?;
-    let request = GeoRequest::parse(args, form, set)?;
+    let request = GeoRequest::parse(args, form, set, ctx.level)?;
     let mut found = match set {
         Some(set) => find(set, &request),
         None => Vec::new(),

@@ -2,9 +2,10 @@
 
 use bailiwick_frame::Args;
 use bailiwick_keyspace::SortedSetRef;
+use bailiwick_replication::Level;
 
 use super::position::Position;
-use super::shape::{Extent, Shape};
+use super::shape::{Extent, Shape, centroid};
 use super::{position, unit_m};
 use crate::commands::double::double;
 use crate::commands::parse::integer;
@@ -18,6 +19,14 @@ const NO_HEIGHT: CommandError = CommandError::text("ERR need numeric height");
 const NEGATIVE_BOX: CommandError = CommandError::text("ERR height or width cannot be negative");
 const NO_COUNT: CommandError = CommandError::text("ERR COUNT must be > 0");
 const ANY_ALONE: CommandError = CommandError::text("ERR the ANY argument requires COUNT argument");
+const FEW_CORNERS: CommandError =
+    CommandError::text("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+const MANY_CORNERS: CommandError = CommandError::text(
+    "ERR GEOSEARCH BYPOLYGON takes at most 10000 vertices; simplify the polygon",
+);
+
+/// Maximum number of a polygon's corners. Each place nearby is compared with every edge.
+const CORNERS_MAX: usize = 10_000;
 
 /// Syntax of a command. Commands differ in how the shape is given, and whether the result may be
 /// stored.
@@ -73,6 +82,7 @@ enum GeoCenter {
 
 /// A parsed search request.
 pub(super) struct GeoRequest<'a> {
+    level: Level,
     origin: Option<GeoCenter>,
     extent: Option<Extent>,
     /// Length of the request's unit in meters.
@@ -94,8 +104,10 @@ impl<'a> GeoRequest<'a> {
         args: Args<'a>,
         form: GeoSyntax,
         set: Option<SortedSetRef<'_>>,
+        level: Level,
     ) -> Result<Self, CommandError> {
         let mut request = Self {
+            level,
             origin: None,
             extent: None,
             unit_m: 1.0,
@@ -145,7 +157,7 @@ impl<'a> GeoRequest<'a> {
         };
         Some(Shape {
             center,
-            extent: self.extent?,
+            extent: self.extent.clone()?,
         })
     }
 
@@ -205,7 +217,12 @@ impl<'a> GeoRequest<'a> {
         let is_around_position = matches!(self.origin, Some(GeoCenter::Position(_)));
         let is_box = matches!(self.extent, Some(Extent::Box { .. }));
         let is_circle = matches!(self.extent, Some(Extent::Radius(_)));
+        let is_first = self.origin.is_none() && self.extent.is_none();
         match () {
+            () if matches!(self.extent, Some(Extent::Polygon(_))) => Err(CommandError::Syntax),
+            () if is("bypolygon") && behind >= 2 && is_first && self.level >= Level::V7 => {
+                self.set_polygon(args, at + 1)
+            }
             () if is("frommember") && behind >= 1 && !is_around_position => {
                 self.set_member(set, args.arg(at + 1))?;
                 Ok(2)
@@ -263,6 +280,23 @@ impl<'a> GeoRequest<'a> {
             height_m: height * self.unit_m,
         });
         Ok(())
+    }
+
+    /// Parses the number of corners at `at`, and the corners. Returns the length of the option.
+    fn set_polygon(&mut self, args: Args<'_>, at: usize) -> Result<usize, CommandError> {
+        let count = integer(args.arg(at))
+            .map_err(|_| CommandError::text("ERR invalid number of vertices"))?;
+        let count = usize::try_from(count).ok();
+        let count = count.filter(|count| (3..=(args.len() - at - 1) / 2).contains(count));
+        let count = count.ok_or(FEW_CORNERS)?;
+        if count > CORNERS_MAX {
+            return Err(MANY_CORNERS);
+        }
+        let corners = (0..count).map(|corner| position(args, at + 1 + 2 * corner));
+        let corners = corners.collect::<Result<Vec<_>, _>>()?;
+        self.origin = Some(GeoCenter::Position(centroid(&corners)));
+        self.extent = Some(Extent::Polygon(corners));
+        Ok(2 + 2 * count)
     }
 
     fn check(&self, args: Args<'_>, form: GeoSyntax) -> Result<(), CommandError> {

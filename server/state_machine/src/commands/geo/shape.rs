@@ -1,6 +1,6 @@
-//! The area of a search: a circle or a box, the cells that cover it, and the positions inside.
+//! The area of a search: a circle, a box or a polygon, the cells that cover it, and the positions inside.
 
-use super::position::{Area, Cell, Position, STEPS_MAX};
+use super::position::{Area, Cell, LATITUDE_MAX, Position, STEPS_MAX};
 
 /// Half the length of the equator in the Mercator projection, in meters.
 const MERCATOR_MAX_M: f64 = 20_037_726.37;
@@ -20,14 +20,20 @@ const AROUND: [(i32, i32); 9] = [
 ];
 
 /// Extent of a search around a place, in meters.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Extent {
     Radius(f64),
-    Box { width_m: f64, height_m: f64 },
+    Box {
+        width_m: f64,
+        height_m: f64,
+    },
+    /// Its corners. Edges are straight in longitude and latitude, and never cross the 180th
+    /// meridian.
+    Polygon(Vec<Position>),
 }
 
 /// A center and the area around it.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Shape {
     pub(super) center: Position,
     pub(super) extent: Extent,
@@ -52,6 +58,9 @@ impl Shape {
                 let is_inside = position.distance_m(beside) <= width_m / 2.0;
                 is_inside.then(|| self.center.distance_m(position))
             }
+            Extent::Polygon(ref corners) => {
+                encloses(corners, position).then(|| self.center.distance_m(position))
+            }
         }
     }
 
@@ -59,8 +68,12 @@ impl Shape {
     pub(super) fn cells(&self) -> Vec<Cell> {
         let bounds = self.bounds();
         let mut center = Cell::around(self.center, self.steps());
-        if center.steps > 1 && !neighbours_cover(center, &bounds) {
+        while center.steps > 1 && !neighbours_cover(center, &bounds) {
             center = Cell::around(self.center, center.steps - 1);
+            // Redis widens a circle or a box only once, even if it then misses places.
+            if !matches!(self.extent, Extent::Polygon(_)) {
+                break;
+            }
         }
         let area = center.area();
         let is_needed = |(east, north): (i32, i32)| {
@@ -87,6 +100,16 @@ impl Shape {
             Extent::Box { width_m, height_m } => {
                 Area::around(self.center, width_m / 2.0, height_m / 2.0)
             }
+            Extent::Polygon(ref corners) => {
+                let span = |of: fn(&Position) -> f64| {
+                    let values = corners.iter().map(of);
+                    values.clone().fold(f64::MAX, f64::min)..values.fold(f64::MIN, f64::max)
+                };
+                Area {
+                    longitude: span(|corner| corner.longitude),
+                    latitude: span(|corner| corner.latitude),
+                }
+            }
         }
     }
 
@@ -96,6 +119,23 @@ impl Shape {
             Extent::Radius(radius_m) => radius_m,
             Extent::Box { width_m, height_m } => {
                 ((width_m / 2.0) * (width_m / 2.0) + (height_m / 2.0) * (height_m / 2.0)).sqrt()
+            }
+            Extent::Polygon(_) => {
+                let Area {
+                    longitude,
+                    latitude,
+                } = self.bounds();
+                let corners = [longitude.start, longitude.end]
+                    .into_iter()
+                    .flat_map(|longitude| {
+                        [latitude.start, latitude.end].map(|latitude| Position {
+                            longitude,
+                            latitude,
+                        })
+                    });
+                corners
+                    .map(|it| self.center.distance_m(it))
+                    .fold(0.0, f64::max)
             }
         };
         if range_m == 0.0 {
@@ -111,6 +151,33 @@ impl Shape {
         steps -= i32::from(latitude > 66.0) + i32::from(latitude > 80.0);
         steps.clamp(1, STEPS_MAX as i32) as u32
     }
+}
+
+/// Returns the mean of positions on the sphere, from which the distances in a polygon count.
+pub(super) fn centroid(corners: &[Position]) -> Position {
+    let (mut x, mut y, mut z) = (0.0, 0.0, 0.0);
+    for corner in corners {
+        let (east, north) = (corner.longitude.to_radians(), corner.latitude.to_radians());
+        x += libm::cos(north) * libm::cos(east);
+        y += libm::cos(north) * libm::sin(east);
+        z += libm::sin(north);
+    }
+    let latitude = libm::atan2(z, libm::hypot(x, y)).to_degrees();
+    Position {
+        longitude: libm::atan2(y, x).to_degrees(),
+        latitude: latitude.clamp(-LATITUDE_MAX, LATITUDE_MAX),
+    }
+}
+
+/// Whether an odd number of a polygon's edges pass east of a position.
+fn encloses(corners: &[Position], at: Position) -> bool {
+    let edges = corners.iter().zip(corners.iter().cycle().skip(1));
+    let passing = edges.filter(|(from, to)| {
+        let part = (at.latitude - from.latitude) / (to.latitude - from.latitude);
+        (from.latitude > at.latitude) != (to.latitude > at.latitude)
+            && at.longitude < from.longitude + part * (to.longitude - from.longitude)
+    });
+    passing.count() % 2 == 1
 }
 
 /// Whether the bounds are within a cell and its neighbours.
@@ -164,6 +231,26 @@ mod tests {
                 };
                 prop_assert_eq!(cells.iter().filter(|cell| holds(cell)).count(), 1);
             }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_cells_of_a_polygon_cover_it(
+            corners in prop::collection::vec(position(), 3),
+            shrink in 0..12i32,
+        ) {
+            let toward = |from: Position, to: Position, part: f64| Position {
+                longitude: from.longitude + (to.longitude - from.longitude) * part,
+                latitude: from.latitude + (to.latitude - from.latitude) * part,
+            };
+            let corners: Vec<_> =
+                corners.iter().map(|&it| toward(corners[0], it, 0.5f64.powi(shrink))).collect();
+            let inside = toward(toward(corners[0], corners[1], 0.9), corners[2], 0.05);
+            let shape = Shape { center: centroid(&corners), extent: Extent::Polygon(corners) };
+            prop_assert!(shape.distance_m(inside).is_some());
+            let mut scores = shape.cells().into_iter().map(|cell| cell.scores());
+            prop_assert!(scores.any(|(low, high)| (low..high).contains(&inside.score())));
         }
     }
 

@@ -212,3 +212,24 @@ fn wrong_searches_are_refused() {
         ],
     );
 }
+
+#[test]
+fn a_polygon_finds_the_places_inside_from_level_7_on() {
+    let mut fixture = Fixture::default();
+    // An L, whose notch is at the upper right.
+    let line = "GEOSEARCH g BYPOLYGON 6 0 0 4 0 4 2 2 2 2 4 0 4";
+    check(
+        &mut fixture,
+        &[
+            ("GEOADD g 1 3.5 arm 1 1 corner 3 3 notch 5 1 beside", "4"),
+            (&format!("{line} ASC"), r#"["corner" "arm"]"#),
+            (&format!("{line} FROMMEMBER arm"), "-ERR syntax error"),
+            (
+                "GEOSEARCH g BYPOLYGON 3 0 0 1 1",
+                "-ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
+            ),
+        ],
+    );
+    fixture.level = bailiwick_replication::Level::V6;
+    check(&mut fixture, &[(line, "-ERR syntax error")]);
+}

@@ -2,6 +2,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Scored, SortedSet};
+use bailiwick_replication::Level;
 
 use super::{ROW, write_score};
 use crate::commands::flags::{FAST, READONLY};
@@ -75,7 +76,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         since: "2.8.0",
         complexity: "O(1) for a call, O(N) for a whole iteration over N members",
         summary: "Lists members and scores a few at a time, from a cursor to the next.",
-        syntax: "key cursor [MATCH pattern] [COUNT count]",
+        syntax: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         handler: Handler::Read(zscan),
         tips: &["nondeterministic_output"],
         key_uses: &[key_uses::READ],
@@ -150,17 +151,25 @@ fn zscan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
         scan::write_head(0, 0, out);
         return Ok(());
     };
-    let options = ScanOptions::parse(args, 3, Walk::Elements)?;
+    let walk = match ctx.level >= Level::V7 {
+        true => Walk::Members,
+        false => Walk::Elements,
+    };
+    let options = ScanOptions::parse(args, 3, walk)?;
     let mut found: Vec<Scored<'_>> = Vec::new();
     let next = set.scan(cursor, options.count, |(member, score)| {
         if options.matches(member) {
             found.push((member, score));
         }
     });
-    scan::write_head(next, 2 * found.len(), out);
+    let width = 1 + usize::from(options.with_values);
+    scan::write_head(next, width * found.len(), out);
     let mut text = Vec::new();
     for (member, score) in found {
         out.bulk(member);
+        if !options.with_values {
+            continue;
+        }
         // Written as a string, even where scores are otherwise doubles.
         text.clear();
         bailiwick_frame::format_double(score, &mut text);

@@ -341,6 +341,7 @@ fn zscan_visits_every_member_with_its_score_as_a_string() {
                 ("ZADD z 1 ab 2.5 xy", "2"),
                 ("ZSCAN z 0 COUNT 1", "[\"0\" [\"ab\" \"1\" \"xy\" \"2.5\"]]"),
                 ("ZSCAN z 0 MATCH x*", "[\"0\" [\"xy\" \"2.5\"]]"),
+                ("ZSCAN z 0 NOSCORES COUNT 9", "[\"0\" [\"ab\" \"xy\"]]"),
                 ("ZSCAN z 0 COUNT 0", SYNTAX),
                 ("ZSCAN z 0 TYPE zset", SYNTAX),
             ],
