@@ -24,7 +24,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Lists the places in a circle, a box or a polygon.",
         syntax: "key <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
-                 | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> \
+                 | BYPOLYGON num-vertices longitude latitude longitude latitude \
+                 longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         handler: Handler::Read(geosearch),
         key_uses: &[key_uses::READ],
@@ -44,7 +45,8 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         summary: "Stores the places in a circle, a box or a polygon.",
         syntax: "destination source <<FROMMEMBER member | FROMLONLAT longitude latitude> \
                  <BYRADIUS radius <M | KM | FT | MI> | BYBOX width height <M | KM | FT | MI>> \
-                 | BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> \
+                 | BYPOLYGON num-vertices longitude latitude longitude latitude \
+                 longitude latitude [longitude latitude ...]> \
                  [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         handler: Handler::Write(geosearchstore),
         key_uses: &[key_uses::OVERWRITE, key_uses::READ],
