@@ -95,6 +95,24 @@ fn clients_are_listed_and_killed_by_valkeys_filters() {
 }
 
 #[test]
+fn the_last_command_of_a_client_is_listed_however_it_ran() {
+    let node = start(&[]).unwrap();
+    let (mut client, mut admin) = (node.lines(), node.lines());
+    for (line, shown) in [
+        ("WATCH a b a", " watch=2 "),
+        ("WATCH b c", " watch=3 "),
+        ("MULTI", " cmd=multi "),
+        ("SET k v", " cmd=set "),
+        ("EXEC", " cmd=exec "),
+        ("SAVE", " cmd=save "),
+    ] {
+        client.call(line);
+        let list = admin.call("CLIENT LIST SKIPME yes");
+        assert!(list.contains(shown), "{line}: {list}");
+    }
+}
+
+#[test]
 fn touch_is_an_access_even_under_no_touch() {
     let node = start(&["--maxmemory-policy", "allkeys-lfu", "--lfu-log-factor", "0"]).unwrap();
     let mut client = node.lines();

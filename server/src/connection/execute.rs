@@ -310,7 +310,7 @@ impl Connection {
                         command,
                     });
                 }
-                self.note_command(command);
+                self.end_caching(command);
             }
             Disposition::Own(command) => {
                 run.reads.finish();
@@ -337,7 +337,7 @@ impl Connection {
                 if room.missing.get() > 0 {
                     return Step::Before(Stop::Propose);
                 }
-                self.note_command(command);
+                self.end_caching(command);
                 if !is_read {
                     let has_looked = handler.is_some();
                     return Step::Behind(Stop::Pending(Pending::Keys { has_looked }));
@@ -368,7 +368,11 @@ impl Connection {
         out: &mut Vec<u8>,
     ) -> Disposition {
         let found = commands::lookup(args);
-        if found.is_err() && is_http_header(args) {
+        if let Ok(command) = &found {
+            // As in Redis, it is the client's last command even if it waits, is queued or refused.
+            let last = &self.guard.client.last_command;
+            last.store(command.id() as u16, Ordering::Relaxed);
+        } else if is_http_header(args) {
             return gathered.map_or(Disposition::Foreign, |_| Disposition::Later);
         }
         if self.guard.worker.node.attention.any() || self.session.needs_attention() {
@@ -521,17 +525,11 @@ impl Connection {
             },
             _ => self.refuse(&CommandError::arity(command.name), args, out),
         }
-        self.note_command(command);
+        self.end_caching(command);
         if sets_traceparent(command, args) {
             return Step::Behind(Stop::Traceparent);
         }
         Step::On
-    }
-
-    fn note_command(&mut self, command: CommandRef) {
-        let last = &self.guard.client.last_command;
-        last.store(command.id() as u16, Ordering::Relaxed);
-        self.end_caching(command);
     }
 
     /// Answers a request that cannot run with the reason. A refused EXEC still ends its

@@ -456,6 +456,7 @@ impl Connection {
                 self.flush().await?;
                 self.trace = None;
                 if is_too_long {
+                    bump(&self.guard.worker.stats.query_limit_disconnections, 1);
                     tracing::warn!(client = %self.guard.client.address, "query buffer limit exceeded");
                     return Err(End::Closed);
                 }

@@ -8,6 +8,7 @@
 //! Commands that concern the connection or the node run when EXEC arrives, before the proposal, and
 //! their replies are inserted in their places.
 
+use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::attention::Condition;
@@ -354,12 +355,16 @@ impl Connection {
     pub(super) fn note_watched(&mut self, group: GroupId, keys: Args<'_>, states: &[WatchState]) {
         let database = self.session.database;
         let watched = &mut self.session.watched;
+        // Comparing each key with each would take minutes for one large request.
+        let mut unwatched: HashSet<&[u8]> = keys.iter().collect();
+        for held in watched.iter().filter(|held| held.database == database) {
+            unwatched.remove(&*held.key);
+        }
         for (key, &state) in keys.iter().zip(states) {
-            let mut held = watched.iter();
-            if !held.any(|held| held.database == database && held.key == key) {
+            if unwatched.remove(key) {
                 watched.push(Watched {
                     database,
-                    key: key.to_vec(),
+                    key: key.into(),
                     state,
                 });
             }

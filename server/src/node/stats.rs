@@ -40,6 +40,8 @@ pub struct WorkerStats {
     pub writes: AtomicU64,
     /// Number of sleeps to gather requests.
     pub lingers: AtomicU64,
+    /// Clients that were disconnected because of `client-query-buffer-limit`.
+    pub query_limit_disconnections: AtomicU64,
     pub received_bytes: AtomicU64,
     pub sent_bytes: AtomicU64,
     /// Traffic by prefix.
@@ -123,6 +125,7 @@ impl Default for WorkerStats {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             lingers: AtomicU64::new(0),
+            query_limit_disconnections: AtomicU64::new(0),
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             prefixes: PrefixStats::default(),
@@ -156,6 +159,7 @@ impl WorkerStats {
             &self.reads,
             &self.writes,
             &self.lingers,
+            &self.query_limit_disconnections,
             &self.received_bytes,
             &self.sent_bytes,
         ] {

@@ -1,5 +1,6 @@
 //! The filters of `CLIENT LIST` and `CLIENT KILL`: those of Redis and of Valkey.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,8 +25,7 @@ pub(super) struct ClientFilter<'a> {
 }
 
 enum ClientCondition<'a> {
-    /// In ascending order.
-    Ids(Vec<u64>),
+    Ids(BTreeSet<u64>),
     Class(Class),
     Address(&'a [u8]),
     LocalAddress(&'a [u8]),
@@ -50,7 +50,7 @@ impl<'a> ClientFilter<'a> {
     }
 
     /// Parses filters; `skips_own` is the default of `SKIPME`. A repeated filter replaces the
-    /// earlier one, as in Redis.
+    /// earlier one, except that IDs add up.
     pub(super) fn parse(
         mut args: Args<'a>,
         mut skips_own: bool,
@@ -72,8 +72,15 @@ impl<'a> ClientFilter<'a> {
                 _ => (ClientCondition::parse((name, holds), value, context)?, 1),
             };
             let kind = std::mem::discriminant(&condition);
-            conditions.retain(|other| (std::mem::discriminant(&other.0), other.1) != (kind, holds));
-            conditions.push((condition, holds));
+            let mut earlier = conditions.iter_mut();
+            let earlier = earlier.find(|it| (std::mem::discriminant(&it.0), it.1) == (kind, holds));
+            match (earlier, condition) {
+                (Some((ClientCondition::Ids(ids), _)), ClientCondition::Ids(more)) => {
+                    ids.extend(more)
+                }
+                (Some(earlier), condition) => earlier.0 = condition,
+                (None, condition) => conditions.push((condition, holds)),
+            }
             args = args.from(1 + values);
         }
         Ok(Self {
@@ -141,7 +148,7 @@ impl<'a> ClientCondition<'a> {
         let is_given = |text: &str, wanted: &[u8]| !text.is_empty() && text.as_bytes() == wanted;
         let seconds_since = |ms: i64| (now_ms - ms) / 1000;
         match *self {
-            Self::Ids(ref ids) => ids.binary_search(&client.id).is_ok(),
+            Self::Ids(ref ids) => ids.contains(&client.id),
             Self::Class(class) => class.holds(client),
             Self::Address(address) => client.address.as_bytes() == address,
             Self::LocalAddress(address) => client.local_address.as_bytes() == address,
@@ -204,10 +211,8 @@ fn ids<'a>(args: Args<'_>) -> Result<(ClientCondition<'a>, usize), CommandError>
     if ids.is_empty() || ids.iter().any(|&id| id < 1) {
         return Err(CommandError::text("ERR client-id should be greater than 0"));
     }
-    let mut ids: Vec<u64> = ids.into_iter().map(i64::unsigned_abs).collect();
-    ids.sort_unstable();
-    let count = ids.len();
-    Ok((ClientCondition::Ids(ids), count))
+    let set = ids.iter().map(|id| id.unsigned_abs()).collect();
+    Ok((ClientCondition::Ids(set), ids.len()))
 }
 
 /// Returns the number of databases. A node outside the root group has it from the directory.

@@ -89,6 +89,8 @@ pub(super) fn stats(node: &Node, lines: &mut Lines) {
         "avg_pipeline_length",
         format_args!("{:.2}", ratio(requests, reads)),
     );
+    let disconnections = sum(node, |it| &it.query_limit_disconnections);
+    lines.field("client_query_buffer_limit_disconnections", disconnections);
     let slow = node.slowlog.lock().totals;
     lines.field("slowlog_commands_count", slow.count);
     for (name, us) in [("max", slow.max_us), ("sum", slow.sum_us)] {
