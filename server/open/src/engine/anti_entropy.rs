@@ -214,6 +214,7 @@ impl Engine {
         let index = self.store.range_of(key);
         self.store.ranges[index].is_complete = false;
         self.has_lost = Some(true);
+        self.update_report();
         self.peers
             .values_mut()
             .for_each(|peer| peer.is_compared = false);

@@ -229,6 +229,8 @@ impl Engine {
         let peer = self.peers.entry(from).or_default();
         peer.report = Some(report);
         peer.has_handed_over |= report.strays == 0;
+        // At once, because the settings can change as soon as all nodes say that they are settled.
+        self.review_loss();
         if !self.config.has(from) && self.config.has(self.me()) {
             self.send_heartbeat(from);
         }

@@ -44,6 +44,14 @@ fn an_emptied_node_that_is_cut_off_takes_writes_but_denies_no_key() {
 }
 
 #[test]
+fn the_nodes_of_a_new_prefix_count_as_soon_as_they_are_settled() {
+    for nodes in 1..=4 {
+        let cluster = started(nodes, config(nodes, 3, 1, 1));
+        assert!(cluster.engines().all(|it| !it.status().has_lost_copies));
+    }
+}
+
+#[test]
 fn a_new_member_counts_although_it_has_no_files() {
     let cluster = &mut started(4, config(3, 3, 2, 2));
     (0..20).for_each(|n| _ = run(cluster, 0, &format!("SET k{n} {n}")));
