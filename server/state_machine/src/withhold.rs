@@ -1,12 +1,9 @@
 //! Keeps requests for keys that a group does not serve out of its log.
 //!
 //! Such a request has no effect, but its bytes would stay on the disks of the group's members,
-//! which may be in a region where that data must not be. So the leader logs something else in its
-//! place, which every replica answers in the same way, however often the proposal is sent:
-//!
-//! * An item of a node outside the group becomes `_UNSERVED reason`.
-//! * A member's proposal loses all its items. That member still has the requests, and proposes them
-//!   anew without those that it finds unserved by then.
+//! which may be in a region where that data must not be. So the leader logs `_UNSERVED reason` in
+//! place of such an item of a node outside the group. Every replica answers that in the same way,
+//! however often the proposal is sent.
 
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
@@ -32,7 +29,7 @@ pub fn unserved_keys<'a>(
     of_watched.or_else(|| keyed.find_map(|(command, args)| not_served_of(authority, command, args)))
 }
 
-/// What to log in place of an encoded proposal that has passed
+/// What to log in place of a proxied proposal that has passed
 /// [`examine_proposal`](crate::state::examine_proposal); `None` if all its keys are served. Only for
 /// entries of [`Level::V7`](bailiwick_replication::Level::V7) and above.
 #[must_use]
@@ -53,14 +50,12 @@ pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u
         writer: Some(writer),
         has_unserved: true,
     };
-    if head.origin.is_proxied() {
-        decode_proposal(proposal, &mut sieve).ok()?;
-    }
+    decode_proposal(proposal, &mut sieve).ok()?;
     sieve.writer?.finish();
     Some(out)
 }
 
-/// Finds unserved items. With a writer, it also copies the others of a proxied proposal.
+/// Finds unserved items. With a writer, it also copies the others.
 struct Sieve<'a> {
     authority: &'a Authority,
     writer: Option<ProposalWriter<'a>>,
@@ -98,14 +93,6 @@ impl EntryVisitor for Sieve<'_> {
         true
     }
 
-    fn command(&mut self, _: usize, args: Args<'_>) {
-        self.passes(&[], [args].into_iter());
-    }
-
-    fn transaction(&mut self, watched: &[Watched], commands: &[(usize, Args<'_>)]) {
-        self.passes(watched, commands.iter().map(|(_, args)| *args));
-    }
-
     fn proxied(&mut self, protocol: Protocol, database: usize, args: Args<'_>) {
         if self.passes(&[], [args].into_iter())
             && let Some(writer) = &mut self.writer
@@ -137,7 +124,9 @@ impl EntryVisitor for Sieve<'_> {
         }
     }
 
-    // Only members propose these, and their proposals are not copied.
+    // A proxied proposal has none of these.
+    fn command(&mut self, _: usize, _: Args<'_>) {}
+    fn transaction(&mut self, _: &[Watched], _: &[(usize, Args<'_>)]) {}
     fn refuse_growth(&mut self) {}
     fn expire(&mut self, _: u64) {}
     fn evict(&mut self, _: usize, _: &[u8]) {}
@@ -189,14 +178,5 @@ mod tests {
         assert!(!text.contains("private") && text.contains("kept"), "{text}");
         assert_eq!(decode_proposal_head(&logged).unwrap().items, 4);
         assert_eq!(withhold_unserved(&nothing, &logged), None);
-    }
-
-    #[test]
-    fn a_members_proposal_keeps_only_its_number() {
-        let sent = proposal(7, |writer| {
-            with_words("SET k v", |args| writer.command(0, args))
-        });
-        let logged = withhold_unserved(&Authority::new(GroupId(1)), &sent);
-        assert_eq!(logged, Some(proposal(7, |_| {})));
     }
 }

@@ -144,7 +144,6 @@ fn rights_from_outdated_users_end_when_the_node_catches_up() {
     order(&cluster, 1, "ACL DELUSER ops");
     order(&cluster, 1, "ACL SETUSER app resetpass >other");
     let [mut ops, mut app] = ["ops pw", "app pw"].map(|login| client_of(&cluster, OUTSIDER, login));
-    // This takes longer than a table may be under way.
     assert!(app.call("DBSIZE").starts_with('-'));
     ops.send("ACL WHOAMI\nACL SETUSER ops on >new +@all");
     assert_eq!(ops.read(), "$3|ops");

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use arc_swap::Guard;
 use bailiwick_frame::Args;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{MAX_PREFIX_BYTES, NotServed};
+use bailiwick_state_machine::authority::{MAX_PREFIX_BYTES, NotServed, Place};
 use bailiwick_state_machine::commands::{Command, CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::Watched;
 
@@ -200,9 +200,14 @@ impl NodeCore {
             return false;
         };
         let (group, cluster) = (routes.group_of(key), host.cluster());
-        // A replica of this node checks for itself before it sends anything.
-        let replica = self.group_replicas.get(group);
-        if is_open_route(group) || replica.is_some_and(|it| it.standing().serves()) {
+        // A replica of this node knows whether the guess is right.
+        let is_confirmed = self.group_replicas.get(group).is_some_and(|replica| {
+            let state = replica
+                .state_unless_held()
+                .filter(|_| replica.standing().serves());
+            state.is_some_and(|state| state.authority.place(key) == Place::Here)
+        });
+        if is_open_route(group) || is_confirmed {
             return false;
         }
         let region_of = |node| cluster.node(node).map(|it| &it.region);

@@ -11,6 +11,7 @@
 //!
 //! * at every instant no key has two servers, and no prefix is ever served by two groups at the
 //!   same epoch;
+//! * no group logs a proxied request for a key that it does not serve (`residency`);
 //! * every key is linearizable, whichever groups served it, through whichever nodes;
 //! * of the elements that clients wait for, none is lost and none goes to two clients, and clients
 //!   are served in the order of their arrival (`queues`);
@@ -39,6 +40,7 @@ mod mail;
 mod places;
 pub(super) mod plan;
 mod queues;
+mod residency;
 mod services;
 mod waiting;
 
@@ -98,6 +100,7 @@ struct DecidedState {
 pub(super) struct Several {
     book: ElementHistory,
     truth: BTreeMap<GroupId, DecidedState>,
+    residency: BTreeMap<GroupId, residency::Residency>,
     /// The group that served a prefix at an epoch.
     served: BTreeMap<(Vec<u8>, u64), GroupId>,
     internal_requests: HashMap<usize, InternalRequest>,
@@ -177,6 +180,7 @@ impl Case for Several {
 
     fn check_applied(world: &mut World, node: u64, group: GroupId) {
         world.check_authority(node, group);
+        world.check_residency(node, group);
     }
 
     fn knows(world: &World, node: u64, other: u64) -> bool {

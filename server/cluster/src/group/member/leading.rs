@@ -5,6 +5,8 @@
 //! without an answer), the proposal batches of the leader's own clients, and those that others
 //! forwarded. Its time is the group's, which the leader keeps (`timekeeping`).
 
+mod unserved;
+
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::Class;
@@ -13,7 +15,6 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{
     EntryHead, EntryWriter, MAX_DATABASES, ProposalHead, ProposalWriter, examine_proposal,
 };
-use bailiwick_state_machine::withhold::withhold_unserved;
 use bytes::Bytes;
 
 use super::Member;
@@ -223,26 +224,12 @@ impl Member {
             if writer.bytes() >= ENTRY_TARGET_BYTES {
                 break;
             }
-            let is_proxied = forwarded.head.origin.is_proxied();
-            let substitute = is_proxied.then(|| self.substitute(&forwarded.proposal, head.level));
-            writer.append_encoded(
-                substitute
-                    .flatten()
-                    .as_deref()
-                    .unwrap_or(&forwarded.proposal),
-            );
+            let substitute = self.substitute(forwarded, head.level);
+            writer.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
             taken += 1;
         }
         self.forwarded.drain(..taken);
         self.propose(entry, head, count + taken);
-    }
-
-    /// What an entry of this level gets in place of an encoded proposal, if anything else.
-    fn substitute(&self, proposal: &[u8], level: Level) -> Option<Vec<u8>> {
-        if self.shared.serves_all() || level < Level::V7 {
-            return None;
-        }
-        withhold_unserved(&self.shared.state.read().authority, proposal)
     }
 
     /// Ends the configuration with an entry that names the next members.

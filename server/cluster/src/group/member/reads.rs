@@ -14,8 +14,14 @@ use crate::group::proposal::Proposal;
 use crate::group::refusal::Refusals;
 
 impl Member {
-    /// Moves read-only proposals out of the waiting ones.
+    /// Leaves only those proposals waiting that belong in the log.
     pub(super) fn set_reads_apart(&mut self, now: u64) {
+        self.take_reads(now);
+        self.turn_away_unserved();
+    }
+
+    /// Moves read-only proposals out of the waiting ones.
+    fn take_reads(&mut self, now: u64) {
         if !self
             .waiting
             .iter()
@@ -35,7 +41,7 @@ impl Member {
 
     /// Asks the leader about new reads, or runs them at once under the lease.
     pub(super) fn start_reads(&mut self, now: u64) {
-        self.set_reads_apart(now);
+        self.take_reads(now);
         if self.reads.new.is_empty() {
             return;
         }
