@@ -37,6 +37,17 @@ pub(crate) fn unlock(file: &File) {
 /// Number of bytes that an unprivileged process may still write to the file system that holds
 /// `path`.
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let stat = file_system(path)?;
+    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+}
+
+/// Size of the file system that holds `path`, in bytes.
+pub(crate) fn total_bytes(path: &Path) -> io::Result<u64> {
+    let stat = file_system(path)?;
+    Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
+}
+
+fn file_system(path: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: `path` ends with a zero byte and `stat` has room for the result.
@@ -45,8 +56,7 @@ pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: statvfs returned 0, so it has filled in the whole structure.
-    let stat = unsafe { stat.assume_init() };
-    Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    Ok(unsafe { stat.assume_init() })
 }
 
 /// Reserves `len` bytes from `offset` on, growing the file with zeros. A file system without this

@@ -11,7 +11,9 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use bailiwick_harness::client::{Client, Value, request};
+use bailiwick_harness::disk::Disk;
 use bailiwick_harness::server::{DEADLINE, Launch, Server, directory, wait_until};
+use bailiwick_harness::slow_disk::SlowDisk;
 use bailiwick_tests::kill::{Ending, KillPlan, run};
 
 #[test]
@@ -413,6 +415,96 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_reads_go_on() {
         assert!(start.elapsed() < DEADLINE, "writes do not resume");
     }
     assert!(client.run("GET key:0").unwrap() == Value::bytes(&value));
+}
+
+#[test]
+fn a_disk_of_little_more_than_three_times_the_data_takes_endless_overwriting() {
+    let holder = directory().unwrap();
+    let mount = holder.path().join("mount");
+    fs::create_dir(&mount).unwrap();
+    let Some(disk) = Disk::mount(&mount, 64).unwrap() else {
+        eprintln!("NOT CHECKED: a small disk, which takes the right to mount a file system (root)");
+        return;
+    };
+    let launch = Launch::bailiwick_in(&holder)
+        .through(disk.through())
+        .data(&mount.join("data"))
+        .args(["--disk-reserve", "8mb", "--fsync", "never"]);
+    // About 12 MB are written 12 times.
+    let value = |round: usize| round.to_string().repeat(1000)[..1000].repeat(90 + round);
+    for rounds in [0..6, 6..12] {
+        let mut server = launch.start().unwrap();
+        let mut client = server.connect().unwrap();
+        for round in rounds {
+            let value = value(round);
+            for key in 0..120 {
+                let reply = client.call(["SET", &key.to_string(), &value]).unwrap();
+                assert_eq!(reply, Value::ok(), "round {round}");
+            }
+            client.run("BGSAVE").unwrap();
+        }
+        let mut status = String::new();
+        let has_saved = || {
+            status = client.run("INFO persistence").unwrap().text();
+            status.contains("rdb_bgsave_in_progress:0")
+        };
+        wait_until("the last BGSAVE ends", has_saved).unwrap();
+        assert!(status.contains("rdb_last_bgsave_status:ok"), "{status}");
+        server.kill().unwrap();
+    }
+    let server = launch.start().unwrap();
+    assert!(server.connect().unwrap().run("GET 119").unwrap() == Value::bytes(value(11)));
+}
+
+#[test]
+fn below_a_reserve_that_is_set_at_run_time_only_removals_are_logged() {
+    let launch = Launch::unsynced().unwrap();
+    let mut server = launch.start().unwrap();
+    let mut client = server.connect().unwrap();
+    for line in ["MSET a 1 b 2 c 3", "CONFIG SET disk-reserve 1000000gb"] {
+        assert_eq!(client.run(line).unwrap(), Value::ok());
+    }
+    let pipeline = [request(["SET", "c", "4"]), request(["UNLINK", "a"])];
+    client.send(&pipeline.concat()).unwrap();
+    assert!(client.read().unwrap().text().starts_with("MISCONF"));
+    assert_eq!(client.read().unwrap(), Value::Integer(1));
+    server.kill().unwrap();
+    let server = launch.start().unwrap();
+    let mut client = server.connect().unwrap();
+    assert_eq!(client.run("EXISTS a").unwrap(), Value::Integer(0));
+    assert_eq!(client.run("GET c").unwrap(), Value::bytes("3"));
+    for line in [
+        "CONFIG SET disk-reserve 1000000gb",
+        "FLUSHALL",
+        "CONFIG SET disk-reserve 1mb",
+        "SET a 1",
+    ] {
+        assert_eq!(client.run(line).unwrap(), Value::ok(), "{line}");
+    }
+}
+
+#[test]
+fn clients_of_a_stalled_disk_are_told_what_is_certain() {
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let launch = Launch::bailiwick().unwrap().through(disk.through());
+    let launch = launch.args(["--request-timeout", "1000", "--enable-debug-command", "yes"]);
+    let server = launch.start().unwrap();
+    let mut client = server.connect().unwrap();
+    disk.while_stalled(|| {
+        for (line, code) in [("INCR first", "UNCERTAIN"), ("INCR second", "MISCONF")] {
+            let reply = client.run(line).unwrap().text();
+            assert!(reply.starts_with(code), "{line}: {reply}");
+        }
+        assert_eq!(client.run("EXISTS first").unwrap(), Value::Integer(0));
+        let info = client.run("INFO persistence").unwrap().text();
+        assert!(info.contains("disk_stalled:1"), "{info}");
+    });
+    let is_applied = || client.run("GET first").unwrap() == Value::bytes("1");
+    wait_until("the write in doubt is applied", is_applied).unwrap();
+    assert_eq!(client.run("EXISTS second").unwrap(), Value::Integer(0));
+    assert_eq!(client.run("DEBUG RELOAD NOSAVE").unwrap(), Value::ok());
+    let is_logged = || server.output().contains("the disk is stalled");
+    wait_until("the stall is logged", is_logged).unwrap();
 }
 
 /// Whether this process may mount file systems in its own namespace.

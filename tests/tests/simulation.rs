@@ -30,6 +30,8 @@ fn faults_break_no_promise_to_clients() {
         && total.changes > 0
         && total.transfers > 0
         && total.wipes > 0
+        && total.stalls > 0
+        && total.overruns > 0
         && total.scripts > 0;
     assert!(
         has_all || seeds < 100,

@@ -126,13 +126,22 @@ pub fn remove_partials(dir: &Path, keep: &[LogIndex]) -> io::Result<()> {
 
 /// Removes the checkpoints before `index`, except for the newest of them, which is kept in reserve.
 pub fn remove_old(dir: &Path, index: LogIndex) -> io::Result<()> {
+    remove_older(dir, index, 1)
+}
+
+/// Removes all checkpoints before `index`.
+pub fn remove_before(dir: &Path, index: LogIndex) -> io::Result<()> {
+    remove_older(dir, index, 0)
+}
+
+fn remove_older(dir: &Path, index: LogIndex, kept: usize) -> io::Result<()> {
     let mut older: Vec<LogIndex> = names(dir)?
         .iter()
         .filter_map(|name| parse(name))
         .filter(|found| *found < index)
         .collect();
     older.sort_by_key(|index| std::cmp::Reverse(*index));
-    for old in older.into_iter().skip(1) {
+    for old in older.into_iter().skip(kept) {
         match fs::remove_file(path(dir, old)) {
             // The writer may finish one checkpoint while another one has been received.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}

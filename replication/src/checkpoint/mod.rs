@@ -29,8 +29,8 @@ mod tests;
 mod writer;
 
 pub use directory::{
-    Listed, Newest, Refused, list, newest, open_raw, remove_leftovers, remove_old, remove_partials,
-    verify,
+    Listed, Newest, Refused, list, newest, open_raw, remove_before, remove_leftovers, remove_old,
+    remove_partials, verify,
 };
 pub use partial::PartialCheckpoint;
 pub use reader::CheckpointReader;

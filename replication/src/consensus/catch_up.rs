@@ -24,9 +24,6 @@ pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
 const LARGE_STEPS: usize = 4;
 const TICKS_PER_STEP: u64 = 3;
 
-/// Limit on the bytes of entries that wait for the disk; beyond it no more are fetched.
-const MAX_UNWRITTEN_BYTES: usize = 256 << 20;
-
 /// A fetch under way.
 #[derive(Debug)]
 pub(crate) struct CatchUp {
@@ -147,12 +144,6 @@ impl Replica {
             catch_up.asked = Some(behind);
         }
         self.push(source, Class::Bulk, &Message::Fetch { behind });
-    }
-
-    /// Whether the disk is so far behind that no more entries may be kept in memory.
-    pub(super) fn is_overfull(&self) -> bool {
-        let log = self.log.lock();
-        self.is_writing && log.is_heavy(log.durable(), log.end(), MAX_UNWRITTEN_BYTES)
     }
 
     /// Answers another node's request for entries.
@@ -284,9 +275,10 @@ impl Replica {
         self.leave_source();
     }
 
-    /// Takes part in consensus again if this node is a member; otherwise waits for more entries.
+    /// Takes part in consensus again if this node is a member that can write; otherwise waits for
+    /// more entries.
     fn leave_source(&mut self) {
-        if self.is_member() {
+        if self.is_member() && !self.is_blocked() {
             self.catch_up = None;
             self.start_engine();
         }

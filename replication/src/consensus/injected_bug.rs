@@ -42,6 +42,8 @@ pub(crate) enum InjectedBug {
     NoLineage,
     /// A replica whose log would have to begin behind a checkpoint starts without having loaded it.
     StartedWithoutCheckpoint,
+    /// A leader keeps sending to a member that confirms nothing.
+    NoFlowControl,
 }
 
 #[cfg(test)]

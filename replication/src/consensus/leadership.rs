@@ -107,7 +107,8 @@ impl Replica {
         let Some(epoch) = self.epoch else {
             return;
         };
-        if self.sealing.is_some() {
+        // The grants of a stalled leader must run out, or nobody could replace it.
+        if self.sealing.is_some() || self.is_stalled {
             return;
         }
         if let Some(at) = self.lease.given_up_at {
@@ -161,7 +162,9 @@ impl Replica {
     pub(super) fn lead(&mut self, above: u32) {
         /// Ballots are counted up one by one.
         const MAX_STEPS: u32 = 32;
-        if let Engine::Paxos(instance) = &mut self.engine {
+        if let Engine::Paxos(instance) = &mut self.engine
+            && !self.is_stalled
+        {
             // Does nothing if a higher ballot is promised already, be it this node's own or
             // another's.
             let next = above.saturating_add(1);

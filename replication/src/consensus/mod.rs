@@ -19,6 +19,7 @@
 //! * **Disks that have forgotten.** Logs are compared before they are merged (`lineage`), and a
 //!   member that has forgotten votes makes up for them first (`healing`).
 //! * **Leases** (`lease`) and read rounds (`reads`).
+//! * **Slow and stalled disks** cost a bounded amount of memory, here and on the leader (`flow`).
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
@@ -38,6 +39,7 @@
 mod catch_up;
 mod engine;
 mod entry;
+mod flow;
 mod healing;
 mod injected_bug;
 mod leadership;
@@ -62,6 +64,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+pub use flow::QueueLimits;
 pub use lineage::Contradiction;
 pub use log::{LogSource, LogWrite};
 pub use mark::Mark;
@@ -91,10 +94,8 @@ const CATCH_UP_BYTES: usize = 4 << 20;
 const MAX_UNDECIDED: u64 = 4096;
 /// Maximum size of proposed entries that are not decided, in bytes.
 const MAX_UNDECIDED_BYTES: usize = 256 << 20;
-/// Size of the decided entries kept in memory for members that are a little behind. Small in tests,
-/// so that entries are read back.
-const RESIDENT_BYTES: usize = if cfg!(test) { 2400 } else { 64 << 20 };
-/// The same for entries that every member has confirmed. Only a member that restarts may need them.
+/// Size of the entries kept in memory that every member has confirmed. Only a member that restarts
+/// may need them. Small in tests, so that entries are read back.
 const CONFIRMED_BYTES: usize = if cfg!(test) { 600 } else { 256 << 10 };
 /// [`CATCH_UP_BYTES`], but small in tests, so that catching up is common there.
 const FAR_BEHIND_BYTES: usize = if cfg!(test) { 1200 } else { CATCH_UP_BYTES };
@@ -128,6 +129,7 @@ pub struct Ready {
 /// A group's replica on one node.
 pub struct Replica {
     options: Options,
+    limits: QueueLimits,
     log: SharedLog,
     engine: Engine,
     peers: BTreeMap<NodeId, PeerSession>,
@@ -172,6 +174,9 @@ pub struct Replica {
     engine_tick_ns: u64,
     status: Status,
     is_writing: bool,
+    /// Tick at which the last write was handed out.
+    write_began_at: u64,
+    is_stalled: bool,
     out: Vec<Outgoing>,
     thrift: Thrift,
     /// Messages that wait for a write that has not been handed out yet.
@@ -202,6 +207,7 @@ impl Replica {
         let has_promised = meta.promise.is_some();
         let mut replica = Replica {
             options,
+            limits: QueueLimits::default(),
             log: SharedLog::new(Log::open(meta, source)),
             engine: Engine::Idle,
             peers: BTreeMap::new(),
@@ -231,6 +237,8 @@ impl Replica {
             engine_tick_ns: 0,
             status: Status::default(),
             is_writing: false,
+            write_began_at: 0,
+            is_stalled: false,
             out: Vec::new(),
             thrift: Thrift::default(),
             late: Vec::new(),
@@ -329,6 +337,7 @@ impl Replica {
         self.last_tick = now;
         self.ticks += 1;
         if now >= self.quarantined_until
+            && !self.is_stalled
             && now >= self.engine_ticked_at + self.engine_tick_ns
             && let Engine::Paxos(instance) = &mut self.engine
         {
@@ -373,7 +382,7 @@ impl Replica {
         }
         let entries = log.read_step(self.applied..log.decided(), max_bytes);
         self.applied += entries.len() as u64;
-        log.shed(RESIDENT_BYTES, self.applied);
+        log.shed(self.limits.resident_bytes, self.applied);
         (first, entries)
     }
 
@@ -437,7 +446,7 @@ impl Replica {
             self.status.durable = LogIndex(log.durable());
         }
         self.status.applied = LogIndex(self.applied);
-        self.status.is_idle = self.is_idle();
+        self.status.is_idle = self.is_idle() || self.is_stalled;
         let status = Message::Status(self.status);
         for node in self.others() {
             self.push(node, Class::Urgent, &status);

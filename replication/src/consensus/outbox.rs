@@ -24,17 +24,22 @@ use super::{Outgoing, Ready, Replica};
 use crate::link::Class;
 use crate::{Level, LogIndex, NodeId};
 
+/// Maximum number of messages that wait for a write; beyond it their sessions begin anew.
+const MAX_LATE_MESSAGES: usize = 16_384;
+
 impl Replica {
     /// Returns the messages to send and the write to do now. If there is a write,
     /// [`Replica::persisted`] must be called before the next one is returned.
     pub fn ready(&mut self, now: u64) -> Ready {
         self.plan_entry(now);
         self.drain_engine(now);
+        self.limit_backlogs();
         self.release_due(now);
         let mut write = None;
         if !self.is_writing {
             write = self.log.lock().take_write();
             self.is_writing = write.is_some();
+            self.write_began_at = self.ticks;
         }
         let mut messages = self.take_messages();
         if write.is_some() {
@@ -141,6 +146,8 @@ impl Replica {
         }
         let is_early = !waits_for_disk(&message) || injected_early(&message);
         let hold = holder_of(&message);
+        let has_entries = matches!(&message, CrateMessage::SequencePaxos(message)
+            if matches!(message.msg, PaxosMsg::AcceptDecide(_)));
         let marks = match &message {
             CrateMessage::SequencePaxos(PaxosMessage {
                 msg: PaxosMsg::Promise(promise),
@@ -163,12 +170,18 @@ impl Replica {
         };
         if let Some(hold) = hold {
             let message = self.outgoing(to, Class::Ordered, &message);
+            if has_entries && let Some(peer) = self.peers.get_mut(&to) {
+                let end = self.log.lock().end();
+                peer.backlog.push(end, message.payload.len());
+            }
             if let Some(message) = hold(self, message, now) {
                 self.enqueue(message);
             }
         } else if is_early {
             let class = class_of(&message);
             self.push(to, class, &message);
+        } else if self.is_writing && self.late.len() >= MAX_LATE_MESSAGES {
+            self.open_session(to);
         } else {
             self.late.push((to, message));
         }

@@ -122,6 +122,7 @@ impl Replica {
             Message::LeaseRequest { ballot, sent_at } => {
                 self.peers.entry(from).or_default().claim = Some((ballot, now));
                 self.grant(from, ballot, sent_at, now);
+                self.note_leader(from, ballot);
             }
             Message::LeaseGrant { ballot, sent_at } if self.leads_in(ballot) => {
                 self.take_grant(number, sent_at, now);
@@ -174,6 +175,13 @@ impl Replica {
         let Engine::Paxos(instance) = &mut self.engine else {
             return;
         };
+        // A stalled member that answered heartbeats would stay leader, or be elected.
+        if let CrateMessage::BLE(heartbeat) = &message
+            && matches!(heartbeat.msg, HeartbeatMsg::Request(_))
+            && self.is_stalled
+        {
+            return;
+        }
         let own = instance.get_promise();
         let leader = instance.get_current_leader();
         let me = instance.get_pid();
@@ -254,6 +262,7 @@ impl Replica {
                     // The entries are on that member's disk, whether or not they are on this one.
                     peer.status.durable = peer.status.durable.max(LogIndex(index));
                     peer.accepted = Some((own, index));
+                    peer.backlog.confirm(index);
                     let has_accepted = self.log.lock().has_accepted(own, index);
                     if !has_accepted && !injected_bug::is_on(InjectedBug::LeaderNotSynced) {
                         peer.held_accepted = Some((own, index, message));
@@ -263,8 +272,8 @@ impl Replica {
                 }
                 PaxosMsg::AcceptSync(_) | PaxosMsg::AcceptDecide(_) | PaxosMsg::Decide(_) => {
                     peer.odd_prepares = 0;
-                    // The disk has been full for long: leave consensus until it has taken what
-                    // waits.
+                    // The disk has been full or stalled for long: leave consensus until it has
+                    // taken what waits.
                     if self.is_overfull() {
                         return self.fall_behind(from);
                     }

@@ -11,6 +11,7 @@ use omnipaxos::messages::sequence_paxos::{Accepted, PaxosMessage, PaxosMsg};
 
 use super::engine::Engine;
 use super::entry::LogSlot;
+use super::flow::Backlog;
 use super::injected_bug::{self, InjectedBug};
 use super::mark::{Mark, Marks};
 use super::message::{Message, Status};
@@ -61,6 +62,7 @@ pub(crate) struct PeerSession {
     pub(crate) told_sealed: u64,
     /// Messages to it that wait for others.
     pub(crate) held: HeldMessages,
+    pub(crate) backlog: Backlog,
 }
 
 impl PeerSession {
@@ -75,6 +77,7 @@ impl PeerSession {
         self.held_accepted = None;
         self.promised = None;
         self.odd_prepares = 0;
+        self.backlog = Backlog::default();
     }
 }
 

@@ -137,6 +137,11 @@ impl Replica {
         durable.collect()
     }
 
+    /// Whether any other member has reported a full disk.
+    pub fn has_full_peer(&self) -> bool {
+        self.peers.values().any(|peer| peer.status.is_full)
+    }
+
     /// The last status report of a member, and its time.
     pub fn status_of(&self, node: NodeId) -> Option<(Status, u64)> {
         let peer = self.peers.get(&node)?;

@@ -45,6 +45,17 @@ impl Wal {
     /// may use it. Asserts that the entries leave no gap, are not compacted, and are within
     /// [`MAX_APPEND_BYTES`](crate::MAX_APPEND_BYTES).
     pub fn write_log(&self, group: GroupId, write: &LogWrite, sync: bool) -> Result<(), WalError> {
+        self.write_log_with(group, write, sync, false)
+    }
+
+    /// Like [`Wal::write_log`]; with `uses_reserve`, entries may take all free space too.
+    pub fn write_log_with(
+        &self,
+        group: GroupId,
+        write: &LogWrite,
+        sync: bool,
+        uses_reserve: bool,
+    ) -> Result<(), WalError> {
         self.check_failure()?;
         let region = group_region(group);
         let old_floor = self.floor(region);
@@ -52,7 +63,7 @@ impl Wal {
         let has_entries = !write.entries.is_empty();
         if has_entries {
             self.assert_follows(region, floor, write.first);
-            self.admit(group, &write.entries)?;
+            self.admit(group, &write.entries, uses_reserve)?;
         }
         let mut scratch = self.take_scratch();
         if !has_entries {

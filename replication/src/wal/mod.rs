@@ -60,6 +60,10 @@ pub const DEFAULT_RESERVE_BYTES: u64 = 64 << 20;
 pub const MAX_APPEND_BYTES: usize = 1 << 30;
 /// Maximum number of entries in one read step.
 const MAX_READ_ENTRIES: u64 = 65_536;
+/// Space is freed in whole files, so a file takes at most one part in this many of its disk.
+const FILES_PER_DISK: u64 = 64;
+/// The size of a file is not reduced below this for a small disk.
+const MIN_FILE_BYTES: u64 = 4 << 20;
 /// Number of scratch buffers kept for later appends.
 const MAX_POOL: usize = 16;
 
@@ -71,7 +75,7 @@ pub type Visit<'a, E> = dyn FnMut(LogIndex, &[u8]) -> Result<(), E> + 'a;
 pub struct WalOptions {
     /// Appends are refused while less than this is free on the file system; 0 switches it off.
     pub reserve_bytes: u64,
-    /// A file that has reached this size is followed by a new one.
+    /// A file that has reached this size is followed by a new one; earlier on a small disk.
     pub file_bytes: u64,
     /// Above this size [`Wal::purge`] removes old files; at least `file_bytes`.
     pub purge_bytes: u64,
@@ -82,7 +86,18 @@ impl Default for WalOptions {
         WalOptions {
             reserve_bytes: DEFAULT_RESERVE_BYTES,
             file_bytes: 32 << 20,
-            purge_bytes: 96 << 20,
+            purge_bytes: 32 << 20,
+        }
+    }
+}
+
+impl WalOptions {
+    /// Reduces the sizes of files to what suits a disk of this size.
+    fn fit(&mut self, disk_bytes: u64) {
+        let largest = (disk_bytes / FILES_PER_DISK).max(MIN_FILE_BYTES);
+        if self.file_bytes > largest {
+            self.purge_bytes = self.purge_bytes / self.file_bytes * largest;
+            self.file_bytes = largest;
         }
     }
 }
@@ -111,7 +126,7 @@ pub struct Wal {
 impl Wal {
     /// Opens the log of a data directory after checking every record, or creates an empty one. The
     /// directory stays locked as long as the log lives.
-    pub fn open(dir: &DataDir, options: WalOptions) -> Result<(Wal, Recovery), Error> {
+    pub fn open(dir: &DataDir, mut options: WalOptions) -> Result<(Wal, Recovery), Error> {
         let path = dir.log_path();
         let tag = dir.identity().log_tag;
         let Some(name) = path.to_str() else {
@@ -123,6 +138,10 @@ impl Wal {
             return Err(Error::Option(text.to_owned()));
         }
         let recovery = scan::recover(&path, tag)?;
+        // Some file systems report no size.
+        if let Ok(disk_bytes @ 1..) = sys::total_bytes(&path) {
+            options.fit(disk_bytes);
+        }
         let files = LogFiles::default();
         let (health, current) = (files.health.clone(), files.current.clone());
         let unneeded = files.unneeded.clone();
@@ -171,6 +190,18 @@ impl Wal {
         entries: &[Bytes],
         sync: bool,
     ) -> Result<(), WalError> {
+        self.append_with((group, configuration), first, entries, sync, false)
+    }
+
+    /// Like [`Wal::append`]; with `uses_reserve`, the entries may take all free space.
+    pub fn append_with(
+        &self,
+        (group, configuration): (GroupId, ConfigurationId),
+        first: LogIndex,
+        entries: &[Bytes],
+        sync: bool,
+        uses_reserve: bool,
+    ) -> Result<(), WalError> {
         let region = region_id(group, configuration);
         self.check_failure()?;
         if entries.is_empty() {
@@ -178,7 +209,7 @@ impl Wal {
         }
         let floor = self.floor(region);
         self.assert_follows(region, floor, first);
-        self.admit(group, entries)?;
+        self.admit(group, entries, uses_reserve)?;
         let mut scratch = self.take_scratch();
         if self.begins_at_or_below(region, floor) {
             scratch.put_compact(region, floor);
@@ -323,6 +354,36 @@ impl Wal {
             .sum()
     }
 
+    /// Number of the file that is being appended to. Only earlier ones can be removed.
+    pub fn file_number(&self) -> u64 {
+        self.current.lock().as_ref().map_or(0, |file| file.seq())
+    }
+
+    /// Free space on the log's disk; `None` if the system does not tell.
+    pub fn free_bytes(&self) -> Option<u64> {
+        sys::free_bytes(&self.dir).ok()
+    }
+
+    /// Size of the log's disk; `None` if the system does not tell.
+    pub fn disk_bytes(&self) -> Option<u64> {
+        sys::total_bytes(&self.dir).ok()
+    }
+
+    /// The free space that appends leave alone.
+    pub fn reserve_bytes(&self) -> u64 {
+        self.space.reserve_bytes()
+    }
+
+    /// Changes [`WalOptions::reserve_bytes`].
+    pub fn set_reserve(&self, bytes: u64) {
+        self.space.set_reserve(bytes);
+    }
+
+    /// Makes appends leave this much free for other files, if that is more than the reserve.
+    pub fn set_claimed(&self, bytes: u64) {
+        self.space.set_claimed(bytes);
+    }
+
     /// Durations of the syncs since the log was opened.
     pub fn sync_times(&self) -> SyncTimes {
         *self.health.sync_times.lock()
@@ -343,13 +404,15 @@ impl Wal {
     }
 
     /// Checks whether entries may be appended now. Asserts that they fit into one record.
-    fn admit(&self, group: GroupId, entries: &[Bytes]) -> Result<(), WalError> {
+    fn admit(&self, group: GroupId, entries: &[Bytes], uses_reserve: bool) -> Result<(), WalError> {
         let bytes: usize = entries.iter().map(Bytes::len).sum();
         assert!(
             bytes <= MAX_APPEND_BYTES,
             "an append of {bytes} bytes to group {group}"
         );
-        self.space.admit(bytes as u64)
+        // They are counted in any case, so that the next look at the disk comes in time.
+        let admitted = self.space.admit(bytes as u64);
+        if uses_reserve { Ok(()) } else { admitted }
     }
 
     fn mark(&self) -> DurableExtent {

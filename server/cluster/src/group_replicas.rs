@@ -91,6 +91,7 @@ impl GroupReplicas {
             threads: Mutex::default(),
             hooks: GroupHooks {
                 tracer: Some(tracer.clone()),
+                disk_space: Arc::default(),
                 memory: Arc::default(),
                 observer: Some(observer.clone()),
                 wakeups: Some(wakeups.clone()),
@@ -164,6 +165,12 @@ impl GroupReplicas {
         let groups = self.by_id.load_full();
         let groups = groups.values().map(Arc::as_ref);
         self.memory().rank(groups, &self.tuning.load_full());
+    }
+
+    /// Whether a write of any group to the log has not ended for long.
+    #[must_use]
+    pub fn is_disk_stalled(&self) -> bool {
+        self.all().values().any(|group| group.is_disk_stalled())
     }
 
     /// How to record the commands that scripts call on behalf of clients.

@@ -16,10 +16,14 @@ const SYNC_BYTES: usize = 8 << 20;
 /// Maximum number of files of other programs that are kept.
 const MAX_ORIGINALS: usize = 1000;
 
-/// Writes the file, and calls `rest` between its pieces.
-pub(super) fn replace(path: &Path, snapshot: Snapshot, rest: impl FnMut()) -> io::Result<()> {
+/// Writes the file. `admit` is called with the size of each piece before it is written; it may rest.
+pub(super) fn replace(
+    path: &Path,
+    snapshot: Snapshot,
+    admit: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<()> {
     let partial = with_suffix(path, ".partial");
-    let named = write(&partial, snapshot, rest)
+    let named = write(&partial, snapshot, admit)
         .and_then(|()| keep_original(path))
         .and_then(|()| fs::rename(&partial, path));
     if named.is_err() {
@@ -30,10 +34,14 @@ pub(super) fn replace(path: &Path, snapshot: Snapshot, rest: impl FnMut()) -> io
     File::open(path.with_file_name("."))?.sync_all()
 }
 
-fn write(path: &Path, snapshot: Snapshot, mut rest: impl FnMut()) -> io::Result<()> {
+fn write(
+    path: &Path,
+    snapshot: Snapshot,
+    mut admit: impl FnMut(usize) -> io::Result<()>,
+) -> io::Result<()> {
     let (mut file, mut unsynced) = (File::create(path)?, 0);
     snapshot.write(&mut |bytes| {
-        rest();
+        admit(bytes.len())?;
         unsynced += bytes.len();
         if unsynced > SYNC_BYTES {
             unsynced = 0;

@@ -182,6 +182,11 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
     if asks {
         catch_up(core, &groups)?;
     }
+    let path = settings.data.join(&settings.dbfilename);
+    let old_bytes = path.metadata().map_or(0, |old| old.len());
+    // Before the snapshot, which takes more memory the longer it is held.
+    let space = groups.first().map(|group| group.disk_space());
+    let mut claim = space.and_then(|space| space.claim_for_snapshot(old_bytes));
     let (snapshot, verdict) = at_one_instant(&groups, |states| {
         let shares: Vec<_> = states
             .iter()
@@ -196,10 +201,13 @@ fn write_file(core: &NodeCore, settings: &Settings, asks: bool) -> Result<(), Co
             "the RDB file is no full backup: it lacks open prefixes or other groups; bailiwick export --from takes all keys"
         );
     }
-    let path = settings.data.join(&settings.dbfilename);
     let accesses = || groups.iter().map(|it| it.totals().accesses()).sum();
     let mut rests = Rests::begin(accesses());
-    file::replace(&path, snapshot, || rests.rest(accesses())).map_err(|error| {
+    let admit = |bytes| {
+        rests.rest(accesses());
+        claim.as_mut().map_or(Ok(()), |claim| claim.spend(bytes))
+    };
+    file::replace(&path, snapshot, admit).map_err(|error| {
         CommandError::composed(format!("ERR {} cannot be written: {error}", path.display()))
     })
 }

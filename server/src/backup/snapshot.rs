@@ -26,6 +26,9 @@ pub(super) const WRITER_FIELD: &str = "bailiwick-ver";
 const PATIENCE: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(5);
 
+const BEHIND: CommandError =
+    CommandError::text("TRYAGAIN No snapshot can be taken while this node is behind its group");
+
 /// Returns the groups that this node is a member of, by number.
 #[must_use]
 pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
@@ -44,6 +47,10 @@ pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandErr
         // Any read that every group answers will do.
         internal_request::run(core, group.id(), &[b"FUNCTION", b"DUMP"])
             .map_err(|failure| CommandError::composed(failure.to_string()))?;
+        if !group.standing().serves() {
+            // Another member has answered.
+            return Err(BEHIND);
+        }
     }
     Ok(())
 }
@@ -65,6 +72,9 @@ pub fn at_one_instant<R>(
         });
         if let Some(guards) = guards.collect::<Option<Vec<_>>>() {
             let states: Vec<&State> = guards.iter().map(|guard| &**guard).collect();
+            if groups.iter().any(|group| group.lacks_keys()) {
+                return Err(BEHIND);
+            }
             if !overlap(&states) {
                 return Ok(look(&states));
             }

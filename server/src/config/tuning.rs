@@ -1,5 +1,7 @@
 //! The settings that concern the groups.
 
+use std::time::Duration;
+
 use bailiwick_cluster::group::{Eviction, Fsync, Tuning};
 use bailiwick_keyspace::AccessPolicy;
 
@@ -35,6 +37,8 @@ pub fn tuning(settings: &Settings) -> Tuning {
             AccessPolicy::Recency
         },
         checkpoint_log_bytes: settings.checkpoint_log_size_bytes,
+        disk_reserve_bytes: settings.disk_reserve_bytes,
+        request_timeout: Duration::from_millis(settings.request_timeout_ms),
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,
         busy_ms: settings.busy_reply_threshold_ms,
         reply_limits: Default::default(),

@@ -90,6 +90,11 @@ static GROUPS: &[Metric<GroupSample>] = &[
         },
     ),
     (
+        "bailiwick_log_stalled",
+        "1 while a write to the log does not end.",
+        |it| Some(it.group.is_disk_stalled().into()),
+    ),
+    (
         "bailiwick_checkpoints_total",
         "Checkpoints written.",
         |it| Some(it.group.checkpoints().status().completed as f64),
@@ -103,6 +108,19 @@ static GROUPS: &[Metric<GroupSample>] = &[
         "bailiwick_checkpoint_duration_seconds",
         "Duration of the last checkpoint.",
         |it| Some(it.group.checkpoints().status().last_duration_ms as f64 / 1e3),
+    ),
+];
+
+static DISK: &[Metric<(u64, u64)>] = &[
+    (
+        "bailiwick_disk_free_bytes",
+        "Free space on the disk with the data directory.",
+        |(free, _)| Some(*free as f64),
+    ),
+    (
+        "bailiwick_disk_size_bytes",
+        "Size of the disk with the data directory.",
+        |(_, size)| Some(*size as f64),
     ),
 ];
 
@@ -135,6 +153,9 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
         if let Some(description) = &sample.description {
             write_lag(name, description, out);
         }
+    }
+    if let Some(disk) = node.core.group().and_then(|group| group.disk_bytes()) {
+        out.table(DISK, &disk);
     }
     out.histogram_family(
         "bailiwick_log_sync_duration_seconds",

@@ -29,6 +29,7 @@ const LOADING: &str =
     "LOADING the node is loading its data, or waits for the other nodes of a new cluster";
 const NO_LEADER: &str =
     "CLUSTERDOWN a group of this node has no leader within reach; see GROUP LIST and the log";
+const STALLED: &str = "MISCONF the disk of the node does not respond; see the log";
 const BEHIND: &str = "LOADING the node is catching up with its group; see GROUP INFO";
 
 impl Node {
@@ -41,6 +42,8 @@ impl Node {
             Err(CLOSING)
         } else if self.attention.has(Condition::Loading) {
             Err(LOADING)
+        } else if self.core.group_replicas.is_disk_stalled() {
+            Err(STALLED)
         } else if self.topology().is_some_and(|all| !has_leaders(&all)) {
             Err(NO_LEADER)
         } else if self.has_group(|health| !health.keeps_up) {

@@ -2,8 +2,8 @@
 //! need around them.
 //!
 //! [`server`] starts Bailiwick and Redis, [`cluster`] several nodes, with a network between them
-//! ([`relay`]) and disks ([`disk`]) that can be made to fail, and [`regions`] clusters of several
-//! regions. [`client`] speaks the protocol, and [`lines`] does so in lines of text.
+//! ([`relay`]) and disks ([`disk`], [`slow_disk`]) that can be made to fail, and [`regions`] clusters
+//! of several regions. [`client`] speaks the protocol, and [`lines`] does so in lines of text.
 //!
 //! This crate knows the `bailiwick` program only from outside: its arguments, files, output and
 //! protocol. So it does not depend on the crates of the server, and is built without them.
@@ -21,4 +21,5 @@ pub mod ports;
 pub mod regions;
 pub mod relay;
 pub mod server;
+pub mod slow_disk;
 mod tap;

@@ -26,7 +26,7 @@ impl<C: Case> Simulation<C> {
             return;
         };
         let state = replica.shared.state();
-        if state.applied.0 > 0 {
+        if state.applied.0 > 0 && !replica.shared.lacks_keys() {
             replica.checkpoint = Some((state.applied, disk::freeze(&state)));
         }
         drop(state);
@@ -46,15 +46,22 @@ impl<C: Case> Simulation<C> {
         let Some(node) = self.nodes.get_mut(&id).filter(|node| node.starts == starts) else {
             return;
         };
-        let (is_full, disk) = (node.is_full, node.disks.get(&group).cloned());
+        let fails = node.is_full || self.now < node.disk_stalled_until;
+        let disk = node.disks.get(&group).cloned();
         let (Some(disk), Some(replica)) = (disk, node.group_replica_mut(group)) else {
             return;
         };
         if let Some((index, bytes)) = replica.checkpoint.take()
-            && !is_full
+            && !fails
         {
             disk.sync();
-            let covered = disk.keep_checkpoint(index, bytes);
+            let previous = disk.keep_checkpoint(index, bytes);
+            // A node whose space is short trims its log to the newest checkpoint.
+            let covered = if self.plan.small_queues {
+                index
+            } else {
+                previous
+            };
             replica.inputs.push(Input::Covered(covered));
             self.wake(id, group, 100);
         }

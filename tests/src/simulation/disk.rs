@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bailiwick_cluster::group::{CheckpointPiece, CheckpointStore, Fsync};
+use bailiwick_cluster::group::{CheckpointPiece, CheckpointStore, Fsync, Shared};
 use bailiwick_replication::LogIndex;
 use bailiwick_replication::consensus::{LogSource, LogWrite};
 use bailiwick_state_machine::state::{FrozenState, Origins, Restorer, State, is_seal};
@@ -202,19 +202,37 @@ fn restore(bytes: &[u8]) -> State {
 /// A member's access to the checkpoints on a disk.
 pub(super) struct SimCheckpointStore {
     disk: Disk,
-    loading: Option<u64>,
+    shared: Arc<Shared>,
+    /// The outcome of the load under way, with the bytes of its checkpoint.
+    loading: Option<Result<(State, Bytes), String>>,
     /// Number of polls that are answered with "not yet" before a load is done.
     polls_left: u32,
     injected: Option<InjectedBug>,
 }
 
 impl SimCheckpointStore {
-    pub(super) fn new(disk: Disk, injected: Option<InjectedBug>) -> Self {
+    pub(super) fn new(disk: Disk, shared: Arc<Shared>, injected: Option<InjectedBug>) -> Self {
         Self {
             disk,
+            shared,
             loading: None,
             polls_left: 0,
             injected,
+        }
+    }
+
+    /// The state in what was received of the checkpoint at `index`.
+    fn restore_partial(&self, index: LogIndex) -> Result<(State, Bytes), String> {
+        let partial = self.disk.files().partial.clone();
+        let Some((_, bytes)) = partial.filter(|(of, _)| *of == index.0) else {
+            return Err("nothing was received".to_owned());
+        };
+        // Pieces of two nodes' checkpoints need not fit together.
+        let mut restorer = Restorer::new();
+        match restorer.block(&bytes).and_then(|()| restorer.finish()) {
+            Ok(state) if state.applied == index => Ok((state, bytes.into())),
+            Ok(_) => Err("it is of another entry".to_owned()),
+            Err(error) => Err(error.to_string()),
         }
     }
 }
@@ -264,34 +282,28 @@ impl CheckpointStore for SimCheckpointStore {
     }
 
     fn load(&mut self, index: LogIndex) {
-        self.loading = Some(index.0);
+        let outcome = self.restore_partial(index);
+        if outcome.is_ok() {
+            self.shared.drop_keys(index);
+        }
+        self.loading = Some(outcome);
         self.polls_left = 2;
     }
 
     fn loaded(&mut self) -> Option<Result<State, String>> {
-        let index = self.loading?;
         if self.polls_left > 0 {
             self.polls_left -= 1;
             return None;
         }
-        self.loading = None;
-        let partial = self.disk.files().partial.take();
-        let Some((_, bytes)) = partial.filter(|(of, _)| *of == index) else {
-            return Some(Err("nothing was received".to_owned()));
-        };
-        // Pieces of two nodes' checkpoints need not fit together.
-        let mut restorer = Restorer::new();
-        let restored = restorer.block(&bytes).and_then(|()| restorer.finish());
-        let mut state = match restored {
-            Ok(state) if state.applied.0 == index => state,
-            Ok(_) => return Some(Err("it is of another entry".to_owned())),
-            Err(error) => return Some(Err(error.to_string())),
-        };
-        if self.injected == Some(InjectedBug::CheckpointWithoutOrigins) {
-            state.origins = Origins::default();
-        }
-        self.disk.keep_checkpoint(LogIndex(index), bytes.into());
-        self.disk.files().received += 1;
-        Some(Ok(state))
+        let outcome = self.loading.take()?;
+        self.disk.files().partial = None;
+        Some(outcome.map(|(mut state, bytes)| {
+            if self.injected == Some(InjectedBug::CheckpointWithoutOrigins) {
+                state.origins = Origins::default();
+            }
+            self.disk.keep_checkpoint(state.applied, bytes);
+            self.disk.files().received += 1;
+            state
+        }))
     }
 }

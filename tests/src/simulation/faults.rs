@@ -28,6 +28,7 @@ impl<C: Case> Simulation<C> {
             Some(SimulatedFault::Reconnect) => self.reconnect(node),
             Some(SimulatedFault::Stall) => self.stall(node),
             Some(SimulatedFault::Fill) => self.fill(node),
+            Some(SimulatedFault::StallDisk) => self.stall_disk(node),
             Some(SimulatedFault::Change) => C::change_members(self),
             Some(SimulatedFault::Transfer) => C::change_leader(self, node),
             Some(SimulatedFault::Wipe) => self.wipe(node),
@@ -75,6 +76,14 @@ impl<C: Case> Simulation<C> {
         C::resumed(self, id);
     }
 
+    fn stall_disk(&mut self, id: u64) {
+        let until = self.now + self.cut_for_ns();
+        self.tell(|| format!("the disk of node {id} stalls until {} ms", until / MS));
+        if let Some(node) = self.nodes.get_mut(&id) {
+            node.disk_stalled_until = node.disk_stalled_until.max(until);
+        }
+    }
+
     fn fill(&mut self, id: u64) {
         self.set_full(id, true);
         let for_ns = self.cut_for_ns();
@@ -111,6 +120,7 @@ impl<C: Case> Simulation<C> {
                 continue;
             };
             node.set_full(false);
+            node.disk_stalled_until = 0;
             node.stalled_until = node.stalled_until.min(self.now);
             let event = if node.running.is_none() {
                 Event::Start(id)

@@ -18,17 +18,20 @@ pub enum InjectedBug {
     StartWithoutCheckpoint,
     /// A node whose directory was emptied counts its starts from 1 again.
     IncarnationsBeginAnew,
+    /// Queues take whatever comes.
+    UnboundedQueues,
     /// A rule of the server.
     Server(Rule),
 }
 
 impl InjectedBug {
     /// Bugs that clusters with one group show soon, with their names.
-    pub const OF_ONE_GROUP: [(&str, Self); 10] = [
+    pub const OF_ONE_GROUP: [(&str, Self); 11] = [
         ("lying-disk", Self::LyingDisk),
         ("checkpoint-without-origins", Self::CheckpointWithoutOrigins),
         ("start-without-checkpoint", Self::StartWithoutCheckpoint),
         ("incarnations-begin-anew", Self::IncarnationsBeginAnew),
+        ("unbounded-queues", Self::UnboundedQueues),
         ("no-deduplication", Self::Server(Rule::NoDeduplication)),
         ("reads-do-not-wait", Self::Server(Rule::ReadsDoNotWait)),
         (

@@ -4,7 +4,7 @@
 //! real state in each of its groups. The threads and files of a node around them are simulated
 //! (`node`, `replica`, `disk`), and so are the links (`network`). `plan` decides which faults a
 //! seed has, and `faults`, `wipes` and `power` cause them. `checks` contains the invariants of
-//! every group; the first that is broken is the run's [`Violation`].
+//! every group, and `queues` those of its memory; the first that is broken is the run's [`Violation`].
 //!
 //! There are two cases (`case`), which have clients and invariants of their own:
 //!
@@ -38,6 +38,7 @@ mod one_group;
 mod orders;
 mod plan;
 mod power;
+mod queues;
 mod replica;
 mod requests;
 mod scripts;

@@ -36,6 +36,8 @@ pub(super) struct Node<S> {
     /// The disk content of each group.
     pub(super) disks: BTreeMap<GroupId, Disk>,
     pub(super) is_full: bool,
+    /// Time until which no write ends.
+    pub(super) disk_stalled_until: u64,
     pub(super) clocks: Clocks,
     /// Time until which the process is stopped.
     pub(super) stalled_until: u64,
@@ -78,6 +80,7 @@ impl<S: Services> Node<S> {
             incarnation: 0,
             disks: BTreeMap::new(),
             is_full: false,
+            disk_stalled_until: 0,
             clocks,
             stalled_until: 0,
             starts: 0,
@@ -91,6 +94,7 @@ impl<S: Services> Node<S> {
             clock: self.clocks.clock(now),
             wall_ms: self.clocks.wall_ms(now),
             is_full: self.is_full,
+            is_stalled: now < self.disk_stalled_until,
             write_ns: plan.write_ns,
         }
     }
@@ -213,13 +217,13 @@ impl<S: Services> Node<S> {
         let mut replica = Running::open(me, disk, options, process.services.hooks(), clock, plan);
         // The links come first, then the messages that arrived over them: a session loses nothing.
         for (&peer, &of) in &process.sessions {
-            replica.inputs.push(up(peer, of));
+            replica.push(up(peer, of));
         }
         for (from, frame) in process
             .held
             .extract_if(.., |(_, frame)| frame.group == group)
         {
-            replica.inputs.push(input(from, frame));
+            replica.push(input(from, frame));
         }
         process.group_replicas.insert(group, replica);
     }
@@ -231,7 +235,11 @@ impl<S: Services> Node<S> {
         };
         for (group, replica) in process.group_replicas {
             let disk = &self.disks[&group];
-            if let Phase::Writing(write) = replica.phase
+            let writing = match replica.phase {
+                Phase::Writing(write) => Some(write),
+                _ => replica.stalled,
+            };
+            if let Some(write) = writing
                 && rng.bool()
             {
                 disk.write(&write);

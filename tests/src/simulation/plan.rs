@@ -58,6 +58,8 @@ pub(super) struct Plan {
     pub(super) flushes: bool,
     /// Number of additional keys in each home, so that copying takes several chunks.
     pub(super) ballast: u32,
+    /// True if queues have limits that the few bytes of a run can reach.
+    pub(super) small_queues: bool,
     pub(super) injected: Option<InjectedBug>,
 }
 
@@ -70,6 +72,7 @@ pub(super) struct Weights {
     pub(super) reconnect: u32,
     pub(super) stall: u32,
     pub(super) fill: u32,
+    pub(super) stall_disk: u32,
     pub(super) change: u32,
     pub(super) transfer: u32,
     pub(super) wipe: u32,
@@ -85,6 +88,7 @@ pub(super) enum SimulatedFault {
     Reconnect,
     Stall,
     Fill,
+    StallDisk,
     Change,
     Transfer,
     Wipe,
@@ -101,6 +105,7 @@ impl Weights {
             (self.reconnect, SimulatedFault::Reconnect),
             (self.stall, SimulatedFault::Stall),
             (self.fill, SimulatedFault::Fill),
+            (self.stall_disk, SimulatedFault::StallDisk),
             (self.change, SimulatedFault::Change),
             (self.transfer, SimulatedFault::Transfer),
             (self.wipe, SimulatedFault::Wipe),

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use super::disk::{Disk, SimCheckpointStore};
 use super::injected_bug::InjectedBug;
 use super::plan::Plan;
+use super::queues::Queues;
 use super::{MS, SECOND};
 
 /// Time between two ticks.
@@ -29,6 +30,8 @@ pub(super) const REQUEST_TIMEOUT_NS: u64 = 2 * SECOND;
 
 /// Time after which a write that found no room is repeated.
 const RETRY_NS: u64 = 100 * MS;
+/// Time after which a write is stalled, and another thread takes the turns.
+const PATIENCE_NS: u64 = 200 * MS;
 
 /// Input of a replica's thread.
 pub(super) enum Input {
@@ -53,7 +56,7 @@ pub(super) enum Input {
         from: u64,
         proposal: Bytes,
     },
-    /// Entries up to this one are covered by two checkpoints.
+    /// Entries up to this one are no longer needed.
     Covered(LogIndex),
 }
 
@@ -81,6 +84,11 @@ pub(super) struct Running {
     pub(super) phase: Phase,
     /// A write that found no room, and the time of the next attempt.
     pub(super) stuck: Option<(LogWrite, u64)>,
+    /// The time since which the disk keeps the present write waiting.
+    waits_since: Option<u64>,
+    /// That write, once it counts as stalled.
+    pub(super) stalled: Option<LogWrite>,
+    pub(super) queues: Queues,
     /// Time at which the thread continues.
     pub(super) wakes_at: u64,
     /// A checkpoint that is being written.
@@ -100,6 +108,8 @@ pub(super) struct Moment {
     pub(super) wall_ms: i64,
     /// True if nothing can be written.
     pub(super) is_full: bool,
+    /// True if no write ends.
+    pub(super) is_stalled: bool,
     /// Maximum duration of a write, in nanoseconds.
     pub(super) write_ns: u64,
 }
@@ -111,6 +121,10 @@ pub(super) struct Stepped {
     pub(super) messages: Vec<Outgoing>,
     /// True if entries may have been applied.
     pub(super) has_applied: bool,
+    /// True if the present write was found stalled.
+    pub(super) has_stalled: bool,
+    /// Nodes whose links are to be cut, because messages of theirs were dropped.
+    pub(super) overrun: Vec<u64>,
     /// Time that the thread waits; `None` if the next step follows at once.
     pub(super) sleep_ns: Option<u64>,
 }
@@ -156,9 +170,10 @@ impl Running {
             ..Tuning::default()
         };
         let shared = Arc::new(Shared::new(state, tuning, Standing::default(), hooks));
-        let checkpoint_store = SimCheckpointStore::new(disk.clone(), plan.injected);
-        let member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
+        let checkpoint_store = SimCheckpointStore::new(disk.clone(), shared.clone(), plan.injected);
+        let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
         Self {
+            queues: Queues::limit(&mut member, plan),
             member,
             shared,
             sessions: BTreeMap::new(),
@@ -166,6 +181,8 @@ impl Running {
             proposals: Vec::new(),
             phase: Phase::Idle,
             stuck: None,
+            waits_since: None,
+            stalled: None,
             wakes_at: 0,
             checkpoint: None,
             compared: applied.0,
@@ -182,7 +199,10 @@ impl Running {
     ) -> Result<Stepped, String> {
         let mut stepped = Stepped::default();
         match std::mem::replace(&mut self.phase, Phase::Idle) {
-            Phase::Idle => self.decide(moment)?,
+            Phase::Idle => {
+                stepped.overrun = self.queues.note_taken();
+                self.decide(moment)?;
+            }
             Phase::Decided(work) => {
                 self.phase = Phase::Sent(work.write);
                 stepped.messages = work.messages;
@@ -192,7 +212,19 @@ impl Running {
                 stepped.has_applied = true;
                 stepped.sleep_ns = Some(self.begin_write(write, moment, rng));
             }
+            Phase::Writing(log_write) if moment.is_stalled => {
+                let since = *self.waits_since.get_or_insert(moment.clock);
+                stepped.has_stalled = moment.clock >= since + PATIENCE_NS;
+                stepped.sleep_ns = Some(TICK_NS);
+                if stepped.has_stalled {
+                    self.member.set_stalled(true);
+                    self.stalled = Some(log_write);
+                } else {
+                    self.phase = Phase::Writing(log_write);
+                }
+            }
             Phase::Writing(log_write) => {
+                self.waits_since = None;
                 write(&log_write);
                 self.phase = Phase::Written(self.member.persisted(moment.clock));
             }
@@ -215,7 +247,7 @@ impl Running {
         if !self.proposals.is_empty() {
             member.submit(&mut self.proposals, moment.clock);
         }
-        if self.stuck.is_none() {
+        if self.stuck.is_none() && self.stalled.is_none() {
             member.set_full(moment.is_full);
         }
         member.advance(moment.clock, moment.wall_ms);
@@ -235,6 +267,11 @@ impl Running {
         moment: Moment,
         rng: &mut fastrand::Rng,
     ) -> u64 {
+        if let Some(write) = self.stalled.take_if(|_| !moment.is_stalled) {
+            self.member.set_stalled(false);
+            self.phase = Phase::Writing(write);
+            return 0;
+        }
         let clock = moment.clock;
         let stuck = self.stuck.take_if(|(_, retry_at)| clock >= *retry_at);
         let Some(write) = write.or(stuck.map(|(write, _)| write)) else {

@@ -82,6 +82,10 @@ summary! {
     passed_on: "requests passed on",
     /// Checkpoints that were received from another node.
     transfers: "checkpoints moved",
+    /// Writes that were found stalled.
+    stalls: "disks stalled",
+    /// Sessions that were ended because an inbox was full.
+    overruns: "inboxes overrun",
     /// Directories that were emptied.
     wipes: "directories emptied",
     /// Runs in which operators' orders destroyed a group's quorum.

@@ -69,6 +69,7 @@ impl<C: Case> Simulation<C> {
         let replica = process.group_replicas.get_mut(&group)?;
         let plan = &self.plan;
         let stepped = replica.step(moment, &mut self.rng, |write| disk.take(write, plan));
+        let stepped = stepped.and_then(|stepped| replica.check_queues().map(|()| stepped));
         if replica.member.replica().contradiction().is_some() {
             self.begin_anew(id, group);
             return Some(0);
@@ -95,6 +96,11 @@ impl<C: Case> Simulation<C> {
                 payload: message.payload,
             };
             self.send_frame(id, message.to.0, frame);
+        }
+        self.counts.stalls += u64::from(stepped.has_stalled);
+        for peer in stepped.overrun {
+            self.counts.overruns += 1;
+            self.break_present(id, peer);
         }
         if stepped.has_applied {
             self.note_applied(id, group);

@@ -62,7 +62,7 @@ impl<C: Case> Site for Simulation<C> {
         process.held.retain(|(from, _)| *from != peer);
         process.sessions.insert(peer, of);
         for replica in process.group_replicas.values_mut() {
-            replica.inputs.push(node::up(peer, of));
+            replica.push(node::up(peer, of));
         }
         self.wake_all(id);
         C::linked(self, id, peer, true);
@@ -91,7 +91,7 @@ impl<C: Case> Site for Simulation<C> {
         let group = frame.group;
         match process.group_replicas.get_mut(&group) {
             Some(replica) => {
-                replica.inputs.push(node::input(from, frame));
+                replica.push(node::input(from, frame));
                 self.wake(to, group, 100);
             }
             None => C::hear(self, from, to, frame),

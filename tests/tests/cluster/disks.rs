@@ -1,8 +1,9 @@
-//! Disks without room.
+//! Disks without room, and disks that stall.
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
+use bailiwick_harness::slow_disk::SlowDisk;
 use bailiwick_tests::counting::Counting;
 
 use super::{connect, expect, expect_error, leader_and_others};
@@ -194,7 +195,9 @@ fn full_disks_are_named_also_when_they_keep_a_write_in_doubt_and_a_leader_from_b
     // A frozen node does not report that it is full, so the leader accepts a write.
     cluster.stop(follower).unwrap();
     fill(&cluster, follower);
-    expect_error(&cluster, leader, "SET doubtful 1", "UNCERTAIN");
+    // It is larger than the space that a log has taken in advance.
+    let doubtful = format!("SET doubtful {}", "x".repeat(3 << 20));
+    expect_error(&cluster, leader, &doubtful, "UNCERTAIN");
     cluster.cont(follower).unwrap();
     wait_until_all_know(&cluster);
     let holds_it_up = || {
@@ -217,5 +220,98 @@ fn full_disks_are_named_also_when_they_keep_a_write_in_doubt_and_a_leader_from_b
         expect(&cluster, node, "GET before", &Value::bytes("1"));
         let exists = format!("EXISTS {}", refused.join(" "));
         expect(&cluster, node, &exists, &Value::Integer(0));
+    }
+}
+
+/// Writes this many megabytes over 5 MB of keys.
+fn overwrite(cluster: &Cluster, node: u32, megabytes: usize) {
+    let mut client = connect(cluster, node);
+    for count in 0..megabytes * 4 {
+        let value = "x".repeat(250_000 + count);
+        let reply = client.call(["SET", &(count % 20).to_string(), &value]);
+        assert_eq!(reply.unwrap(), Value::ok(), "write {count}");
+    }
+}
+
+#[test]
+fn small_disks_take_endless_overwriting_and_a_follower_that_was_full_catches_up() {
+    let options = Options {
+        disk_mb: 56,
+        ..Options::direct(3).with("--disk-reserve", "8mb")
+    };
+    let Some(cluster) = cluster_of(options) else {
+        return;
+    };
+    let (leader, others) = leader_and_others(&cluster);
+    fill(&cluster, others[0]);
+    overwrite(&cluster, leader, 80);
+    expect(&cluster, others[0], "SET meanwhile 1", &Value::ok());
+    empty(&cluster, others[0]);
+    cluster.wait_for_agreement().unwrap();
+    let installed = "installed a checkpoint";
+    cluster.wait_for_output(others[0], installed).unwrap();
+}
+
+#[test]
+fn a_group_below_its_reserve_takes_removals_through_every_member() {
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    expect(&cluster, 1, "MSET 1 a 2 b 3 c 4 d", &Value::ok());
+    let set_reserve = |size: &str| {
+        let line = format!("CONFIG SET disk-reserve {size}");
+        (1..=3).for_each(|node| expect(&cluster, node, &line, &Value::ok()));
+    };
+    set_reserve("1000000gb");
+    for node in cluster.nodes() {
+        let mut client = connect(&cluster, node);
+        let knows = || {
+            client
+                .run("GROUP INFO")
+                .unwrap()
+                .text()
+                .matches(",full=1")
+                .count()
+                == 3
+        };
+        wait_until("the node knows that all disks are full", knows).unwrap();
+    }
+    for node in cluster.nodes() {
+        wait_for_refusal(&cluster, node);
+        expect(&cluster, node, &format!("DEL {node}"), &Value::Integer(1));
+    }
+    expect(&cluster, 2, "FLUSHALL", &Value::ok());
+    expect(&cluster, 3, "DBSIZE", &Value::Integer(0));
+    set_reserve("64mb");
+    let mut client = connect(&cluster, 1);
+    let is_written = || client.run("SET after 1").unwrap() == Value::ok();
+    wait_until("writes resume", is_written).unwrap();
+    cluster.wait_for_agreement().unwrap();
+}
+
+#[test]
+fn clients_of_a_member_whose_disk_stalls_are_served_by_the_others() {
+    let disk = || SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let disks = [disk(), disk(), disk()];
+    let options = Options {
+        through: (1..).zip(disks.iter().map(SlowDisk::through)).collect(),
+        ..Options::direct(3)
+    };
+    let cluster = Cluster::start(&options).unwrap();
+    for stalls_leader in [false, true] {
+        let (leader, others) = leader_and_others(&cluster);
+        let node = if stalls_leader { leader } else { others[0] };
+        let count = format!("INCR {stalls_leader}");
+        disks[node as usize - 1].while_stalled(|| {
+            // The first is under way when the disk stalls.
+            for number in 1..=3 {
+                expect(&cluster, node, &count, &Value::Integer(number));
+            }
+            cluster.wait_for_output(node, "disk is stalled").unwrap();
+            let read = format!("GET {stalls_leader}");
+            expect(&cluster, node, &read, &Value::bytes("3"));
+            let info = connect(&cluster, node).run("INFO persistence").unwrap();
+            assert!(info.text().contains("disk_stalled:1"), "{info:?}");
+        });
+        cluster.wait_for_agreement().unwrap();
+        expect(&cluster, node, &count, &Value::Integer(4));
     }
 }

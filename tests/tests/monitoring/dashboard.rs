@@ -6,10 +6,10 @@ use std::thread;
 
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::{Server, wait_until};
+use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::slow_disk::SlowDisk;
 
 use crate::scrape::{Scrape, check_with_parsers};
-use crate::slow_disk::SlowDisk;
 use crate::{pipeline, start_with_http};
 
 const DASHBOARD: &str = include_str!("../../../docs/grafana-dashboard.json");
@@ -44,8 +44,8 @@ impl Seen {
 #[test]
 fn every_metric_of_the_dashboard_moves_with_its_cause() {
     let mut seen = Seen::default();
-    let disk = SlowDisk::new();
-    let (server, http) = start_with_http(disk.launch());
+    let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let (server, http) = start_with_http(Launch::bailiwick().unwrap().through(disk.through()));
     slow_disk(&mut seen, &server, http, &disk);
     clients(&mut seen, &server, http);
     data(&mut seen, &server, http);

@@ -9,7 +9,6 @@ mod collector;
 mod dashboard;
 mod metrics;
 mod scrape;
-mod slow_disk;
 mod traces;
 
 use std::net::SocketAddr;

@@ -6,10 +6,10 @@ use std::time::UNIX_EPOCH;
 use bailiwick_harness::client::Client;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{Launch, start, wait_until};
+use bailiwick_harness::slow_disk::SlowDisk;
 
 use crate::collector::{Collector, traceparent};
 use crate::scrape::{Scrape, get};
-use crate::slow_disk::SlowDisk;
 use crate::{pipeline, start_with_http};
 
 /// Makes a node trace only what clients ask for.
@@ -27,8 +27,16 @@ fn run_in(trace: u32, client: &mut Client, line: &str) {
 
 #[test]
 fn a_trace_shows_that_a_write_waited_for_the_disk() {
-    let (collector, disk) = (Collector::start(), SlowDisk::new());
-    let server = tracing(disk.launch(), &collector.url).start().unwrap();
+    let (collector, disk) = (
+        Collector::start(),
+        SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap(),
+    );
+    let server = tracing(
+        Launch::bailiwick().unwrap().through(disk.through()),
+        &collector.url,
+    )
+    .start()
+    .unwrap();
     disk.while_slow(|| run_in(1, &mut server.connect().unwrap(), "SET secret secret"));
     collector.expect(1, "SET(group(log(apply sync)) reply)");
     let [set, sync, apply] = ["SET", "sync", "apply"].map(|it| collector.named(it).remove(0));

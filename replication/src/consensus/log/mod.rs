@@ -191,6 +191,18 @@ impl Log {
         })
     }
 
+    /// Whether there is anything for the next write.
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.dirty
+    }
+
+    /// Size of the entries that the next write will have.
+    pub(crate) fn new_bytes(&self) -> usize {
+        let first = self.first_new.unwrap_or(self.end());
+        let skipped = first.saturating_sub(self.resident) as usize;
+        self.entries.iter().skip(skipped).map(Bytes::len).sum()
+    }
+
     /// Drops entries from memory that are decided, on disk, and not beyond `needed`, until the rest
     /// takes at most `limit_bytes`.
     pub(crate) fn shed(&mut self, limit_bytes: usize, needed: u64) {

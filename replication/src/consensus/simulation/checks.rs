@@ -33,6 +33,16 @@ impl Sim {
         }
     }
 
+    /// Checks that what a slow member was sent is within its limit.
+    pub(super) fn check_queues(&mut self, id: u64) {
+        let (replica, limits) = (&self.node(id).replica, QueueLimits::default());
+        let backlog = replica.backlog_bytes();
+        assert!(
+            backlog <= limits.backlog_bytes,
+            "node {id} has sent {backlog} bytes to a member that does not confirm them"
+        );
+    }
+
     /// Checks that a read sees everything that was applied anywhere when it began.
     pub(super) fn check_reads(&mut self, id: u64, now: u64) {
         let acknowledged = self.global.len() as u64;

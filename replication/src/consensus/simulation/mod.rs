@@ -4,11 +4,11 @@
 //! The state machine is the list of the entries' numbers. Checked at each step: all nodes apply the
 //! same list (*agreement*, which includes that nothing applied anywhere is lost); a read, under the
 //! lease or confirmed by a round, sees everything that was applied anywhere when it began (*no
-//! stale read*). Checked at the end, when all faults are over: entries are decided again, and every
+//! stale read*); no backlog exceeds its limit. Checked at the end, when all faults are over: entries are decided again, and every
 //! member applies them (*progress*).
 //!
 //! Faults: delay, cuts of one or both directions, messages in flight that are delivered late or
-//! twice across a reconnection, crashes that lose unwritten data, slow disks, restarts, clocks that
+//! twice across a reconnection, crashes that lose unwritten data, slow and stalled disks, restarts, clocks that
 //! run at different speeds, disks that come back in an older state ([`forgetting`]), checkpoints
 //! and their transfer, transfers of leadership (also to nodes that cannot lead), changes of
 //! members. [`faults`] combines them.
@@ -220,7 +220,7 @@ fn faults_break_neither_agreement_nor_reads_nor_progress() {
 /// Each bug with the number of seeds within which it must be found: several times the present need,
 /// as any change of the replica changes the meaning of a seed. Bugs that take thousands of seeds
 /// are in [`rules`].
-const BUGS: [(InjectedBug, u64); 11] = [
+const BUGS: [(InjectedBug, u64); 12] = [
     (InjectedBug::AcceptedBeforeSync, 1000),
     (InjectedBug::PromiseBeforeSync, 2000),
     (InjectedBug::LeaderNotSynced, 1000),
@@ -232,6 +232,7 @@ const BUGS: [(InjectedBug, u64); 11] = [
     (InjectedBug::NoClamp, 200),
     (InjectedBug::NoSessions, 1000),
     (InjectedBug::StartedWithoutCheckpoint, 200),
+    (InjectedBug::NoFlowControl, 200),
 ];
 
 #[test]

@@ -108,6 +108,7 @@ impl Sim {
     fn flush(&mut self, id: u64, now: u64, before: (LogIndex, u32)) {
         let ready = self.node(id).replica.ready(now);
         self.node(id).replica.check_invariants();
+        self.check_queues(id);
         let begins_write = ready.write.is_some();
         if let Some(write) = ready.write {
             let at = self.now + self.write_time(id);
@@ -123,6 +124,11 @@ impl Sim {
         let Some((write, at)) = self.node(id).writing.take() else {
             return;
         };
+        // A disk counts as stalled for the rest of a write that takes very long.
+        let is_stalled = self.node(id).replica.is_stalled();
+        let stalls = self.mode == Mode::SlowDisk && at > self.now + 150 * MS;
+        let is_stalled = at > self.now && (is_stalled || stalls);
+        self.node(id).replica.set_stalled(is_stalled);
         if at > self.now {
             self.node(id).writing = Some((write, at));
             return;

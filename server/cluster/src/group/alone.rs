@@ -28,6 +28,27 @@ pub(super) struct Alone {
     pub(super) configuration: ConfigurationId,
     pub(super) committer: Mutex<Committer>,
     pub(super) queue: CommitQueue,
+    /// The proposals of the entry that is being written, where another thread can reach them.
+    pub(super) lent: Mutex<Vec<Box<Proposal>>>,
+}
+
+impl Alone {
+    /// Runs a write during which the proposals may be [taken](Alone::take_lent).
+    pub(super) fn lending<T>(
+        &self,
+        proposals: &mut Vec<Box<Proposal>>,
+        write: impl FnOnce() -> T,
+    ) -> T {
+        std::mem::swap(&mut *self.lent.lock(), proposals);
+        let outcome = write();
+        std::mem::swap(&mut *self.lent.lock(), proposals);
+        outcome
+    }
+
+    /// Takes the proposals of the entry that is being written.
+    pub(super) fn take_lent(&self) -> Vec<Box<Proposal>> {
+        std::mem::take(&mut self.lent.lock())
+    }
 }
 
 impl Shared {
@@ -81,9 +102,10 @@ impl CommitQueue {
         }
     }
 
-    /// Returns proposals that the thread has taken to the front of the queue.
+    /// Puts proposals that could not be committed yet at the front of the queue.
     pub(super) fn put_back(&self, proposals: &mut Vec<Box<Proposal>>) {
         self.inner.lock().waiting.splice(..0, proposals.drain(..));
+        self.filled.notify_one();
     }
 
     /// Makes the thread commit, with or without proposals; false if the queue is closed.

@@ -109,6 +109,10 @@ pub fn turn_away(mut proposals: Vec<Box<Proposal>>, error: &CommandError) {
 /// caller knows to be new enough, at time `now` of the monotonic clock.
 pub(super) fn read_all(shared: &Shared, group: GroupId, now: u64, proposals: &mut [Box<Proposal>]) {
     let state = shared.state();
+    if shared.lacks_keys() {
+        let error = CommandError::Loading;
+        return proposals.iter_mut().for_each(|it| fail(it, &error));
+    }
     let now_ms = shared.time_ms(&state, now);
     let counters = shared.counters();
     let clock = AccessClock::new(shared.tuning().access, now_ms, fastrand::u64(..));

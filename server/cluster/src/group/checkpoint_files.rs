@@ -11,8 +11,8 @@
 //! index need not have the same bytes on all nodes: a transfer that is continued from another peer
 //! may produce a mixture, which the checksums detect.
 //!
-//! **Loading** checks the file while it builds the state, and only a file that is valid to its end
-//! gets its name. A failure of any kind removes what was received, so that the next attempt starts
+//! **Loading** verifies the checksums, lets the old keys go, and then builds the state block by block.
+//! Only a file that is valid to its end gets its name. A failure of any kind removes what was received, so that the next attempt starts
 //! over. A load that is cancelled, because this is dropped, loses nothing. A crash may leave a
 //! checkpoint that is ahead of the log: its entries were decided, but the log does not know it yet.
 
@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_replication::checkpoint::{self, PartialCheckpoint};
 use bailiwick_replication::{GroupId, LogIndex};
-use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::{CONTENT_VERSION, State};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -34,12 +34,15 @@ use super::checkpoint_store::{CheckpointPiece, CheckpointStore};
 use super::recovery::{LoadProgress, RecoverError, read_checkpoint};
 
 /// Idle time after which a file is closed, which frees its space if it was deleted.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_secs(3);
 /// Maximum number of files held open for peers; the least recently read one is closed first.
 const MAX_OPEN: usize = 8;
 
 /// Called when a load has finished.
 type Wake = dyn Fn() + Send + Sync;
+
+/// Called before the state of the checkpoint at an index is built.
+type MakeRoom = dyn Fn(LogIndex) + Send + Sync;
 
 /// The checkpoints of one group in one directory.
 pub struct CheckpointFiles {
@@ -47,6 +50,7 @@ pub struct CheckpointFiles {
     group: GroupId,
     newest: Arc<AtomicU64>,
     wake: Arc<Wake>,
+    make_room: Arc<MakeRoom>,
     open: Vec<OpenFile>,
     /// The checkpoint being received; never the one being loaded.
     partial: Option<PartialCheckpoint>,
@@ -77,19 +81,22 @@ impl CheckpointFiles {
     /// Opens the checkpoints of `group` in `directory`, which need not exist yet. `newest` is the
     /// index of the newest usable one, 0 for none; it is shared with any other writer of
     /// checkpoints there, and may only grow. `wake` is called on another thread when a load has
-    /// finished; it must not wait for the thread that owns this.
+    /// finished; it must not wait for the thread that owns this. `make_room` is called on that
+    /// thread before a state is built.
     #[must_use]
     pub fn new(
         directory: PathBuf,
         group: GroupId,
         newest: Arc<AtomicU64>,
         wake: Box<Wake>,
+        make_room: Box<MakeRoom>,
     ) -> Self {
         Self {
             directory,
             group,
             newest,
             wake: Arc::from(wake),
+            make_room: Arc::from(make_room),
             open: Vec::new(),
             partial: None,
             load: None,
@@ -118,7 +125,7 @@ impl CheckpointFiles {
         Ok(Some(self.open.len() - 1))
     }
 
-    fn close_idle(&mut self, now: Instant) {
+    fn close_idle_at(&mut self, now: Instant) {
         self.open
             .retain(|open| now.saturating_duration_since(open.used) < IDLE);
     }
@@ -141,7 +148,6 @@ impl CheckpointStore for CheckpointFiles {
         max_bytes: usize,
     ) -> io::Result<Option<CheckpointPiece>> {
         let now = Instant::now();
-        self.close_idle(now);
         let Some(at) = self.open_at(index)? else {
             return Ok(None);
         };
@@ -157,8 +163,13 @@ impl CheckpointStore for CheckpointFiles {
         }))
     }
 
+    fn close_idle(&mut self) {
+        if !self.open.is_empty() {
+            self.close_idle_at(Instant::now());
+        }
+    }
+
     fn received(&mut self, index: LogIndex) -> io::Result<u64> {
-        self.close_idle(Instant::now());
         if let Some(load) = self.load.as_ref().filter(|load| load.index == index) {
             return Ok(load.bytes);
         }
@@ -199,6 +210,7 @@ impl CheckpointStore for CheckpointFiles {
             index,
             newest: self.newest.clone(),
             wake: self.wake.clone(),
+            make_room: self.make_room.clone(),
             stop: Arc::clone(&stop),
             outcome: Arc::clone(&outcome),
         };
@@ -220,7 +232,6 @@ impl CheckpointStore for CheckpointFiles {
     }
 
     fn loaded(&mut self) -> Option<Result<State, String>> {
-        self.close_idle(Instant::now());
         let outcome = self.load.as_ref()?.outcome.lock().take();
         if outcome.is_some() {
             // All that is left for its thread is the call that wakes us.
@@ -255,6 +266,7 @@ struct LoadJob {
     index: LogIndex,
     newest: Arc<AtomicU64>,
     wake: Arc<Wake>,
+    make_room: Arc<MakeRoom>,
     stop: Arc<AtomicBool>,
     outcome: Arc<Mutex<Option<LoadOutcome>>>,
 }
@@ -310,8 +322,14 @@ impl LoadJob {
 
     /// Reads the state in the file, if it is the requested checkpoint.
     fn read(&self, path: &Path) -> Result<State, LoadFailure> {
-        let (header, state) = read_checkpoint(path, &LoadProgress::default(), &self.stop)?;
         let (index, group) = (self.index, self.group);
+        let header = checkpoint::verify(path).map_err(RecoverError::from)?;
+        if (header.group, header.index) == (group, index)
+            && header.content_version <= CONTENT_VERSION
+        {
+            (self.make_room)(index);
+        }
+        let (_, state) = read_checkpoint(path, &LoadProgress::default(), &self.stop)?;
         if (header.group, header.index, state.applied) != (group, index, index) {
             return Err(LoadFailure::Refused(format!(
                 "it is of group {} at entry {} with a state at entry {}, not of group {group}",

@@ -36,6 +36,9 @@ pub trait CheckpointStore: Send {
         max_bytes: usize,
     ) -> io::Result<Option<CheckpointPiece>>;
 
+    /// Lets go of checkpoints that nobody reads any more; called often.
+    fn close_idle(&mut self) {}
+
     /// Number of bytes of the checkpoint at `index` that have been received, including those of an
     /// earlier incarnation. Received data of any other checkpoint is removed.
     ///
@@ -51,6 +54,7 @@ pub trait CheckpointStore: Send {
 
     /// Loads the checkpoint at `index`, which is completely received: checks it, stores it durably
     /// under its name, and loads it, which may take long and happens on another thread.
+    /// Before it builds the state it calls [`Shared::drop_keys`](super::Shared::drop_keys).
     /// [`CheckpointStore::loaded`] returns the outcome.
     fn load(&mut self, index: LogIndex);
 

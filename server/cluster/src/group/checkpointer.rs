@@ -5,36 +5,30 @@
 //! gets its name, everything it includes is synced in the log, so a checkpoint never holds entries
 //! that a crash could still undo.
 //!
-//! Started by `SAVE`, `BGSAVE`, `SHUTDOWN`, and by the log's growth. A failure is logged, shown by
-//! `INFO`, and changes nothing: the log still holds everything.
-//!
-//! The groups of a node share the files of one log, so an idle group would keep old files alive for
-//! the few entries it has in them, while others fill new ones. When the log has become large, a
-//! group that trims its part makes such groups take a checkpoint, too.
+//! Started by `SAVE`, `BGSAVE`, `SHUTDOWN`, by the log's growth, and when space is short
+//! (`disk_space`). A failure is logged, shown by `INFO`, and changes nothing: the log still holds
+//! everything.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use bailiwick_keyspace::Garbage;
-use bailiwick_replication::{
-    CheckpointHeader, CheckpointWriter, ConfigurationId, GroupId, LogIndex,
-};
+use bailiwick_replication::{CheckpointHeader, CheckpointWriter, LogIndex, checkpoint};
 use bailiwick_state_machine::state::FrozenState;
 use parking_lot::{Condvar, Mutex};
 
 use super::clock::clock_ms;
-use super::inbox::Event;
 use super::shared::Shared;
-use super::{Engine, Fsync, Group, Rests, stop_process};
+use super::trimming::CheckpointSizes;
+use super::{Engine, Fsync, Group, Rests, SpaceClaim, stop_process};
 
-/// Delay after a failed checkpoint before the log's growth starts another one.
+/// Delay after a failed checkpoint before another one is started automatically.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-/// The log counts as large at this multiple of the size at which a group takes a checkpoint.
-const LARGE_LOG: u64 = 4;
+/// Growth of the log after which the free space is looked at.
+const LOOK_BYTES: u64 = 4 << 20;
 /// A group spends at most one part in this many of its time on checkpoints for the sake of others.
 const SPARED: i64 = 10;
 
@@ -54,6 +48,9 @@ pub struct Checkpoints {
     last_duration_ms: AtomicU64,
     last_bytes: AtomicU64,
     last_index: Arc<AtomicU64>,
+    /// The last checkpoint to which the log was trimmed because space was short.
+    pub(super) trimmed: AtomicU64,
+    pub(super) sizes: Mutex<CheckpointSizes>,
     started_ms: AtomicI64,
     completed: AtomicU64,
     /// Number of callers waiting for a checkpoint.
@@ -64,12 +61,16 @@ pub struct Checkpoints {
 struct CheckpointsState {
     /// Counts requests; one that arrives during a checkpoint needs another one.
     requested: u64,
+    /// The last request that was not automatic.
+    ordered: u64,
     finished: u64,
     closed: bool,
     last_error: Option<String>,
     garbage: Vec<Garbage>,
     /// True if files of the log can be removed.
     purge: bool,
+    /// True if that was left to the end of making room.
+    is_purge_deferred: bool,
     retry_at: Option<Instant>,
 }
 
@@ -116,6 +117,7 @@ impl Checkpoints {
     pub(super) fn set_last(&self, index: LogIndex, time_ms: i64) {
         self.last_index.store(index.0, Ordering::Release);
         self.last_time_ms.store(time_ms, Ordering::Release);
+        self.trimmed.store(0, Ordering::Release);
     }
 
     /// Requests a checkpoint of the current state; returns the ticket to wait for, and false if one
@@ -123,19 +125,37 @@ impl Checkpoints {
     pub fn request(&self) -> (u64, bool) {
         let mut inner = self.inner.lock();
         inner.requested += 1;
+        inner.ordered = inner.requested;
         let idle = !self.in_progress.swap(true, Ordering::AcqRel);
         self.changed.notify_all();
         (inner.requested, idle)
     }
 
-    /// Requests a checkpoint unless one is being written; returns the ticket to wait for.
+    /// Like [`request`](Self::request), unless an earlier request of that kind is not done yet. An
+    /// automatic checkpoint is no obstacle: on a small disk there nearly always is one.
     pub fn request_if_idle(&self) -> Option<u64> {
         let mut inner = self.inner.lock();
-        if self.in_progress.swap(true, Ordering::AcqRel) {
+        if inner.ordered > inner.finished {
             return None;
         }
         inner.requested += 1;
+        inner.ordered = inner.requested;
+        self.in_progress.store(true, Ordering::Release);
         self.changed.notify_all();
+        Some(inner.requested)
+    }
+
+    /// Returns the ticket of the checkpoint in progress, or of a new one; `None` soon after a
+    /// failure, and once the group is closed.
+    pub(super) fn request_automatic(&self) -> Option<u64> {
+        let mut inner = self.inner.lock();
+        if inner.closed || inner.retry_at.is_some_and(|at| Instant::now() < at) {
+            return None;
+        }
+        if !self.in_progress.swap(true, Ordering::AcqRel) {
+            inner.requested += 1;
+            self.changed.notify_all();
+        }
         Some(inner.requested)
     }
 
@@ -146,7 +166,7 @@ impl Checkpoints {
         let last = self.status();
         let rest_ms = (RETRY_AFTER.as_millis() as i64).max(SPARED * last.last_duration_ms as i64);
         if now_ms.saturating_sub(last.started_ms) >= rest_ms {
-            self.request_if_idle();
+            self.request_automatic();
         }
     }
 
@@ -174,6 +194,13 @@ impl Checkpoints {
         self.changed.notify_all();
     }
 
+    /// Repeats a request that came while room was made.
+    pub(super) fn resume_purge(&self) {
+        if mem::take(&mut self.inner.lock().is_purge_deferred) {
+            self.request_purge();
+        }
+    }
+
     /// Drops data removed from the keyspace on the checkpoint thread.
     pub(super) fn release(&self, garbage: Vec<Garbage>) {
         self.inner.lock().garbage.extend(garbage);
@@ -187,18 +214,21 @@ impl Checkpoints {
         let log_bytes = totals.log_bytes.fetch_add(bytes, Ordering::Release) + bytes;
         let since = totals.log_bytes_at_checkpoint.load(Ordering::Relaxed);
         let enough = shared.tuning().checkpoint_log_bytes;
-        if enough == 0 || log_bytes - since < enough || self.in_progress.load(Ordering::Relaxed) {
-            return;
+        if log_bytes % LOOK_BYTES < bytes {
+            shared.hooks.disk_space.call();
         }
-        let retry_at = self.inner.lock().retry_at;
-        if retry_at.is_none_or(|at| Instant::now() >= at) {
-            self.request();
+        if enough > 0 && log_bytes - since >= enough && !self.in_progress.load(Ordering::Relaxed) {
+            self.request_automatic();
         }
     }
 
     /// Whether anything waits for the checkpoint in progress, including the closing of the group.
     fn is_awaited(&self) -> bool {
-        self.waiting.load(Ordering::Acquire) > 0 || self.inner.lock().closed
+        self.waiting.load(Ordering::Acquire) > 0 || self.is_closed()
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.inner.lock().closed
     }
 
     pub(super) fn wake(&self) {
@@ -227,6 +257,7 @@ impl Group {
     /// The checkpoint thread.
     pub(super) fn run_checkpoints(&self) {
         let checkpoints = &self.checkpoints;
+        checkpoints.sizes.lock().file_bytes = self.newest_checkpoint_bytes();
         loop {
             let mut inner = checkpoints.inner.lock();
             while inner.requested == inner.finished && inner.garbage.is_empty() && !inner.purge {
@@ -236,7 +267,10 @@ impl Group {
                 checkpoints.changed.wait(&mut inner);
             }
             let garbage = mem::take(&mut inner.garbage);
-            let purge = mem::take(&mut inner.purge);
+            let mut purge = mem::take(&mut inner.purge);
+            if purge && self.disk_space().is_making_room() {
+                (inner.is_purge_deferred, purge) = (true, false);
+            }
             let requested = inner.requested;
             let wanted = requested != inner.finished;
             drop(inner);
@@ -251,7 +285,14 @@ impl Group {
         }
     }
 
-    fn finish_checkpoint(&self, ticket: u64, result: io::Result<PathBuf>) {
+    fn newest_checkpoint_bytes(&self) -> u64 {
+        let index = LogIndex(self.checkpoints.last_index.load(Ordering::Acquire));
+        let file = checkpoint::open_raw(&self.data.group_checkpoint_path(self.id), index);
+        let metadata = file.ok().flatten().and_then(|file| file.metadata().ok());
+        metadata.map_or(0, |metadata| metadata.len())
+    }
+
+    fn finish_checkpoint(&self, ticket: u64, result: io::Result<()>) {
         let checkpoints = &self.checkpoints;
         checkpoints
             .last_failed
@@ -273,18 +314,26 @@ impl Group {
         checkpoints.changed.notify_all();
     }
 
-    fn take_checkpoint(&self) -> io::Result<PathBuf> {
+    fn take_checkpoint(&self) -> io::Result<()> {
+        let expected_bytes = self.next_checkpoint_bytes();
+        let mut claim = self.disk_space().claim(&self.wal, expected_bytes);
         let _writing = self.checkpoints.writing.lock();
+        let log_file = self.wal.file_number();
         let started = Instant::now();
         self.checkpoints
             .started_ms
             .store(clock_ms(), Ordering::Release);
-        let (frozen, changes, log_bytes) = {
+        let (frozen, changes, log_bytes, memory_bytes) = {
             // Changes are counted under the state's lock; the log may be a little ahead.
             let state = self.shared.state.read();
+            if self.shared.lacks_keys() {
+                // A newer one from another member is being loaded, and is kept.
+                return Ok(());
+            }
             let changes = self.shared.totals.changes.load(Ordering::Relaxed);
             let log_bytes = self.shared.totals.log_bytes.load(Ordering::Relaxed);
-            (FrozenState::of(&state), changes, log_bytes)
+            let memory_bytes = state.keyspace.memory_bytes() as u64;
+            (FrozenState::of(&state), changes, log_bytes, memory_bytes)
         };
         let (index, keys) = (frozen.applied, frozen.len());
         let created_at_ms = clock_ms();
@@ -297,7 +346,8 @@ impl Group {
             created_at_ms: created_at_ms as u64,
         };
         let directory = self.data.group_checkpoint_path(self.id);
-        let writer = self.write_content(frozen, CheckpointWriter::create(&directory, header)?)?;
+        let writer = CheckpointWriter::create(&directory, header)?;
+        let writer = self.write_content(frozen, writer, &mut claim)?;
         let bytes = writer.bytes_written();
         // A group of one has no other copy of what it applied. In a larger group the others may
         // hold entries that were decided without this node, and then these are on the disks of a
@@ -309,12 +359,21 @@ impl Group {
         {
             stop_process(&error.to_string());
         }
-        let path = writer.finish()?;
+        writer.finish()?;
         let status = &self.checkpoints;
+        *status.sizes.lock() = CheckpointSizes {
+            file_bytes: bytes,
+            sample: Some((bytes, memory_bytes)),
+            memory_bytes,
+            log_file,
+        };
         // Trim one checkpoint behind, so that the previous one can still be used if this one gets
         // damaged.
         let previous = status.last_index.fetch_max(index.0, Ordering::AcqRel);
-        self.compact_log(LogIndex(previous.min(index.0)));
+        let covered = previous.min(index.0);
+        if covered == 0 || covered > status.trimmed.load(Ordering::Acquire) {
+            self.compact_log(LogIndex(covered));
+        }
         let duration_ms = started.elapsed().as_millis() as u64;
         status.last_time_ms.store(created_at_ms, Ordering::Release);
         status
@@ -337,79 +396,31 @@ impl Group {
             duration_ms,
             "checkpoint written"
         );
-        Ok(path)
+        Ok(())
     }
 
     /// Writes the content in short steps with a rest after each. The rests are skipped if a caller
-    /// waits for the checkpoint, or if the log has grown by another checkpoint's worth meanwhile.
+    /// waits for the checkpoint or for room, or if the log has grown by another checkpoint's worth meanwhile.
     fn write_content(
         &self,
         frozen: FrozenState,
         mut writer: CheckpointWriter,
+        claim: &mut SpaceClaim<'_>,
     ) -> io::Result<CheckpointWriter> {
         let mut content = frozen.into_writer();
         let log_bytes = || self.shared.totals.log_bytes.load(Ordering::Relaxed);
         let begun_at = log_bytes();
         let mut rests = Rests::begin(self.totals().accesses());
-        while content.step(STEP_SEGMENTS, |block| writer.block(block))? {
+        let mut write = |block: &[u8]| claim.spend(block.len()).and_then(|()| writer.block(block));
+        while content.step(STEP_SEGMENTS, &mut write)? {
             // Garbage must not pile up while a long checkpoint is written.
             drop(mem::take(&mut self.checkpoints.inner.lock().garbage));
             let enough = self.tuning().checkpoint_log_bytes;
             let is_late = enough > 0 && log_bytes() - begun_at >= enough;
-            if !is_late && !self.checkpoints.is_awaited() {
+            if !is_late && !self.checkpoints.is_awaited() && !self.disk_space().is_awaited() {
                 rests.rest(self.totals().accesses());
             }
         }
         Ok(writer)
-    }
-
-    /// Trims the log up to `index`. If that fails the log only grows, and the next checkpoint tries
-    /// again.
-    fn compact_log(&self, index: LogIndex) {
-        match self.engine() {
-            Engine::Alone(alone) => {
-                if let Err(error) = self.wal.compact(self.id, alone.configuration, index) {
-                    tracing::warn!(
-                        group = self.name(),
-                        %error,
-                        "the log could not be trimmed behind the checkpoint"
-                    );
-                }
-                self.remove_unneeded();
-            }
-            Engine::Member(group_replica) => group_replica.inbox.push(Event::Covered(index)),
-        }
-    }
-
-    /// Removes files of the log that hold nothing needed.
-    fn purge_log(&self) {
-        match self.wal.purge() {
-            Ok(holders) => self.call_on(&holders),
-            Err(error) => tracing::warn!(%error, "files of the log could not be removed"),
-        }
-        self.remove_unneeded();
-    }
-
-    /// Removes unneeded files. Those that remain take space until the next checkpoint tries again.
-    fn remove_unneeded(&self) {
-        if let Err(reason) = self.wal.remove_unneeded() {
-            tracing::warn!(reason, "obsolete log files could not be removed");
-        }
-    }
-
-    /// Makes other groups release old files, if the log has become large.
-    fn call_on(&self, holders: &[(GroupId, ConfigurationId)]) {
-        let Engine::Member(group_replica) = self.engine() else {
-            return;
-        };
-        let enough = self.tuning().checkpoint_log_bytes.saturating_mul(LARGE_LOG);
-        let mut others = holders.iter().map(|(group, _)| *group).collect::<Vec<_>>();
-        others.retain(|group| *group != self.id);
-        if others.is_empty() || enough == 0 || self.wal.size_bytes() < enough {
-            return;
-        }
-        for group in others {
-            group_replica.host.router.note_kept_files(group);
-        }
     }
 }

@@ -1,29 +1,29 @@
 //! One commit of a group of one: proposals become a log entry, the entry is applied, the proposals
 //! are answered.
 
-use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::{Level, LocalReplica, MAX_APPEND_BYTES, WalError};
-use bailiwick_state_machine::commands::{CommandError, Counters};
-use bailiwick_state_machine::state::{Admission, EntryHead, EntryWriter, Origin, State};
+use bailiwick_replication::{Level, LocalReplica};
+use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::{Admission, EntryHead, EntryWriter, Origin, Replay, State};
 use parking_lot::{MutexGuard, RwLockWriteGuard};
 
 use super::alone::{Alone, ONLY_NODE};
 use super::answer::answer_within;
+use super::appending::{AppendMode, Appended};
 use super::clock::boot_ns;
+use super::disk_space::RoomWait;
 use super::encode::encode_items;
 use super::eviction::{Victim, make_room};
-use super::refusal::{Refusals, hindrance};
+use super::refusal::{Refusals, has_removal};
 use super::short_scripts::{ENTRY_STEPS, SuspendedEntry};
 use super::write_traces::EntryTimes;
-use super::{Group, Proposal, stop_process};
+use super::{Group, Proposal, stall, stop_process};
 
 /// Proposals beyond this many bytes of requests go into the next entry.
-const ENTRY_TARGET_BYTES: usize = 64 << 20;
+const ENTRY_TARGET_BYTES: usize = 8 << 20;
 /// Time that a connection's thread waits for another one before it checks whether a script runs.
 const TIMEOUT: Duration = Duration::from_millis(1);
 
@@ -37,6 +37,7 @@ pub(super) struct Committer {
     pub(super) random: u64,
     /// The last entry, if the group's thread has yet to apply a part of it.
     pub(super) suspended: Option<Box<SuspendedEntry>>,
+    pub(super) room_wait: RoomWait,
 }
 
 /// An entry that is being applied.
@@ -46,6 +47,16 @@ pub(super) struct OpenEntry {
     pub(super) refusals: Refusals,
     /// If it is traced: when it was begun, encoded and written, and whether it was synced.
     times_ns: Option<([u64; 3], bool)>,
+}
+
+/// The outcome of a commit.
+enum Committed {
+    /// The proposals are answered.
+    Yes,
+    /// The entry had to be suspended; it is without its proposals.
+    InPart(Box<SuspendedEntry>),
+    /// Nothing was done, as room is being made on the disk.
+    Later,
 }
 
 /// The thread that commits.
@@ -67,9 +78,15 @@ impl Committer {
 }
 
 impl Group {
-    /// Commits all proposals, with a sync if `sync` is set, and puts them into their mailboxes.
-    /// If an entry is suspended, finishes that instead, and queues the proposals again.
+    /// Commits proposals, with a sync if `sync` is set, and puts them into their mailboxes. Those
+    /// that do not fit into one entry are queued again. If an entry is suspended, finishes that
+    /// instead, and queues all of them again.
     pub(super) fn commit(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>, sync: bool) {
+        if self.is_disk_stalled() {
+            // A connection's thread holds the lock. In the queue they can be turned away.
+            alone.queue.put_back(proposals);
+            return std::thread::sleep(stall::LOOK);
+        }
         let mut committer = alone.committer.lock();
         if let Some(suspended) = committer.suspended.take() {
             // In the queue they can be turned away if the group becomes busy.
@@ -80,16 +97,22 @@ impl Group {
     }
 
     /// Commits all proposals without a sync on a connection's thread. They are left to the group's
-    /// thread if it may be running a script, or if the log is about to begin a new file.
+    /// thread if it may be running a script, if the log is about to begin a new file, or if the
+    /// disk is stalled.
     pub(super) fn commit_here(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>) {
-        let may_take_long = || self.shared.script_monitor.is_occupied() || self.wal.is_file_full();
+        let may_take_long = || {
+            self.shared.script_monitor.is_occupied()
+                || self.wal.is_file_full()
+                || self.is_disk_stalled()
+        };
         while !may_take_long() {
             // A thread that runs scripts announces it before it takes the lock, so the holder of
             // the lock can see it.
             if let Some(committer) = alone.committer.try_lock_for(TIMEOUT)
                 && !may_take_long()
             {
-                if committer.suspended.is_some() {
+                // Small writes must not keep overtaking one that waits for room.
+                if committer.suspended.is_some() || committer.room_wait.is_under_way() {
                     break;
                 }
                 return self.commit_with(alone, committer, proposals, CommitThread::Connection);
@@ -109,35 +132,46 @@ impl Group {
             // The node has entered a cluster while these waited.
             return replica.inbox.submit(proposals);
         }
-        let mut done = 0;
-        while done < proposals.len() {
-            let mut bytes = 0;
-            let fitting = proposals[done..].iter().take_while(|proposal| {
-                let fits = bytes < ENTRY_TARGET_BYTES;
-                bytes += proposal.buffer.len();
-                fits
-            });
-            let end = done + fitting.count();
-            let now = &mut proposals[done..end];
-            if let Some(mut suspended) = self.commit_entry(alone, &mut committer, now, thread) {
-                alone.queue.submit(&mut proposals.split_off(end));
-                suspended.proposals = proposals.split_off(done);
+        let mut bytes = 0;
+        let fitting = proposals.iter().take_while(|proposal| {
+            let fits = bytes < ENTRY_TARGET_BYTES;
+            bytes += proposal.buffer.len();
+            fits
+        });
+        match fitting.count() {
+            0 => return,
+            count if count < proposals.len() => {
+                alone.queue.put_back(&mut proposals.split_off(count))
+            }
+            _ => {}
+        }
+        match self.commit_entry(alone, &mut committer, proposals, thread) {
+            Committed::Yes => {}
+            Committed::InPart(mut suspended) => {
+                suspended.proposals.append(proposals);
                 self.suspend(alone, &mut committer, suspended);
             }
-            done = end;
+            Committed::Later => {
+                alone.queue.put_back(proposals);
+                drop(committer);
+                if thread != CommitThread::Connection {
+                    RoomWait::pause();
+                }
+                return;
+            }
         }
         drop(committer);
         deliver(proposals);
     }
 
-    /// Returns the entry, without its proposals, if it had to be suspended.
+    /// Logs and applies one entry for all of the proposals.
     fn commit_entry(
         &self,
         alone: &Alone,
         committer: &mut Committer,
-        proposals: &mut [Box<Proposal>],
+        proposals: &mut Vec<Box<Proposal>>,
         thread: CommitThread,
-    ) -> Option<Box<SuspendedEntry>> {
+    ) -> Committed {
         let sync = thread == CommitThread::Group { sync: true };
         let is_traced =
             self.shared.tracer().is_some() && proposals.iter().any(|it| it.trace.is_some());
@@ -162,16 +196,30 @@ impl Group {
             victims = room.victims;
             refusals.growth = room.short;
         }
-        let entry = encode(proposals, &victims, &refusals, head, committer);
-        let mut logged = false;
-        let encoded_ns = now();
-        if let Some(entry) = entry {
-            match self.append(alone, committer, entry, sync) {
-                Ok(()) => logged = true,
-                Err(refusal) => {
-                    refusals.writes = Some(refusal);
-                    victims.clear();
+        let mut mode = AppendMode {
+            sync,
+            uses_reserve: false,
+            lends_proposals: thread != CommitThread::Connection,
+        };
+        let (mut logged, mut encoded_ns) = (false, 0);
+        // If the entry is refused, a second one is tried with only its removals.
+        while let Some(entry) = encode(proposals, &victims, &refusals, head, committer) {
+            encoded_ns = now();
+            match self.append((alone, committer), entry, proposals, mode) {
+                Appended::Yes => logged = true,
+                Appended::Abandoned(entry) => {
+                    return self.apply_abandoned(committer, &entry, clock);
                 }
+                Appended::Later => return Committed::Later,
+                Appended::Refused(error) => {
+                    victims.clear();
+                    mode.uses_reserve =
+                        !mode.uses_reserve && proposals.iter().any(|it| has_removal(it));
+                    (refusals.writes, refusals.spares_removals) = (Some(error), mode.uses_reserve);
+                }
+            }
+            if logged || !mode.uses_reserve {
+                break;
             }
         }
         let entry = OpenEntry {
@@ -206,7 +254,7 @@ impl Group {
         if !answer_within(&mut applier, (proposals, 0), &entry.refusals, steps) {
             let (position, proposals) = (applier.suspend(), Vec::new());
             self.shared.state.hand_over(state);
-            return Some(Box::new(SuspendedEntry {
+            return Committed::InPart(Box::new(SuspendedEntry {
                 entry,
                 position,
                 proposals,
@@ -214,7 +262,7 @@ impl Group {
         }
         applier.finish();
         self.end_entry(state, &entry, proposals);
-        None
+        Committed::Yes
     }
 
     /// Releases the state after an entry, and reports what the entry did.
@@ -243,71 +291,30 @@ impl Group {
         }
     }
 
-    /// Appends an entry to the log. The error is the one for the clients.
-    fn append(
+    /// Applies an entry whose clients have been given up, as a replay of the log would.
+    #[cold]
+    fn apply_abandoned(
         &self,
-        alone: &Alone,
         committer: &mut Committer,
-        entry: Vec<u8>,
-        sync: bool,
-    ) -> Result<(), CommandError> {
-        let bytes = entry.len() as u64;
-        if entry.len() > MAX_APPEND_BYTES {
-            return Err(CommandError::text(
-                "ERR the request is too large for the log",
-            ));
+        bytes: &[u8],
+        clock: AccessClock,
+    ) -> Committed {
+        let entry = OpenEntry {
+            clock,
+            counters: self.shared.counters(),
+            refusals: Refusals::default(),
+            times_ns: None,
+        };
+        let (index, policy) = (committer.replica.take_decided().start, self.tuning().access);
+        let mut state = self.shared.state.write();
+        let applied = Replay::default().apply(&mut state, index, bytes, policy, &entry.counters);
+        if let Err(error) = applied {
+            stop_process(&error.to_string());
         }
-        committer.replica.propose(entry);
-        let ready = committer.replica.ready();
-        let (first, last) = (ready.first, ready.last());
-        let appended = self
-            .wal
-            .append(self.id, alone.configuration, first, ready.entries, sync);
-        match appended {
-            Ok(()) => {
-                committer.replica.persisted(last);
-                self.checkpoints.note_log_growth(&self.shared, 1, bytes);
-                if self.shared.totals.refused_commits.load(Ordering::Relaxed) > 0 {
-                    self.shared
-                        .totals
-                        .refused_commits
-                        .store(0, Ordering::Relaxed);
-                    tracing::info!("the disk has room again; writes are accepted");
-                }
-                Ok(())
-            }
-            Err(error) if error.is_refusal() => {
-                committer.replica.refused(first);
-                if self
-                    .shared
-                    .totals
-                    .refused_commits
-                    .fetch_add(1, Ordering::Relaxed)
-                    == 0
-                {
-                    let hindrance = hindrance(&error);
-                    tracing::error!(%error, "{hindrance}; writes are refused, reads go on");
-                }
-                Err(refusal(&error))
-            }
-            Err(error) => stop_process(&error.to_string()),
-        }
+        committer.origin.node = ONLY_NODE;
+        self.end_entry(state, &entry, &[]);
+        Committed::Yes
     }
-}
-
-/// The error for a client whose write the log cannot take now.
-fn refusal(error: &WalError) -> CommandError {
-    let text = match error {
-        WalError::Full { .. } => format!(
-            "MISCONF Writes are refused because the disk with the data directory is full ({error}). \
-             Make room there; nothing needs to be restarted."
-        ),
-        _ => format!(
-            "MISCONF Writes are refused because {error}. They are accepted again once that is \
-             resolved; nothing needs to be restarted."
-        ),
-    };
-    CommandError::Text(Cow::Owned(text))
 }
 
 /// Returns answered proposals, waking each runtime thread once.

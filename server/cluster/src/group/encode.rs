@@ -43,6 +43,7 @@ fn encode_item(
                 encode_transaction(writer, transaction);
             }
         }
+        Item::Expire(_) if refusals.writes.is_some() => {}
         Item::Expire(limit) => writer.expire(*limit),
         Item::Genesis {
             databases,

@@ -327,13 +327,14 @@ impl GroupReplica {
         shared.set_name(&group_config.name);
         let inbox = Arc::new(Inbox::default());
         let checkpoint_store = {
-            let inbox = inbox.clone();
+            let (inbox, shared) = (inbox.clone(), shared.clone());
             let wake = Box::new(move || inbox.push(Event::Look));
             CheckpointFiles::new(
                 data.group_checkpoint_path(id),
                 id,
                 checkpoints.newest(),
                 wake,
+                Box::new(move |index| shared.drop_keys(index)),
             )
         };
         let options = member_options(host, group_config);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::wakeups::Wakeups;
-use super::{NodeMemory, Observer, ProposalForwarder};
+use super::{DiskSpace, NodeMemory, Observer, ProposalForwarder};
 use crate::trace::Tracer;
 
 /// Callback that gets true when a script has been running for a moment, and false when it is over.
@@ -24,6 +24,8 @@ pub struct GroupHooks {
     pub on_script: Option<Arc<ScriptNotice>>,
     /// Queue for the spans of traced writes.
     pub tracer: Option<Arc<Tracer>>,
+    /// The free space of the disk that the node's groups share.
+    pub disk_space: Arc<DiskSpace>,
     /// The memory of all the node's data, which shares one limit.
     pub memory: Arc<NodeMemory>,
 }

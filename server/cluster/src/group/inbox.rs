@@ -1,4 +1,7 @@
 //! The queue of work for a replica's thread.
+//!
+//! What other nodes send is limited by `inbox_quota`. Each connection has one proposal here at most,
+//! whose size its own limits bound.
 
 use std::sync::mpsc::Sender;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use bailiwick_state_machine::state::is_of_clients;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
+use super::inbox_quota::{Admitted, InboxQuota};
 use super::member::Member;
 use super::proposal::Proposal;
 use crate::trace::TraceNotice;
@@ -21,7 +25,9 @@ pub(super) enum Event {
     Up(NodeId, Hello),
     Down(NodeId),
     Frames(NodeId, Vec<Frame>),
-    /// Entries up to this one are covered by two checkpoints.
+    /// Frames of this node were dropped; its session has to end.
+    Overrun(NodeId),
+    /// Entries up to this one are no longer needed.
     Covered(LogIndex),
     /// Old entries of the group keep files of the log alive that no other group needs.
     KeepsFiles,
@@ -58,6 +64,7 @@ pub(super) struct Inbox {
 struct InboxState {
     proposals: Vec<Box<Proposal>>,
     events: Vec<Event>,
+    quota: InboxQuota,
     closed: bool,
     /// While the reader sleeps, the number of proposals at which to wake it; an event always does.
     sleeps_for: Option<usize>,
@@ -92,9 +99,33 @@ impl Inbox {
         (own, proxied)
     }
 
-    pub(super) fn push(&self, event: Event) {
+    pub(super) fn push(&self, mut event: Event) {
         let mut inner = self.inner.lock();
+        let mut overrun = None;
+        match &mut event {
+            Event::Up(node, _) => inner.quota.note_session(*node),
+            Event::Frames(from, frames) => {
+                frames.retain(|frame| {
+                    let admitted = inner.quota.admit(*from, frame.payload.len());
+                    if admitted == Admitted::Overrun {
+                        overrun = Some(Event::Overrun(*from));
+                    }
+                    admitted == Admitted::Yes
+                });
+                if frames.is_empty() && overrun.is_none() {
+                    return;
+                }
+            }
+            Event::Proxied(from, proposal) => {
+                let fits = inner.quota.admit_repeatable(*from, proposal.len());
+                if !fits {
+                    return;
+                }
+            }
+            _ => {}
+        }
         inner.events.push(event);
+        inner.events.extend(overrun);
         self.wake(inner);
     }
 
@@ -121,6 +152,7 @@ impl Inbox {
         }
         proposals.append(&mut inner.proposals);
         events.append(&mut inner.events);
+        inner.quota.note_emptied();
         inner.closed
     }
 
@@ -131,5 +163,33 @@ impl Inbox {
         if sleeps {
             self.filled.notify_one();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_replication::link::Class;
+    use bailiwick_replication::{ConfigurationId, GroupId};
+
+    use super::*;
+
+    #[test]
+    fn a_thread_that_does_not_run_is_left_a_bounded_amount() {
+        let (inbox, payload) = (Inbox::default(), Bytes::from(vec![0; 1 << 20]));
+        for _ in 0..1000 {
+            let frame = Frame {
+                class: Class::Ordered,
+                group: GroupId(0),
+                configuration: ConfigurationId(1),
+                payload: payload.clone(),
+            };
+            inbox.push(Event::Frames(NodeId(2), vec![frame]));
+            inbox.push(Event::Proxied(NodeId(3), payload.clone()));
+        }
+        let mut events = Vec::new();
+        inbox.take(&mut Vec::new(), &mut events, (Duration::ZERO, 1));
+        assert!(events.iter().map(Event::bytes).sum::<usize>() <= 66 << 20);
+        let overruns = events.iter().filter(|it| matches!(it, Event::Overrun(_)));
+        assert_eq!(overruns.count(), 1);
     }
 }

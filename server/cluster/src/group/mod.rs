@@ -17,24 +17,28 @@
 //!
 //! Invariant: an entry is applied after it is decided, and answered after it is applied.
 //!
-//! **Failure.** If the disk is full, the writes of a commit are refused and nothing changes; reads
-//! go on, and writes resume when there is room. If the log fails in any other way the process
-//! stops: from then on, acknowledged writes and the content of the disk could differ.
+//! **Failure.** If the disk is full and no room can be made (`disk_space`), the writes of a commit
+//! are refused and nothing changes; reads and removals go on, and writes resume when there is room.
+//! If it is stalled, clients are still answered (`stall`). If the log fails in any other way the
+//! process stops: from then on, acknowledged writes and the content of the disk could differ.
 
 mod alone;
 mod answer;
+mod appending;
 mod checkpoint_files;
 mod checkpoint_store;
 mod checkpointer;
 pub mod clock;
 mod commit;
 mod conversion;
+mod disk_space;
 mod encode;
 mod eviction;
 mod group_replica;
 mod hooks;
 mod host;
 mod inbox;
+mod inbox_quota;
 mod mailbox;
 mod member;
 mod memory;
@@ -55,8 +59,10 @@ mod script_monitor;
 mod scripts;
 mod shared;
 mod short_scripts;
+mod stall;
 mod state_lock;
 mod synced;
+mod trimming;
 mod tuning;
 pub mod wakeups;
 mod write_traces;
@@ -76,10 +82,12 @@ pub use answer::{fail, turn_away};
 pub use checkpoint_store::{CheckpointPiece, CheckpointStore};
 pub use checkpointer::{CheckpointStatus, Checkpoints};
 pub(crate) use commit::deliver;
+pub use disk_space::{DiskSpace, SpaceClaim};
 pub use group_replica::{Founding, GroupConfig, GroupReplica};
 pub use hooks::{GroupHooks, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings, open_data};
 use inbox::Event;
+pub use inbox_quota::{Admitted, InboxQuota};
 pub use mailbox::Mailbox;
 pub use member::{
     Change, Description, Member, MemberDescription, MemberOptions, Survey, TransferProgress, Work,
@@ -231,7 +239,13 @@ impl Group {
             self.shared.linearizable(clock::boot_ns)?
         };
         // Before its first entry a group has nothing to read.
-        (state.keyspace.databases() > 0).then_some(state)
+        (state.keyspace.databases() > 0 && !self.lacks_keys()).then_some(state)
+    }
+
+    /// See [`Shared::lacks_keys`].
+    #[must_use]
+    pub fn lacks_keys(&self) -> bool {
+        self.shared.lacks_keys()
     }
 
     /// Whether the group's log may contain features of level 6. Once true, this stays true.
@@ -305,6 +319,7 @@ impl Group {
 
     /// Changes the settings.
     pub fn set_tuning(&self, tuning: Tuning) {
+        self.wal.set_reserve(tuning.disk_reserve_bytes);
         self.shared.tuning.store(Arc::new(tuning));
         self.checkpoints.wake();
     }
@@ -386,6 +401,7 @@ impl Group {
         on_ready: impl FnOnce() + Send + 'static,
     ) -> Vec<thread::JoinHandle<()>> {
         self.look_after_scripts();
+        let is_first = self.disk_space().add(self);
         let group = self.clone();
         let mut threads = vec![spawn(
             "checkpoint",
@@ -395,6 +411,8 @@ impl Group {
             Engine::Alone(_) => {
                 let group = self.clone();
                 threads.push(spawn("commit", Box::new(move || group.run_commits())));
+                let group = self.clone();
+                threads.push(spawn("stalls", Box::new(move || group.run_stalls())));
                 on_ready();
             }
             Engine::Member(group_replica) => {
@@ -404,6 +422,11 @@ impl Group {
         }
         let group = self.clone();
         threads.push(spawn("sync", Box::new(move || group.run_syncs())));
+        if is_first {
+            let group = self.clone();
+            let run = move || group.disk_space().run(&group);
+            threads.push(spawn("disk-space", Box::new(run)));
+        }
         threads
     }
 
@@ -414,6 +437,8 @@ impl Group {
         self.alone.iter().for_each(|alone| alone.queue.close());
         self.replica.get().into_iter().for_each(GroupReplica::close);
         self.checkpoints.close();
+        self.shared.stall.close();
+        self.disk_space().call();
         if let Err(error) = self.wal.sync() {
             stop_process(&error.to_string());
         }

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 use super::alone::{Alone, CommitQueue, ONLY_NODE};
 use super::commit::Committer;
+use super::disk_space::RoomWait;
 use super::{
     Engine, FIRST_CONFIGURATION, Group, GroupHooks, Item, Mailbox, Proposal, ROOT_GROUP, Shared,
     Standing, Tuning,
@@ -148,8 +149,10 @@ impl Group {
                 sequence: 0,
                 random: entropy(),
                 suspended: None,
+                room_wait: RoomWait::None,
             }),
             queue: CommitQueue::default(),
+            lent: Mutex::default(),
         };
         let shared = Shared::new(state, tuning, Standing::alone(), hooks);
         shared.set_name(DEFAULT_GROUP);

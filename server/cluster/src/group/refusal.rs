@@ -2,8 +2,9 @@
 
 use bailiwick_replication::WalError;
 use bailiwick_state_machine::commands::{CommandError, CommandRef};
+use bailiwick_state_machine::state::is_removal;
 
-use super::{Transaction, TransactionStep};
+use super::{Item, Proposal, Transaction, TransactionStep};
 
 /// The error for commands that need memory when there is none.
 pub(super) static OUT_OF_MEMORY: CommandError = CommandError::OUT_OF_MEMORY;
@@ -16,18 +17,33 @@ pub(super) fn hindrance(error: &WalError) -> &'static str {
     }
 }
 
+/// Whether a proposal has a command or transaction that only removes data.
+pub(super) fn has_removal(proposal: &Proposal) -> bool {
+    proposal.items.iter().any(|item| match item {
+        Item::Command { command, .. } => is_removal(*command),
+        Item::Transaction(transaction) => {
+            let mut commands = transaction.commands();
+            transaction.has_write()
+                && commands.all(|(command, ..)| !command.is_write() || is_removal(command))
+        }
+        Item::Expire(_) | Item::Genesis { .. } => false,
+    })
+}
+
 /// Reasons for refusing writes of a commit.
 #[derive(Clone, Default)]
 pub(super) struct Refusals {
     /// Error for all writes: they could not be logged.
     pub(super) writes: Option<CommandError>,
+    /// True if that error is not for removals, which may use the disk's reserve.
+    pub(super) spares_removals: bool,
     /// True if writes that need memory are refused.
     pub(super) growth: bool,
 }
 
 impl Refusals {
     pub(super) fn of(&self, command: CommandRef) -> Option<&CommandError> {
-        if !command.is_write() {
+        if !command.is_write() || self.spares_removals && is_removal(command) {
             return None;
         }
         let grows = self.growth && command.may_grow();

@@ -6,21 +6,27 @@
 //!
 //! If the disk is full, or anything else keeps the log from taking writes for now, the write is
 //! tried again and the member is told. If the log has failed, the process stops.
+//!
+//! The thread holds the lock of the runtime except while it writes. If a write is stalled (`stall`),
+//! a second thread takes the lock and the turns, without writing, until the first is back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::consensus::{Contradiction, LogWrite, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
-use bailiwick_replication::{GroupId, NodeId, Wal, WalError};
-use bailiwick_state_machine::commands::observe_scripts;
+use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
+use bailiwick_state_machine::commands::{SCRIPT_STACK_BYTES, observe_scripts};
 use bailiwick_state_machine::state::{is_seal, may_bind_groups};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::checkpointer::Checkpoints;
 use super::clock::{boot_ns, both_clocks, clock_ms};
 use super::commit::deliver;
+use super::disk_space::RoomWait;
 use super::inbox::{Event, Inbox};
 use super::member::Member;
 use super::pace::Pace;
@@ -29,14 +35,18 @@ use super::refusal::hindrance;
 use super::shared::Shared;
 use super::tuning::Fsync;
 use super::write_traces::WriteTraces;
-use super::{Host, restart_process, stop_process};
+use super::{Host, restart_process, stall, stop_process};
 
 /// Delay before a write that found no room is tried again.
-const RETRY_NS: u64 = 100_000_000;
+const RETRY_NS: u64 = 50_000_000;
 /// Interval for asking for the links that the member needs, in nanoseconds.
 const NEED_NS: u64 = 100_000_000;
 /// Maximum time between turns in a large cluster, for a node that has nothing to do with the group.
 const BYSTANDER_TICK: Duration = Duration::from_secs(1);
+
+/// A write is stalled after this many election periods, by which time the others take a silent
+/// member for dead.
+const STALL_PERIODS: u64 = 4;
 
 /// The state of a replica's thread.
 pub(super) struct Runtime {
@@ -54,6 +64,13 @@ pub(super) struct Runtime {
     needs_at: u64,
     /// A write that found no room, and the time of the next attempt.
     stuck: Option<(LogWrite, u64)>,
+    room_wait: RoomWait,
+    /// Index up to which the log is to be trimmed, and up to which that has been written.
+    covered: LogIndex,
+    trimmed: LogIndex,
+    request_timeout: Duration,
+    /// Time after which a write is stalled.
+    patience: Duration,
     /// Senders to notify when nothing is left to be written.
     unsynced: Vec<Sender<()>>,
     pace: Pace,
@@ -70,8 +87,15 @@ impl Runtime {
         wal: Arc<Wal>,
         (shared, checkpoints): (Arc<Shared>, Arc<Checkpoints>),
     ) -> Self {
+        let (timing, request_timeout) = (host.config.timing, host.config.request_timeout);
+        let periods = Duration::from_nanos(STALL_PERIODS * timing.election_ticks * tick_ns);
         Self {
             id,
+            room_wait: RoomWait::None,
+            covered: LogIndex::ZERO,
+            trimmed: member.replica().trimmed(),
+            request_timeout,
+            patience: periods.min(request_timeout / 2),
             member,
             inbox,
             links: host.links.clone(),
@@ -90,24 +114,81 @@ impl Runtime {
     }
 
     /// Runs until the inbox is closed; work in progress is not finished then.
-    pub(super) fn run(mut self) {
-        observe_scripts(self.shared.clone());
+    pub(super) fn run(self) {
+        let (shared, patience) = (self.shared.clone(), self.patience);
+        let runtime = Mutex::new(self);
+        thread::scope(|scope| {
+            let stand_in = || {
+                observe_scripts(shared.clone());
+                while shared.stall.await_stall(patience) {
+                    let mut is_closed = false;
+                    if let Some(mut runtime) = runtime.try_lock() {
+                        stall::report(&shared.name(), || is_closed = runtime.stand_in());
+                    }
+                    if is_closed {
+                        return;
+                    }
+                }
+            };
+            thread::Builder::new()
+                .name("stand-in".to_owned())
+                .stack_size(SCRIPT_STACK_BYTES)
+                .spawn_scoped(scope, stand_in)
+                .expect("the system has room for a few threads at the start");
+            Self::take_turns(runtime.lock());
+            shared.stall.close();
+        });
+    }
+
+    fn take_turns(mut this: MutexGuard<'_, Self>) {
+        let (shared, wal, inbox) = (this.shared.clone(), this.wal.clone(), this.inbox.clone());
+        observe_scripts(shared.clone());
         let (mut proposals, mut events) = (Vec::new(), Vec::new());
         let mut wait = (Duration::ZERO, 1);
-        while !self.inbox.take(&mut proposals, &mut events, wait) {
+        while !inbox.take(&mut proposals, &mut events, wait) {
             let began = Instant::now();
-            let has_written = self.turn(&mut proposals, &mut events);
-            match self.member.replica().fetching() {
-                Some(there) => self.pace.rest(began.elapsed(), there),
-                None => self.pace = Pace::default(),
+            let write = this.turn(&mut proposals, &mut events);
+            let write = write.or_else(|| this.take_stuck());
+            let has_written =
+                write.is_some_and(|write| Self::write(&mut this, &shared, &wal, write));
+            if this.stuck.is_none()
+                && !this.unsynced.is_empty()
+                && !this.member.replica().has_unwritten()
+            {
+                for waiting in this.unsynced.drain(..) {
+                    // The caller may have gone.
+                    let _ = waiting.send(());
+                }
+            }
+            match this.member.replica().fetching() {
+                Some(there) => this.pace.rest(began.elapsed(), there),
+                None => this.pace = Pace::default(),
             }
             // The write may have unblocked further work, so do not wait.
             wait = if has_written {
                 (Duration::ZERO, 1)
             } else {
-                self.wait()
+                this.wait()
             };
         }
+    }
+
+    /// Takes the turns of the thread whose write is stalled, as long as it is. True if the inbox was
+    /// closed.
+    fn stand_in(&mut self) -> bool {
+        let (mut proposals, mut events) = (Vec::new(), Vec::new());
+        let mut wait = Duration::ZERO;
+        self.member.set_stalled(true);
+        while self.shared.stall.is_stalled() {
+            if self.inbox.take(&mut proposals, &mut events, (wait, 1)) {
+                return true;
+            }
+            let write = self.turn(&mut proposals, &mut events);
+            assert!(write.is_none(), "a second write while one is under way");
+            wait = Duration::from_nanos(self.tick_ns);
+        }
+        self.member.set_stalled(false);
+        false
     }
 
     /// The maximum wait, and the number of proposals that ends it early.
@@ -124,8 +205,12 @@ impl Runtime {
         (Duration::from_nanos(left.clamp(1, self.tick_ns)), 1)
     }
 
-    /// Runs one turn; true if something was written.
-    fn turn(&mut self, proposals: &mut Vec<Box<Proposal>>, events: &mut Vec<Event>) -> bool {
+    /// Runs one turn, up to the write that it returns.
+    fn turn(
+        &mut self,
+        proposals: &mut Vec<Box<Proposal>>,
+        events: &mut Vec<Event>,
+    ) -> Option<LogWrite> {
         let (now, clock_ms) = both_clocks();
         let input_bytes = proposals.iter().map(|proposal| proposal.bytes());
         let input_bytes: usize = input_bytes.chain(events.iter().map(Event::bytes)).sum();
@@ -137,26 +222,42 @@ impl Runtime {
         if !proposals.is_empty() {
             self.member.submit(proposals, now);
         }
-        if let Some(contradiction) = self.member.replica().contradiction() {
-            self.begin_anew(contradiction);
+        if !self.member.replica().is_stalled() {
+            self.use_disk();
         }
-        self.look_for_room();
         self.member.advance(now, clock_ms);
         self.need_links(now);
         let work = self.member.ready(now);
         self.trace(work.write.as_ref(), now);
         self.send(work.messages);
         self.apply();
-        let stuck = self.stuck.take_if(|(_, retry_at)| now >= *retry_at);
-        let write = work.write.or(stuck.map(|(write, _)| write));
-        let has_written = write.is_some_and(|write| self.write(write));
-        if self.stuck.is_none() {
-            for waiting in self.unsynced.drain(..) {
-                // The caller may have gone.
-                let _ = waiting.send(());
-            }
+        work.write
+    }
+
+    /// Does the part of a turn that would wait for a stalled disk.
+    fn use_disk(&mut self) {
+        if let Some(contradiction) = self.member.replica().contradiction() {
+            self.begin_anew(contradiction);
         }
-        has_written
+        if self.member.has_lost_keys() {
+            tracing::error!(
+                group = self.shared.name(),
+                "this node has dropped its keys for a checkpoint that it cannot load; restarting \
+                 to load them from its own disk"
+            );
+            restart_process();
+        }
+        // A checkpoint may be ahead of what is written, so this can take several steps.
+        if self.covered > self.trimmed {
+            self.member.trim(self.covered);
+        }
+        self.look_for_room();
+    }
+
+    /// The write that found no room, if it is time for the next attempt.
+    fn take_stuck(&mut self) -> Option<LogWrite> {
+        let stuck = self.stuck.take_if(|(_, retry_at)| boot_ns() >= *retry_at);
+        stuck.map(|(write, _)| write)
     }
 
     fn need_links(&mut self, now: u64) {
@@ -207,7 +308,15 @@ impl Runtime {
                     }
                 }
             }
-            Event::Covered(index) => self.member.trim(index),
+            Event::Overrun(from) => {
+                tracing::warn!(
+                    group = self.shared.name(),
+                    peer = from.0,
+                    "this node did not keep up with what another one sent; closing the link"
+                );
+                self.links.cut(from);
+            }
+            Event::Covered(index) => self.covered = self.covered.max(index),
             Event::KeepsFiles => self.checkpoints.request_for_others(clock_ms()),
             Event::Proxied(from, proposal) => {
                 if let Err(error) = self.member.receive_proxied(from, proposal) {
@@ -268,26 +377,39 @@ impl Runtime {
         }
     }
 
-    /// Writes to the log; false if there was no room.
-    fn write(&mut self, write: LogWrite) -> bool {
+    /// Writes to the log, without the lock; false if there was no room.
+    fn write(this: &mut MutexGuard<'_, Self>, shared: &Shared, wal: &Wal, write: LogWrite) -> bool {
         let bytes: usize = write.entries.iter().map(|entry| entry.len()).sum();
         // Promises, members and the ownership of prefixes are synced even if other writes may be
         // lost: other nodes rely on them.
-        let is_always = self.shared.tuning.load().fsync == Fsync::Always;
+        let is_always = shared.tuning.load().fsync == Fsync::Always;
         let mut entries = write.entries.iter();
         let sync = is_always
             || write.is_binding
             || entries.any(|entry| is_seal(entry) || may_bind_groups(entry));
-        let start_ns = self.traces.now();
-        match self.wal.write_log(self.id, &write, sync) {
-            Ok(()) => self.traces.note_written(start_ns, sync),
+        // Trimming frees space, and is written with or behind these entries.
+        let frees_room = this.member.replica().trimmed() > this.trimmed;
+        let uses_reserve = frees_room || this.member.may_use_reserve();
+        let (id, start_ns) = (this.id, this.traces.now());
+        let written = MutexGuard::unlocked(this, || {
+            let write = || wal.write_log_with(id, &write, sync, uses_reserve);
+            shared.stall.during(bytes, write)
+        });
+        match written {
+            Ok(()) => this.traces.note_written(start_ns, sync),
             Err(error) if error.is_refusal() => {
-                self.note_full(Some(&error));
-                self.stuck = Some((write, boot_ns() + RETRY_NS));
+                let waits = this.waits_for_room(&error, bytes as u64);
+                this.note_full((!waits).then_some(&error));
+                this.stuck = Some((write, boot_ns() + RETRY_NS));
                 return false;
             }
             Err(error) => stop_process(&error.to_string()),
         }
+        this.note_written(&write, bytes);
+        true
+    }
+
+    fn note_written(&mut self, write: &LogWrite, bytes: usize) {
         if !write.entries.is_empty() {
             self.checkpoints.note_log_growth(
                 &self.shared,
@@ -295,13 +417,13 @@ impl Runtime {
                 bytes as u64,
             );
         }
-        if write.compact.is_some() {
+        if let Some(index) = write.compact {
+            self.trimmed = index;
             self.checkpoints.request_purge();
         }
         let messages = self.member.persisted(boot_ns());
         self.send(messages);
         self.apply();
-        true
     }
 
     /// Handles entries that are decided for this member but not for the group: a majority had lost
@@ -335,15 +457,32 @@ impl Runtime {
         if self.stuck.is_some() {
             return;
         }
-        let fits = self.wal.has_room(self.member.waiting_bytes());
-        self.member
-            .set_fits(!matches!(fits, Err(WalError::Full { .. })));
+        let bytes = self.member.waiting_bytes();
+        let lack = |room: Result<(), WalError>| {
+            room.err()
+                .filter(|error| matches!(error, WalError::Full { .. }))
+        };
+        let for_requests = lack(self.wal.has_room(bytes));
         // With a margin, and second: a leader that cannot take ordinary requests has to know that it
         // is full, so that it hands over instead of refusing them.
-        match self.wal.has_margin() {
-            Err(error @ WalError::Full { .. }) => self.note_full(Some(&error)),
-            _ => self.note_full(None),
-        }
+        let for_any = lack(self.wal.has_margin());
+        let waits = match for_any.as_ref().or(for_requests.as_ref()) {
+            Some(error) => self.waits_for_room(error, bytes),
+            None => {
+                self.room_wait = RoomWait::None;
+                false
+            }
+        };
+        self.member.set_awaits_room(waits);
+        self.member.set_fits(waits || for_requests.is_none());
+        self.note_full(for_any.as_ref().filter(|_| !waits));
+    }
+
+    /// Whether room is being made for a write that has found none.
+    fn waits_for_room(&mut self, error: &WalError, bytes: u64) -> bool {
+        let space = &self.shared.hooks.disk_space;
+        matches!(error, WalError::Full { .. })
+            && self.room_wait.goes_on(space, bytes, self.request_timeout)
     }
 
     fn note_full(&mut self, error: Option<&WalError>) {
@@ -359,7 +498,7 @@ impl Runtime {
         match error {
             Some(error) => {
                 let hindrance = hindrance(error);
-                tracing::error!(group, %error, "{hindrance}; this node writes nothing");
+                tracing::error!(group, %error, "{hindrance}; this node takes no writes but removals");
             }
             None => tracing::info!(group, "the disk has room again"),
         }

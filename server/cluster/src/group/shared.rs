@@ -19,6 +19,7 @@ use super::commit::deliver;
 use super::memory::GroupMemory;
 use super::read_scripts::ReadScriptWorker;
 use super::script_monitor::ScriptMonitor;
+use super::stall::StallWatch;
 use super::state_lock::StateLock;
 use super::{GroupHooks, Proposal, Totals, Tuning, fail};
 use crate::trace::Tracer;
@@ -36,6 +37,10 @@ pub struct Shared {
     pub(super) totals: Totals,
     pub(super) memory: GroupMemory,
     pub(super) standing: Standing,
+    /// The write to the log that is under way.
+    pub(super) stall: StallWatch,
+    /// See [`Shared::lacks_keys`].
+    pub(super) lacks_keys: AtomicBool,
     /// The clock that decides when keys expire.
     pub(super) clock: GroupClock,
     /// Durable length of each member's log.
@@ -70,6 +75,8 @@ impl Shared {
             tuning: ArcSwap::from_pointee(tuning),
             totals: Totals::default(),
             standing,
+            stall: StallWatch::default(),
+            lacks_keys: AtomicBool::new(false),
             clock: GroupClock::default(),
             script_monitor: ScriptMonitor::new(hooks.on_script.clone()),
             read_scripts: ReadScriptWorker::default(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bailiwick_keyspace::AccessPolicy;
+use bailiwick_replication::DEFAULT_RESERVE_BYTES;
 use bailiwick_state_machine::state::ReplyLimits;
 
 /// The time at which the log is forced to disk.
@@ -57,6 +58,10 @@ pub struct Tuning {
     pub access: AccessPolicy,
     /// Growth of the log since the last checkpoint, in bytes, at which a new one is started.
     pub checkpoint_log_bytes: u64,
+    /// Free disk space below which only removals are logged.
+    pub disk_reserve_bytes: u64,
+    /// Maximum time that a node alone lets writes wait for its disk.
+    pub request_timeout: Duration,
     /// Running time of a script in milliseconds from which on other clients are told that the group
     /// is busy.
     pub busy_ms: u64,
@@ -79,6 +84,8 @@ impl Default for Tuning {
             eviction_samples: 5,
             access: AccessPolicy::Recency,
             checkpoint_log_bytes: 256 << 20,
+            disk_reserve_bytes: DEFAULT_RESERVE_BYTES,
+            request_timeout: Duration::from_secs(10),
             busy_ms: 5000,
             lease_reads: true,
             thrifty_replication: true,

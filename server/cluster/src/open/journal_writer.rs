@@ -21,6 +21,8 @@ use crate::group::{Fsync, SYNC_INTERVAL, stop_process};
 const IDLE: Duration = Duration::from_millis(100);
 /// Pause after a snapshot has failed.
 const SNAPSHOT_REST: Duration = Duration::from_secs(30);
+/// Journals below this size are not worth a snapshot, however full the disk is.
+const MIN_JOURNAL_BYTES: u64 = 4 << 20;
 /// Capacity that the buffer keeps between writes.
 const KEPT_BYTES: usize = 1 << 20;
 
@@ -34,6 +36,8 @@ pub(super) struct JournalWriter<'a> {
     /// Where the running snapshot continues.
     cursor: Option<usize>,
     rests_until: Instant,
+    /// Free space above the reserve, and when to look at it again.
+    spare: (u64, Instant),
 }
 
 impl<'a> JournalWriter<'a> {
@@ -48,6 +52,7 @@ impl<'a> JournalWriter<'a> {
             synced_at: now,
             cursor: None,
             rests_until: now,
+            spare: (0, now),
         };
         while writer.wait() {
             if writer.commit(false).is_err() {
@@ -121,7 +126,13 @@ impl<'a> JournalWriter<'a> {
     fn advance_snapshot(&mut self) -> io::Result<()> {
         let Some(cursor) = self.cursor else {
             let limit_bytes = self.replica.state.lock().tuning.checkpoint_log_bytes;
-            if self.journal.is_long(limit_bytes) && Instant::now() >= self.rests_until {
+            let now = Instant::now();
+            if now >= self.spare.1 {
+                self.spare = (self.replica.host.spare_disk_bytes(), now + IDLE);
+            }
+            // Journals take at most half of the space, as the snapshot needs the other half.
+            let limit_bytes = limit_bytes.min(self.spare.0.max(MIN_JOURNAL_BYTES));
+            if self.journal.is_long(limit_bytes) && now >= self.rests_until {
                 self.commit(true)?;
                 self.journal.begin_snapshot()?;
                 self.cursor = Some(0);

@@ -266,7 +266,7 @@ pub(super) fn persistence(node: &Node, overview: &Overview<'_>, lines: &mut Line
         return;
     };
     checkpoints(node, group, lines);
-    log(group, lines);
+    log(node, group, lines);
     info_redis::persistence(node, lines);
 }
 
@@ -334,7 +334,7 @@ pub(super) fn last_save_ms(node: &Node, group: &Group) -> i64 {
 
 /// Writes the fields of Redis's append-only file, whose place the log takes; a checkpoint takes
 /// that of its rewrite.
-fn log(group: &Group, lines: &mut Lines) {
+fn log(node: &Node, group: &Group, lines: &mut Lines) {
     let status = group.checkpoints().status();
     let totals = group.totals();
     let load = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
@@ -360,6 +360,12 @@ fn log(group: &Group, lines: &mut Lines) {
     lines.field("log_entries_appended", load(&totals.entries));
     lines.field("log_bytes_appended", load(&totals.log_bytes));
     lines.field("log_bytes_since_checkpoint", since);
+    if let Some((free, total)) = group.disk_bytes() {
+        lines.field("disk_free_bytes", free);
+        lines.field("disk_total_bytes", total);
+    }
+    let is_stalled = node.core.group_replicas.is_disk_stalled();
+    lines.field("disk_stalled", u8::from(is_stalled));
 }
 
 fn loading(node: &Node, lines: &mut Lines) {

@@ -7,7 +7,7 @@
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
-use super::{EntryVisitor, Member, Origin, ProxiedStep, Watched, decode_proposal};
+use super::{EntryVisitor, Member, Origin, ProxiedStep, Watched, decode_proposal, is_removal};
 use crate::commands::{self, Flag};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
@@ -16,13 +16,7 @@ use crate::commands::{self, Flag};
 /// # Errors
 /// Fails if it cannot. The text is an error for the clients.
 pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Result<(), String> {
-    let mut examiner = Examiner {
-        databases,
-        level,
-        is_proxied: false,
-        is_internal: false,
-        fault: None,
-    };
+    let mut examiner = Examiner::new(databases, level);
     let decoded = decode_proposal(proposal, &mut examiner);
     let fault = decoded.err().map(|error| error.to_string());
     match examiner.fault.or(fault) {
@@ -37,15 +31,17 @@ pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Resu
 /// malformed.
 #[must_use]
 pub fn is_of_clients(proposal: &[u8]) -> bool {
-    let mut examiner = Examiner {
-        databases: usize::MAX,
-        level: Level::CURRENT,
-        is_proxied: false,
-        is_internal: false,
-        fault: None,
-    };
+    let mut examiner = Examiner::new(usize::MAX, Level::CURRENT);
     let decoded = decode_proposal(proposal, &mut examiner);
     decoded.is_ok() && examiner.fault.is_none() && !examiner.is_internal
+}
+
+/// Whether all writes in this encoded proposal are [removals](is_removal). False if it is malformed.
+#[must_use]
+pub fn only_removes(proposal: &[u8]) -> bool {
+    let mut examiner = Examiner::new(usize::MAX, Level::CURRENT);
+    let decoded = decode_proposal(proposal, &mut examiner);
+    decoded.is_ok() && examiner.fault.is_none() && !examiner.may_add
 }
 
 struct Examiner {
@@ -54,11 +50,24 @@ struct Examiner {
     is_proxied: bool,
     /// True if an item may not be requested by clients.
     is_internal: bool,
+    /// True if there is a write that is no removal.
+    may_add: bool,
     /// The first fault found.
     fault: Option<String>,
 }
 
 impl Examiner {
+    fn new(databases: usize, level: Level) -> Self {
+        Self {
+            databases,
+            level,
+            is_proxied: false,
+            is_internal: false,
+            may_add: false,
+            fault: None,
+        }
+    }
+
     fn command(&mut self, database: usize, args: Args<'_>) {
         if database >= self.databases {
             self.refuse("it names a database that does not exist");
@@ -69,7 +78,10 @@ impl Examiner {
                 Ok(command) if self.level < command.since() => {
                     self.refuse("a member of the group runs a version that does not know it");
                 }
-                Ok(command) => self.is_internal |= command.has(Flag::Internal),
+                Ok(command) => {
+                    self.is_internal |= command.has(Flag::Internal);
+                    self.may_add |= command.is_write() && !is_removal(command);
+                }
                 Err(error) => self.refuse(&error.to_string()),
             }
         }

@@ -21,6 +21,7 @@ mod handoff;
 mod origins;
 mod outlet;
 mod proxied;
+mod removals;
 mod repeated;
 mod replay;
 mod serve;
@@ -47,11 +48,12 @@ pub use entry::{
     decode, decode_head, decode_proposal, decode_proposal_head, is_seal, may_bind_groups,
     proposals_of, split_proposals,
 };
-pub use examine::{examine_proposal, is_of_clients};
+pub use examine::{examine_proposal, is_of_clients, only_removes};
 pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
+pub use removals::is_removal;
 pub use replay::{Replay, ReplayError};
 pub use suspend::Suspension;
 

@@ -49,6 +49,8 @@ pub struct Options {
     pub relayed: bool,
     /// Additional arguments for each node.
     pub arguments: Vec<String>,
+    /// Words to put before the program, by node.
+    pub through: BTreeMap<u32, Vec<String>>,
     /// Nodes whose data is on disks that can be filled, if this process may mount them.
     pub on_small_disk: Vec<u32>,
     /// Size of such a disk, in MiB.
@@ -82,6 +84,7 @@ impl Options {
             nodes,
             relayed: true,
             arguments: Vec::new(),
+            through: BTreeMap::new(),
             on_small_disk: Vec::new(),
             disk_mb: SMALL_DISK_MB,
             group: Vec::new(),
@@ -201,7 +204,8 @@ impl Cluster {
                     .args(layout.joining_flags(node)),
                 false => Launch::member_in(&own, &file, node, address),
             };
-            let mut launch = launch.args(&options.arguments);
+            let through = options.through.get(&node).into_iter().flatten();
+            let mut launch = launch.args(&options.arguments).through(through);
             if let Some(redirecting) = layout.redirecting.get(&node)
                 && options.redirects_by_flag
             {

@@ -210,7 +210,7 @@ impl Simulation<OneGroup> {
         let Some(replica) = node.group_replica(ROOT_GROUP) else {
             return;
         };
-        if !replica.shared.standing().shows_copies() {
+        if !replica.shared.standing().shows_copies() || replica.shared.lacks_keys() {
             return;
         }
         let clock = node.clocks.clock(self.now);

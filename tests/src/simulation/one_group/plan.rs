@@ -28,12 +28,15 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) 
         transfer: weight(4),
         wipe: weight(3),
         clock_jump: weight(2),
+        stall_disk: weight(4),
     };
     let is_steady = founders >= 3 && weights.change == 0 && weights.wipe == 0;
     let nodes = founders + spares;
     // A separate random stream keeps the meaning of existing seeds.
     let mut power = rng.clone();
     power.u64(..);
+    let long_values = rng.u32(..24) == 0;
+    let is_unbounded = injected == Some(InjectedBug::UnboundedQueues);
     Plan {
         fsync: [Fsync::Always, Fsync::Interval, Fsync::Never][power.usize(..3)],
         power_cut_at: if injected.is_none() {
@@ -54,7 +57,8 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) 
         pause_one_in: [20, 100, 100_000][rng.usize(..3)],
         weights,
         late_messages: rng.u32(..3) == 0,
-        long_values: rng.u32(..24) == 0,
+        long_values,
+        small_queues: is_unbounded || !long_values && rng.u32(..3) == 0,
         injected,
         ..Plan::default()
     }

@@ -52,6 +52,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         transfer: weight(5),
         wipe: weight(6),
         clock_jump: weight(2),
+        stall_disk: weight(3),
     };
     // In some clusters, members change very often.
     if rng.bool() {
@@ -76,6 +77,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         forges: rng.bool(),
         flushes: rng.u32(..4) == 0,
         ballast: [0, 20, 200][rng.usize(..3)],
+        small_queues: has_faults && rng.u32(..4) == 0,
         ..Plan::default()
     }
 }

@@ -30,7 +30,8 @@ impl Node {
             let _ = wake.send(());
         });
         let newest = Arc::new(AtomicU64::new(0));
-        let files = CheckpointFiles::new(temp.path().join("group-4"), GROUP, newest, wake);
+        let directory = temp.path().join("group-4");
+        let files = CheckpointFiles::new(directory, GROUP, newest, wake, Box::new(|_| {}));
         Self { temp, files, woken }
     }
 
@@ -242,9 +243,11 @@ fn a_file_can_be_read_to_its_end_although_newer_ones_replaced_it() {
     assert_eq!(source.names(), [final_name(2), final_name(3)]);
     assert_eq!(source.bytes(1), bytes);
     assert_ne!(source.bytes(2), bytes);
-    source.files.close_idle(Instant::now() + IDLE / 2);
+    source
+        .files
+        .close_idle_at(source.files.open[0].used + IDLE / 2);
     assert_eq!(source.bytes(1), bytes);
-    source.files.close_idle(Instant::now() + IDLE);
+    source.files.close_idle_at(Instant::now() + IDLE);
     assert!(source.files.open.is_empty());
     assert!(source.files.read(LogIndex(1), 0, 10).unwrap().is_none());
     assert!(source.files.read(LogIndex(3), 0, 10).unwrap().is_some());
@@ -389,6 +392,7 @@ fn a_load_that_is_given_up_keeps_what_was_received() {
     target.receive(30, &bytes);
     let files = &mut target.files;
     let job = LoadJob {
+        make_room: Arc::new(|_| {}),
         directory: files.directory.clone(),
         group: GROUP,
         index: LogIndex(30),
@@ -402,4 +406,21 @@ fn a_load_that_is_given_up_keeps_what_was_received() {
     assert!(target.woken.try_recv().is_err());
     assert_eq!(target.names(), [partial_name(30)]);
     assert_eq!(target.load(30).unwrap().applied, LogIndex(30));
+}
+
+#[test]
+fn the_old_keys_go_before_a_whole_checkpoint_is_loaded_and_not_for_a_damaged_one() {
+    let mut source = Node::new();
+    source.write(42, 500);
+    let whole = source.bytes(42);
+    let mut damaged = whole.clone();
+    damaged[whole.len() / 2] ^= 1;
+    let (mut target, made_room) = (Node::new(), Arc::new(AtomicU64::new(0)));
+    let noted = made_room.clone();
+    target.files.make_room = Arc::new(move |index| noted.store(index.0, Ordering::Release));
+    for (bytes, room_for) in [(damaged, 0), (whole, 42)] {
+        target.receive(42, &bytes);
+        assert_eq!(target.load(42).is_ok(), room_for > 0);
+        assert_eq!(made_room.load(Ordering::Acquire), room_for);
+    }
 }

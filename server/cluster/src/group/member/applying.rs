@@ -22,6 +22,9 @@ impl Member {
     /// # Errors
     /// The log is malformed, or this node's state is wrong: the node must stop.
     pub fn apply(&mut self, now: u64) -> Result<(), ReplayError> {
+        if self.is_loading() {
+            return Ok(());
+        }
         loop {
             let (first, entries) = self.replica.take_decided(APPLY_BYTES);
             if entries.is_empty() {

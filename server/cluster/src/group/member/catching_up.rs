@@ -1,8 +1,15 @@
 //! Catching up: replaces the state with a checkpoint of another member, and adjusts requests and
 //! configuration.
+//!
+//! The old and the new keys are never in memory together: the old ones are dropped as soon as the
+//! checkpoint's file is known to be whole ([`Shared::drop_keys`]).
+//!
+//! Invariant: while a checkpoint is loaded, nothing is applied, proposed or read.
 
 use std::mem;
+use std::sync::atomic::Ordering;
 
+use bailiwick_keyspace::Keyspace;
 use bailiwick_replication::consensus::Replica;
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{LogIndex, NodeId};
@@ -13,11 +20,52 @@ use bailiwick_state_machine::state::State;
 use super::Member;
 use super::message::Message;
 use super::transfer::Arrival;
+use crate::group::shared::Shared;
 
 /// Interval for reporting a joining node's progress, in nanoseconds.
 const PROGRESS_NS: u64 = 100_000_000;
 
+impl Shared {
+    /// Drops all keys to make room for the checkpoint at `index`, which is being loaded, unless the
+    /// state is as new as that.
+    pub fn drop_keys(&self, index: LogIndex) {
+        let mut state = self.state.write();
+        if state.applied >= index {
+            return;
+        }
+        let keyspace = &state.keyspace;
+        let mut empty = Keyspace::without_partitions(keyspace.databases(), keyspace.seed());
+        for (prefix, visibility) in keyspace.partitions() {
+            empty.add_partition(prefix, visibility);
+        }
+        let old = mem::replace(&mut state.keyspace, empty);
+        self.memory.note(state.keyspace.memory_bytes());
+        self.lacks_keys.store(true, Ordering::Relaxed);
+        drop(state);
+        drop(old);
+    }
+
+    /// Whether the keys were dropped, so that the state must not be shown or saved. Call it while
+    /// holding the lock of the state.
+    #[inline]
+    #[must_use]
+    pub fn lacks_keys(&self) -> bool {
+        self.lacks_keys.load(Ordering::Relaxed)
+    }
+}
+
 impl Member {
+    /// Whether the keys were dropped for a checkpoint that then could not be loaded. The node has to
+    /// load its own again.
+    pub fn has_lost_keys(&self) -> bool {
+        !self.transfer.is_loading() && self.shared.lacks_keys()
+    }
+
+    /// Whether the keys are dropped, or may be at any moment.
+    pub(super) fn is_loading(&self) -> bool {
+        self.transfer.is_loading() || self.shared.lacks_keys()
+    }
+
     /// Fetches a checkpoint if the replica needs one, and installs it when it is complete.
     pub(super) fn advance_transfer(&mut self, now: u64) {
         let wanted = self.replica.wanted_checkpoint();
@@ -37,6 +85,7 @@ impl Member {
             return self.replica.install_checkpoint(index, new.last_entry);
         }
         let old = mem::replace(&mut *state, new);
+        self.shared.lacks_keys.store(false, Ordering::Relaxed);
         state.authority.note_installed(index);
         // It is known whether these were applied, but not with which outcome.
         let origin = self.options.origin;

@@ -1,4 +1,4 @@
-//! Handles a member that has no link to the leader, while others have.
+//! Handles a member that has no link to the leader, while others have, or that is left behind.
 //!
 //! The group goes on without it: the leader has its majority, and this node receives neither
 //! decisions nor answers. Its clients are then served through another member, like those of a node
@@ -7,6 +7,9 @@
 //!
 //! The same happens to a leader that most members have left for another one to which it has no
 //! link: it still believes that it leads, and nothing that it proposes is decided.
+//!
+//! A member is *left behind* if its disk is stalled, or if it is catching up, while a majority goes
+//! on without it.
 //!
 //! An election looks the same for a moment, so the condition has to last longer than one.
 //!
@@ -21,19 +24,30 @@ use super::Member;
 impl Member {
     /// Detects that the leader cannot be reached, and passes on the requests that wait for it.
     pub(super) fn avoid_lost_link(&mut self, now: u64) {
-        let lost = self.unreachable_leader();
+        let is_behind = self.is_left_behind();
+        let lost = match is_behind {
+            true => Some(self.replica.member().node),
+            false => self.unreachable_leader(),
+        };
         self.lost = match (self.lost, lost) {
             (Some((node, since)), Some(leader)) if node == leader => Some((node, since)),
             (_, lost) => lost.map(|leader| (leader, now)),
         };
         // The maximum time of an answer, including elections.
         let timeout = self.options.resend_after_ns;
-        let is_cut_off = self.lost.is_some_and(|(_, since)| now >= since + timeout);
+        // A disk counts as stalled only after such a time.
+        let is_cut_off = is_behind && (self.is_cut_off || self.replica.is_stalled())
+            || self.lost.is_some_and(|(_, since)| now >= since + timeout);
         if is_cut_off != self.is_cut_off {
             self.is_cut_off = is_cut_off;
             self.shared.standing.set_cut_off(is_cut_off);
             let group = self.shared.name();
-            if is_cut_off {
+            if is_cut_off && is_behind {
+                tracing::info!(
+                    group,
+                    "this node is behind its group; clients are served through other members"
+                );
+            } else if is_cut_off {
                 let leader = self.lost.map_or(0, |(node, _)| node.0);
                 tracing::warn!(
                     group,
@@ -58,6 +72,22 @@ impl Member {
     /// Whether requests to this member can be decided through it.
     pub(super) fn serves(&self) -> bool {
         self.replica.is_member() && !self.is_cut_off
+    }
+
+    /// Whether this member cannot keep up, while a majority that it is linked to takes part.
+    fn is_left_behind(&self) -> bool {
+        let replica = &self.replica;
+        let catches_up = replica.is_idle() && replica.leader().is_some();
+        if !(catches_up || replica.is_stalled()) || !replica.is_member() {
+            return false;
+        }
+        let takes_part = |node: &NodeId| {
+            let status = replica.status_of(*node);
+            self.peers.contains_key(node) && status.is_some_and(|(status, _)| !status.is_idle)
+        };
+        let configuration = replica.configuration();
+        let members = configuration.members.iter().map(|member| member.node);
+        members.filter(takes_part).count() >= configuration.majority()
     }
 
     /// The leader, if there is no link to it although a majority can be reached. If this node leads

@@ -15,8 +15,9 @@ use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::{Item, Proposal};
 use crate::trace::TraceNotice;
 
-/// Size of a proposal batch's requests, in bytes, beyond which the next one begins.
-const PROPOSAL_BATCH_TARGET_BYTES: usize = 16 << 20;
+/// Size of the requests in all open proposal batches, beyond which further ones wait. It bounds what
+/// this node adds to an entry, and to the leader's inbox.
+const OPEN_BYTES: usize = 8 << 20;
 /// Maximum number of proposal batches under way at once.
 const MAX_PROPOSAL_BATCHES: usize = 4;
 
@@ -68,9 +69,8 @@ impl Member {
     pub(super) fn forward(&mut self, now: u64) {
         let own = self.replica.member().node;
         let leader = self.replica.leader();
-        if !leader.is_some_and(|leader| self.peers.contains_key(&leader)) {
-            self.refuse_without_leader(now);
-        }
+        let is_linked = leader.is_some_and(|leader| self.peers.contains_key(&leader));
+        self.refuse_as_follower(is_linked && !self.replica.is_idle(), now);
         if leader == Some(own) {
             return;
         }
@@ -117,17 +117,21 @@ impl Member {
     pub(super) fn form_batches(&mut self, now: u64) {
         self.set_reads_apart(now);
         while !self.waiting.is_empty() && self.proposal_batches.len() < MAX_PROPOSAL_BATCHES {
-            let mut bytes = 0;
+            let mut bytes = self.proposal_batches.bytes();
+            if bytes >= OPEN_BYTES {
+                return;
+            }
             let mut proposals = Vec::new();
             let mut deadline = u64::MAX;
-            while bytes < PROPOSAL_BATCH_TARGET_BYTES
+            while bytes < OPEN_BYTES
                 && let Some((until, proposal)) = self.waiting.pop_front()
             {
                 bytes += proposal.bytes();
                 deadline = deadline.min(until);
                 proposals.push(proposal);
             }
-            let refusals = self.refusals();
+            let mut refusals = self.refusals();
+            self.add_disk_refusals(&mut refusals);
             let traces: Vec<_> = proposals.iter().filter_map(|it| it.trace).collect();
             let sequence = self.proposal_batches.open(proposals, refusals, deadline);
             self.traced

@@ -53,6 +53,17 @@ impl Member {
                 configuration.members.len()
             ));
         }
+        if self.replica.is_stalled() || self.disk_room.is_awaited {
+            let condition = match self.replica.is_stalled() {
+                true => "does not respond",
+                false => "is full until a checkpoint has been written",
+            };
+            return CommandError::composed(format!(
+                "CLUSTERDOWN {group} cannot answer because the disk of node {} {condition}. \
+                 Nothing was done",
+                own.node
+            ));
+        }
         if configuration.members.contains(&own) {
             return CommandError::composed(format!(
                 "CLUSTERDOWN {group} has no leader that this node can reach: a majority of its {} \

@@ -88,6 +88,7 @@ use memory::MemoryReports;
 use message::Message;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
+use room::DiskRoom;
 use succession::ElectionClock;
 use timekeeping::Reports;
 use transfer::{Arrival, Transfer};
@@ -184,8 +185,7 @@ pub struct Member {
     unled_since: Option<u64>,
     /// True if this node's disk is full.
     is_full: bool,
-    /// True if the waiting proposals would fit onto the disk.
-    fits: bool,
+    disk_room: DiskRoom,
     progress_told_at: u64,
 }
 
@@ -233,7 +233,7 @@ impl Member {
             is_shut_out: false,
             unled_since: None,
             is_full: false,
-            fits: true,
+            disk_room: DiskRoom::default(),
             progress_told_at: 0,
             options,
         };
@@ -327,6 +327,10 @@ impl Member {
         self.avoid_lost_link(now);
         self.give_up(now);
         self.advance_transfer(now);
+        if self.is_loading() {
+            self.advance_copies(now);
+            return self.tell_progress(now);
+        }
         self.advance_change(now);
         if self.replica.is_leader() {
             self.lead(now);

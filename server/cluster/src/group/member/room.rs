@@ -1,7 +1,8 @@
 //! Free space on the members' disks, and the writes that are refused for lack of it.
 //!
 //! Each member tells the others at once when its disk has become full, or has space again. The
-//! leader then logs nothing unless a majority, itself included, can store it.
+//! leader then logs nothing but removals unless a majority, itself included, has space. Removals may
+//! use the reserve. A disk on which room is being made (`disk_space`) is not full, only slow.
 //!
 //! **Replies to clients** while a majority has no space:
 //! * `MISCONF` for a write that is not in the log: it was not executed. Without a leader every
@@ -13,11 +14,24 @@
 //!   it has settled the previous one's entries, so until there is space the reply is `CLUSTERDOWN`,
 //!   which names the disks.
 
-use bailiwick_replication::NodeId;
+use bailiwick_replication::consensus::QueueLimits;
+use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::state::only_removes;
 
 use super::Member;
-use crate::group::proposal::Proposal;
+use crate::group::refusal::{Refusals, has_removal};
+
+/// The condition of this node's disk, beside being full.
+#[derive(Default)]
+pub(super) struct DiskRoom {
+    /// True if the waiting proposals would not fit.
+    is_too_small: bool,
+    /// True while room is made for them.
+    pub(super) is_awaited: bool,
+    /// True if only removals are logged in this turn.
+    is_for_removals: bool,
+}
 
 impl Member {
     /// Sets whether this node's disk is too full for ordinary requests.
@@ -27,7 +41,29 @@ impl Member {
 
     /// Sets whether [`Member::waiting_bytes`] would fit onto this node's disk.
     pub fn set_fits(&mut self, fits: bool) {
-        self.fits = fits;
+        self.disk_room.is_too_small = !fits;
+    }
+
+    /// Sets whether requests have to wait until room has been made on this node's disk.
+    pub fn set_awaits_room(&mut self, awaits_room: bool) {
+        self.disk_room.is_awaited = awaits_room;
+    }
+
+    /// Sets whether the write under way is stalled.
+    pub fn set_stalled(&mut self, is_stalled: bool) {
+        self.replica.set_stalled(is_stalled);
+    }
+
+    /// Replaces the default limits of the replica.
+    pub fn set_limits(&mut self, limits: QueueLimits) {
+        self.replica.set_limits(limits);
+    }
+
+    /// Whether entries may be written below the disk's reserve: a leader has checked before it
+    /// proposed them, and sends only removals to a majority that is full.
+    pub fn may_use_reserve(&self) -> bool {
+        self.replica.is_leader()
+            || self.is_full && !self.replica.is_idle() && self.lacks_room(|_| true)
     }
 
     /// Estimated size of the requests that wait to be logged, in bytes.
@@ -44,8 +80,9 @@ impl Member {
     /// too large for the remaining space, writes are refused, and reads go on.
     pub(super) fn refuse_if_full(&mut self, now: u64) -> bool {
         let lacks_room = self.lacks_room(|_| true);
-        if !self.is_full && !lacks_room && self.fits {
-            return false;
+        self.disk_room.is_for_removals = false;
+        if !self.is_full && !lacks_room && !self.disk_room.is_too_small {
+            return self.disk_room.is_awaited;
         }
         if self.is_full
             && !lacks_room
@@ -54,14 +91,25 @@ impl Member {
             self.replica.transfer(successor, now);
             return true;
         }
-        self.refuse_for_want_of_room(now);
-        true
+        // Members of older builds would not write them.
+        let spares_removals = self.next_level() >= Level::V7;
+        self.refuse_for_want_of_room(spares_removals, now);
+        self.waiting.is_empty() && self.forwarded.is_empty() || !spares_removals
     }
 
-    /// Like [`Member::refuse_if_full`], for a member that knows no leader to ask.
-    pub(super) fn refuse_without_leader(&mut self, now: u64) {
+    /// Like [`Member::refuse_if_full`], for a follower. The leader could only refuse a proposal
+    /// batch as a whole, with the removals in it.
+    pub(super) fn refuse_as_follower(&mut self, has_leader: bool, now: u64) {
+        self.disk_room.is_for_removals = false;
         if self.is_held_up_by_disks() {
-            self.refuse_for_want_of_room(now);
+            self.refuse_for_want_of_room(has_leader, now);
+        }
+    }
+
+    /// Adds the writes for which there is no room to the refusals of a new proposal batch.
+    pub(super) fn add_disk_refusals(&self, refusals: &mut Refusals) {
+        if self.disk_room.is_for_removals {
+            (refusals.writes, refusals.spares_removals) = (Some(disk_full()), true);
         }
     }
 
@@ -75,6 +123,9 @@ impl Member {
 
     /// Whether so many of the counted members are full that no majority has space.
     fn lacks_room(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
+        if !self.is_full && !self.replica.has_full_peer() {
+            return false;
+        }
         let members = self.replica.configuration().members;
         let own = self.replica.member().node;
         let is_full = |node: NodeId| match self.replica.status_of(node) {
@@ -88,8 +139,9 @@ impl Member {
         members.len() - full.count() <= members.len() / 2
     }
 
-    /// Refuses all writes that are certainly not in the log.
-    fn refuse_for_want_of_room(&mut self, now: u64) {
+    /// Refuses the writes that are certainly not in the log.
+    fn refuse_for_want_of_room(&mut self, spares_removals: bool, now: u64) {
+        self.disk_room.is_for_removals = spares_removals;
         self.set_reads_apart(now);
         for proposal_batch in self
             .proposal_batches
@@ -97,12 +149,17 @@ impl Member {
         {
             self.fail_all(proposal_batch.proposals, &disk_full());
         }
-        let waiting = std::mem::take(&mut self.waiting);
-        let proposals: Vec<Box<Proposal>> =
-            waiting.into_iter().map(|(_, proposal)| proposal).collect();
-        self.fail_all(proposals, &disk_full());
+        for (deadline, proposal) in std::mem::take(&mut self.waiting) {
+            match spares_removals && has_removal(&proposal) {
+                true => self.waiting.push_back((deadline, proposal)),
+                false => self.fail_all(vec![proposal], &disk_full()),
+            }
+        }
         for forwarded in std::mem::take(&mut self.forwarded) {
-            self.refuse_forwarded(&forwarded.head, &disk_full().to_string());
+            match spares_removals && only_removes(&forwarded.proposal) {
+                true => self.forwarded.push(forwarded),
+                false => self.refuse_forwarded(&forwarded.head, &disk_full().to_string()),
+            }
         }
     }
 }

@@ -82,6 +82,11 @@ impl Transfer {
         self.checkpoint_store.newest()
     }
 
+    /// Whether a checkpoint has arrived, and its state is being built.
+    pub(super) fn is_loading(&self) -> bool {
+        self.download.as_ref().is_some_and(|it| it.loading)
+    }
+
     /// Takes the messages to be sent.
     pub(super) fn take_messages(&mut self) -> Vec<(NodeId, Class, Message)> {
         std::mem::take(&mut self.out)
@@ -128,11 +133,8 @@ impl Transfer {
         wanted: Option<(NodeId, LogIndex)>,
         now: u64,
     ) -> Option<Arrival> {
-        if self
-            .download
-            .as_ref()
-            .is_some_and(|download| download.loading)
-        {
+        self.checkpoint_store.close_idle();
+        if self.is_loading() {
             return self.finish_load();
         }
         let Some((source, index)) = wanted else {
