@@ -224,12 +224,7 @@ mod tests {
     fn an_inert_parameter_still_refuses_nonsense() {
         let mut settings = Settings::default();
         let before = settings.clone();
-        for (name, text) in [
-            ("hz", "abc"),
-            ("hz", "0"),
-            ("activerehashing", "1"),
-            ("maxmemory-clients", "101%"),
-        ] {
+        for (name, text) in [("hz", "abc"), ("hz", "0"), ("activerehashing", "1")] {
             assert!(set(&mut settings, name, text).is_err(), "{name} {text}");
         }
         assert_eq!(settings, before);

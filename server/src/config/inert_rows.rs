@@ -104,9 +104,6 @@ pub(super) static ROWS: &[Parameter] = rows! {
         inert "jemalloc-bg-thread": SWITCH, "yes";
         at_start "disable-thp": SWITCH, "yes";
     }
-    "Clients are limited one by one: see --client-output-buffer-limit" {
-        inert "maxmemory-clients": SHARE, "0";
-    }
     "Eviction is a part of the log and takes what time it needs" {
         inert "maxmemory-eviction-tenacity": range(0, 100), "10";
     }
@@ -201,23 +198,6 @@ const DEBUG_ACCESS: Kind = Kind::Choice(&["no", "yes", "local"]);
 const FACILITY: Kind = Kind::Choice(&[
     "user", "local0", "local1", "local2", "local3", "local4", "local5", "local6", "local7",
 ]);
-
-const SHARE: Kind = Kind::Checked {
-    placeholder: "SIZE|PERCENT",
-    expected: "a size such as 64mb, or a part of maxmemory such as 5%",
-    check: |text| {
-        let share = text.strip_suffix('%').map(str::parse::<u32>);
-        match share {
-            Some(Ok(101..)) => Err(Invalid::Fixed(
-                "percentage argument must be less or equal to 100",
-            )),
-            Some(Ok(share)) => Ok(format!("{share}%")),
-            None => SIZE.canonical(text).map_err(|_| NO_SHARE),
-            Some(Err(_)) => Err(NO_SHARE),
-        }
-    },
-};
-const NO_SHARE: Invalid = Invalid::Fixed("argument must be a memory or percent value");
 
 /// Options for SHUTDOWN on a signal.
 const SHUTDOWN: Kind = Kind::Checked {

@@ -10,6 +10,7 @@
 //!
 //! The file can be read again while the node runs ([`Store::reload`]).
 
+mod client_memory;
 mod cluster_flags;
 mod compound;
 mod demo;

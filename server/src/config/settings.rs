@@ -13,6 +13,7 @@ pub use bailiwick_replication::link::PeerEncryption;
 
 use bailiwick_state_machine::acl::DefaultChannels;
 
+use super::client_memory::ClientsLimit;
 use super::encodings::Encodings;
 use super::follow::FollowSettings;
 use super::http::HttpSettings;
@@ -128,6 +129,8 @@ pub struct Settings {
 
     /// Maximum size of the data in bytes; 0 for no limit.
     pub maxmemory_bytes: u64,
+    /// Limit on the buffers of all clients together.
+    pub maxmemory_clients: ClientsLimit,
     /// Keys to evict when the limit is reached.
     pub maxmemory_policy: EvictionPolicy,
     /// Keys sampled to find one to evict.
@@ -263,6 +266,7 @@ impl Settings {
             request_timeout_ms: 0,
             ring: RingSettings::default(),
             maxmemory_bytes: 0,
+            maxmemory_clients: ClientsLimit::Auto,
             maxmemory_policy: EvictionPolicy::NoEviction,
             maxmemory_samples: 0,
             activedefrag: true,

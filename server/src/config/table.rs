@@ -2,6 +2,7 @@
 
 use bailiwick_state_machine::acl::DefaultChannels;
 
+use super::client_memory::CLIENTS_LIMIT;
 use super::compound::{
     BIND, BUFFER_LIMITS, DIRECTORY, EVENT_CLASSES, FILE_NAME, PERCENTILES, PERMISSIONS,
     SAVE_POINTS, event_classes, file_name, permissions, save_points,
@@ -425,6 +426,14 @@ pub(super) static WORKING: &[Parameter] = &[
         kind: Kind::Memory { min: 0 },
         default: "0",
         summary: "Memory that all data on the node may take; 0 is no limit",
+    }),
+    field!(maxmemory_clients {
+        name: "maxmemory-clients",
+        section: Section::Memory,
+        kind: CLIENTS_LIMIT,
+        default: "auto",
+        summary: "Memory for the buffers of all clients together; auto is an eighth of maxmemory \
+                  plus 64mb, or without it a quarter of the memory; 0 is no limit",
     }),
     field!(maxmemory_policy {
         name: "maxmemory-policy",

@@ -41,7 +41,7 @@ pub fn tuning(settings: &Settings) -> Tuning {
         request_timeout: Duration::from_millis(settings.request_timeout_ms),
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,
         busy_ms: settings.busy_reply_threshold_ms,
-        reply_limits: Default::default(),
+        reply_limits: settings.reply_limits(),
         lease_reads: settings.lease_reads,
         thrifty_replication: settings.thrifty_replication,
     }

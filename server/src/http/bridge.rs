@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
+use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::trace::Traceparent;
 use bailiwick_frame::ReplyRef;
 use bailiwick_state_machine::acl::User;
@@ -17,6 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::net::UnixStream;
 
 use super::batch::CommandBatch;
+use super::memory::TOO_LARGE;
 use super::response::HttpError;
 use crate::connection::{self, Ends, Stream};
 use crate::node::clients::Client;
@@ -33,10 +35,6 @@ const NO_ROOM: HttpError = HttpError::fixed(
 const CLOSED: HttpError = HttpError::fixed(
     StatusCode::INTERNAL_SERVER_ERROR,
     "UNCERTAIN the node closed the connection before it replied; commands may have been executed",
-);
-const TOO_LARGE: HttpError = HttpError::fixed(
-    StatusCode::BAD_REQUEST,
-    "ERR the replies exceed http-max-response: ask for less at once; commands may have been executed",
 );
 
 /// The client's end of the pair. The connection ends when it is dropped.
@@ -96,6 +94,8 @@ impl Bridge {
         mut left_bytes: usize,
     ) -> Result<Vec<Bytes>, HttpError> {
         let (mut unsent, mut replies) = (batch.bytes(), Vec::new());
+        self.client.memory.limit_replies(left_bytes);
+        let (room, max_bytes) = (Reservation::new(self.client.memory.clone()), left_bytes);
         poll_fn(|context| {
             while !unsent.is_empty() {
                 match Pin::new(&mut self.socket).poll_write(context, unsent) {
@@ -109,6 +109,9 @@ impl Bridge {
                 let reply = ready!(self.poll_reply(context, left_bytes))?;
                 left_bytes = left_bytes.checked_sub(reply.len()).ok_or(TOO_LARGE)?;
                 replies.push(reply);
+                if replies.len() < batch.count() && !room.resize(max_bytes - left_bytes) {
+                    return Poll::Ready(Err(TOO_LARGE));
+                }
             }
             Poll::Ready(Ok::<(), HttpError>(()))
         })
@@ -136,7 +139,8 @@ impl Bridge {
             }
             buffer.reserve(READ_BYTES);
             if let Ok(0) | Err(_) = ready!(pin!(self.socket.read_buf(buffer)).poll(context)) {
-                return Poll::Ready(Err(CLOSED));
+                let is_evicted = self.client.memory.is_evicted();
+                return Poll::Ready(Err(if is_evicted { TOO_LARGE } else { CLOSED }));
             }
         }
     }

@@ -22,6 +22,7 @@ mod events;
 mod health;
 mod json;
 mod keys;
+mod memory;
 mod metrics;
 mod origin;
 mod peer;

@@ -15,6 +15,7 @@ use hyper::StatusCode;
 use super::batch::CommandBatch;
 use super::body::BodyRoom;
 use super::bridge::Bridge;
+use super::memory::ResponseMemory;
 use super::request::{HttpRequest, header};
 use super::response::{HttpError, check_reply};
 use super::transport::Transport;
@@ -45,6 +46,7 @@ pub(super) struct HttpPeer {
     pub(super) local_address: SocketAddr,
     /// Common name of the client's certificate.
     pub(super) common_name: Option<String>,
+    pub(super) memory: ResponseMemory,
     /// The bridge of the last request, if it is as good as a new one.
     idle_bridge: Cell<Option<Bridge>>,
     /// The trace that the present request belongs to.
@@ -59,6 +61,7 @@ impl HttpPeer {
         (address, local_address): (SocketAddr, SocketAddr),
     ) -> Self {
         Self {
+            memory: ResponseMemory::new(&worker.node.clients.memory),
             worker,
             status,
             room,
@@ -81,7 +84,9 @@ impl HttpPeer {
     }
 
     pub(super) fn max_response_bytes(&self) -> usize {
-        self.node().settings.load().http.max_response_bytes as usize
+        // Replies are copied on their way into a response.
+        let room = self.node().clients.memory.limits().total_bytes / 2;
+        room.min(self.node().settings.load().http.max_response_bytes as usize)
     }
 
     /// Takes the header `traceparent` of a new request. The standard says to ignore a malformed one.

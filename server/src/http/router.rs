@@ -34,6 +34,7 @@ pub(super) async fn respond(
         None => route(peer, &mut request).await,
     };
     let mut response = routed.unwrap_or_else(HttpError::into_response);
+    peer.memory.count(&mut response);
     set_header(&mut response, "cache-control", "no-store");
     // Values are written by clients, and must never run as a page or a script of this origin.
     set_header(&mut response, "x-content-type-options", "nosniff");

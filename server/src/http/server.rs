@@ -127,6 +127,7 @@ async fn serve(peer: HttpPeer, patience: Duration, is_probe: bool) -> io::Result
         let mut connection = pin!(connection);
         tokio::select! {
             _ = connection.as_mut() => {}
+            () = peer.memory.evicted() => return Ok(()),
             () = shutdown => {
                 connection.as_mut().graceful_shutdown();
                 let _ = connection.await;

@@ -61,6 +61,7 @@ pub(super) async fn command(
         return Err(LINK);
     }
     let reply = peer.run(&login.user, &batch).await?.swap_remove(0);
+    format.check_room(peer, &reply)?;
     Ok(format.one(&reply))
 }
 
@@ -84,6 +85,7 @@ pub(super) async fn pipeline(
             Err(error) => Encoder::new(&mut all, Protocol::Resp2).error(&error.text),
         }
     }
+    format.check_room(peer, &all)?;
     Ok(format.several(&all))
 }
 
@@ -101,6 +103,7 @@ pub(super) async fn transaction(
     added.into_iter().collect::<Result<(), _>>()?;
     batch.push(&[b"EXEC"]);
     let executed = peer.run_after_multi(user, &batch).await?;
+    format.check_room(peer, &executed)?;
     match ReplyRef::split(&executed) {
         Some((ReplyRef::Array(_), replies)) => Ok(format.several(replies)),
         _ => Err(HttpError::bad_request(
@@ -194,6 +197,13 @@ impl ResponseFormat {
             _ => Err(HttpError::bad_request(
                 "ERR Upstash-Response-Format is json or resp2; with json, Upstash-Encoding may be base64",
             )),
+        }
+    }
+
+    fn check_room(self, peer: &HttpPeer, replies: &[u8]) -> Result<(), HttpError> {
+        match self {
+            Self::Json(Strings::Text) => peer.memory.check_json(replies),
+            Self::Json(Strings::Base64) | Self::Resp2 => Ok(()),
         }
     }
 

@@ -97,6 +97,16 @@ static CLIENTS: &[Metric<Node>] = &[
         |node| Some(node.clients.accepted.load(Ordering::Relaxed) as f64),
     ),
     (
+        "redis_evicted_clients_total",
+        "Clients disconnected because of maxmemory-clients.",
+        |node| Some(node.clients.memory.evicted.load(Ordering::Relaxed) as f64),
+    ),
+    (
+        "bailiwick_client_buffers_bytes",
+        "Memory that counts towards maxmemory-clients.",
+        |node| Some(node.clients.memory.used_bytes() as f64),
+    ),
+    (
         "redis_rejected_connections_total",
         "Connections refused for lack of room.",
         |node| Some(node.clients.rejected.load(Ordering::Relaxed) as f64),

@@ -361,6 +361,7 @@ async fn tend_replicas_and_saves(worker: Rc<Worker>) {
     loop {
         tokio::time::sleep(HOUSEKEEPING).await;
         let settings = node.settings.load_full();
+        node.review_slotless();
         node.replicas.tick(&node.core, &settings);
         node.saves.start_if_due(&node.core, settings, started_ms);
     }

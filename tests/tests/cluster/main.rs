@@ -9,7 +9,8 @@
 //! Redis Sentinel, `blocking` clients that wait for keys, `caching` clients that cache,
 //! `cluster_port` clients that follow redirects, `spread` requests that concern several groups,
 //! `encodings` settings of all groups, `users` those of the cluster; `chaos` combines all kinds of
-//! faults at random. `joining` has clusters without a file, `memory` the limit of a node.
+//! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
+//! `replies` long replies and their order with pushes.
 
 #![allow(
     clippy::unwrap_used,
@@ -33,6 +34,7 @@ mod memory;
 mod network;
 mod reach;
 mod refusals;
+mod replies;
 mod ring;
 mod sentinel;
 mod sentinel_clients;

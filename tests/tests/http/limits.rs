@@ -186,3 +186,19 @@ fn a_client_that_closes_its_side_gets_a_response_but_no_element_later() {
     let blocked = || server.lines().info("clients", "blocked_clients");
     wait_until("nobody waits", || blocked() == "0").unwrap();
 }
+
+#[test]
+fn a_response_stops_at_the_memory_for_clients() {
+    let (server, address) = start(&["--maxmemory-clients", "8mb"]);
+    let mut http = Http::connect(address);
+    http.call("GET /setrange/k/999999/x", &[], "")
+        .assert(200, "1000000");
+    // The second is short as a reply, but not as JSON.
+    for count in [2000, 2] {
+        let path = format!("GET /mget{}", "/k".repeat(count));
+        http.call(&path, &[], "").assert(400, "maxmemory-clients");
+    }
+    http.call("GET /get/k", &[], "").assert(200, "x");
+    let peak_bytes = bailiwick_harness::server::peak_bytes(server.pid()).unwrap();
+    assert!(peak_bytes < 200 << 20, "{peak_bytes}");
+}

@@ -61,8 +61,6 @@ pub struct ClientMemory {
     ledger: Mutex<Ledger>,
     /// Number of clients that were evicted to keep the limit on all of them.
     pub evicted: AtomicU64,
-    /// Number of clients that were disconnected for the limit on their replies.
-    pub over_limit: AtomicU64,
 }
 
 /// Invariant: `used_bytes` is the sum over `holders`, each of which holds something.
@@ -218,7 +216,7 @@ impl MemoryAccount {
         if bytes <= self.max_replies(self.memory.limits()) {
             return self.disconnect();
         }
-        self.memory.over_limit.fetch_add(1, Ordering::Relaxed);
+        // As in Redis, exceeding the limit on replies does not count as an eviction.
         disconnect();
     }
 

@@ -141,19 +141,14 @@ impl Quota for ReplyQuota<'_> {
         if needed <= counted {
             return Some(wanted.min(counted));
         }
-        let max = account.max_replies(account.memory.limits());
-        let wanted = wanted.min(max);
+        let limits = account.memory.limits();
+        // While the buffer is copied, the old one is there, too.
+        let beside_old = account.max_total(limits).saturating_sub(len);
+        let capacity = wanted.min(account.max_replies(limits)).min(beside_old);
         let is_granted = match self.may_wait {
-            _ if needed > max => false,
-            true => len <= COPIED_BYTES && reservation.set(wanted, Urgency::Modest),
-            false => {
-                // Near the limit, doubling would evict clients for memory that may not be used.
-                let modest = wanted.min(needed + len / 4);
-                if reservation.set(wanted, Urgency::Modest) {
-                    return Some(wanted);
-                }
-                reservation.set(modest, Urgency::Pressing)
-            }
+            _ if needed > capacity => false,
+            true => len <= COPIED_BYTES && reservation.set(capacity, Urgency::Modest),
+            false => reservation.set(capacity, Urgency::Pressing),
         };
         if !is_granted && !self.may_wait {
             reservation.give_up(needed);

@@ -265,7 +265,7 @@ impl Group {
         Committed::Yes
     }
 
-    /// Releases the state after an entry, and reports what the entry did.
+    /// Reports what an entry did, and releases the state.
     pub(super) fn end_entry(
         &self,
         mut state: RwLockWriteGuard<'_, State>,
@@ -275,6 +275,7 @@ impl Group {
         self.shared.totals.add(&entry.counters);
         self.shared.memory.note(state.keyspace.memory_bytes());
         let garbage = state.keyspace.take_garbage();
+        self.shared.tell(self.id, &entry.counters);
         // There is no other node to notify.
         let _ = self.shared.ring(&mut state);
         drop(state);
@@ -285,7 +286,6 @@ impl Group {
             };
             times.record_all(&self.shared, proposals, start_ns);
         }
-        self.shared.tell(self.id, &entry.counters);
         if !garbage.is_empty() {
             self.checkpoints.release(garbage);
         }

@@ -35,6 +35,9 @@ struct SubmittedBatch {
     request_batch: RequestBatch,
     /// Number of sections that are not answered yet.
     left: usize,
+    /// True if its first read may use all the memory for replies. Only one at a time may, so that
+    /// they do not fail for each other; those of the others are asked for again if there is no room.
+    insists: bool,
     /// For each section its outcomes, whether these are all, and their memory.
     outcomes: Vec<(Vec<u8>, bool, Reservation)>,
 }
@@ -45,7 +48,7 @@ pub struct Served {
     /// The node that asked.
     pub to: NodeId,
     pub request_batch: RequestBatch,
-    /// The outcomes of its requests.
+    /// The outcomes of its first requests; none if there was no room, and it has to be sent again.
     pub outcomes: Vec<u8>,
 }
 
@@ -75,6 +78,7 @@ impl ProxyHandler {
             replies_bytes: limits.each_bytes,
         });
         let first = self.last_ticket + 1;
+        let insists = !self.jobs.values().any(|job| job.insists);
         for proposal in proposals.iter_mut() {
             self.last_ticket += 1;
             proposal.ticket = self.last_ticket;
@@ -82,8 +86,7 @@ impl ProxyHandler {
             proposal.group = request_batch.group;
             proposal.room = Reservation::new(self.memory.account());
             proposal.allow_hand_back();
-            if proposal.ticket == first {
-                // An answer has at least one outcome.
+            if insists && proposal.ticket == first {
                 proposal.repeatable_from = proposal.repeatable_from.max(1);
             }
         }
@@ -91,6 +94,7 @@ impl ProxyHandler {
             from,
             request_batch,
             left: proposals.len(),
+            insists,
             outcomes: proposals.iter().map(|_| Default::default()).collect(),
         };
         self.jobs.insert(first, job);
@@ -110,7 +114,12 @@ impl ProxyHandler {
             proposal.handed_back.is_none(),
             std::mem::take(&mut proposal.room),
         );
-        job.outcomes[proposal.ticket - first] = (outcomes_of(proposal), is_whole, room);
+        let mut outcomes = outcomes_of(proposal);
+        if room.missing.get() > self.memory.limits().replies_bytes {
+            let error = format!("-{}\r\n", CommandError::REPLY_TOO_LONG);
+            ProxiedReply::Failed(error.as_bytes()).put(&mut outcomes);
+        }
+        job.outcomes[proposal.ticket - first] = (outcomes, is_whole, room);
         proposal.replies = Vec::new();
         job.left -= 1;
         if job.left > 0 {

@@ -214,8 +214,9 @@ impl Service<'_> {
         let Some(served) = self.proxy_handler.note_answered(proposal) else {
             return;
         };
-        // A node that has left the group meanwhile has not answered it.
+        // A node that had no room, or has left the group meanwhile, has not answered it.
         let group_replica = self.group_replicas.get(served.request_batch.group);
+        let group_replica = group_replica.filter(|_| !served.outcomes.is_empty());
         let message = match group_replica.filter(|group_replica| group_replica.standing().serves())
         {
             Some(group) => self.done(&group, served.request_batch, served.outcomes),

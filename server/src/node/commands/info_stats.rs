@@ -90,7 +90,8 @@ fn keys(node: &Node, lines: &mut Lines) {
     lines.field("expired_stale_perc", "0.00");
     lines.field("expired_time_cap_reached_count", 0);
     lines.field("evicted_keys", load(|totals| &totals.evicted));
-    lines.field("evicted_clients", 0);
+    let memory = &node.clients.memory;
+    lines.field("evicted_clients", memory.evicted.load(Ordering::Relaxed));
     lines.field("keyspace_hits", load(|totals| &totals.hits));
     lines.field("keyspace_misses", load(|totals| &totals.misses));
 }

@@ -129,7 +129,11 @@ pub type NodeOutcome = Result<Flow, CommandError>;
 impl NodeContext<'_> {
     /// Returns an encoder for the connection's current protocol version.
     pub fn encoder(&mut self) -> Encoder<'_> {
-        Encoder::new(self.out, self.session.protocol)
+        Encoder::limited(
+            self.out,
+            self.session.protocol,
+            &*self.session.client.memory,
+        )
     }
 
     /// Answers OK.

@@ -48,6 +48,7 @@ impl Member {
         now: u64,
     ) -> Result<(), ReplayError> {
         let policy = self.shared.tuning.load().access;
+        self.replay.limits = self.shared.tuning.load().reply_limits;
         let counters = self.shared.counters();
         let mut state = self.shared.state.write();
         let authority_before = state.authority.changes();
@@ -94,6 +95,7 @@ impl Member {
         if has_new_authority {
             self.shared.note_served(&state);
         }
+        self.shared.tell(self.options.group, &counters);
         let to_call = self.shared.ring(&mut state);
         self.shared.clock.raise(state.time_ms, now);
         drop(state);
@@ -103,7 +105,6 @@ impl Member {
         if self.replica.is_leader() {
             self.call(to_call);
         }
-        self.shared.tell(self.options.group, &counters);
         for (origin, sequence) in proxied {
             self.note_proxied(origin, sequence);
         }

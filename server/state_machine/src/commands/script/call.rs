@@ -56,6 +56,21 @@ pub(super) const TOO_LONG: CommandError =
 pub(super) const READ_ONLY: CommandError =
     CommandError::text("ERR Write commands are not allowed from read-only scripts.");
 
+const REPLY_TOO_LONG: CommandError =
+    CommandError::text("ERR The reply of a command called from script is too long");
+const REPLY_LEFT_OUT: CommandError = CommandError::text(
+    "UNCERTAIN A command called from script was executed, but its reply is too long",
+);
+
+/// Size from which the reply of a read is only measured at first, so that one that is too long takes
+/// no memory.
+const MEASURED_FROM_BYTES: usize = 16 << 20;
+/// Room behind a measured reply, so that its buffer need not grow.
+const MEASURED_SLACK_BYTES: usize = 128;
+/// Writes that can put a value into their reply any number of times, and the limit of that reply.
+static REPEATING_WRITES: &[&str] = &["sort", "hgetex", "xclaim", "xreadgroup"];
+const REPEATED_BYTES: usize = 64 << 20;
+
 /// Commands that scripts may call only since [`Level::V6`], as container and name.
 static REFUSED_BEFORE: &[(&str, &str)] = &[
     ("object", "freq"),
@@ -268,10 +283,7 @@ fn execute(
             Ok(())
         }
         Handler::Node(which) => run_node_command(running, which, args, reply),
-        _ => {
-            let out = &mut Encoder::new(reply, running.protocol);
-            run_keyspace_command(running, &command, args, out)
-        }
+        _ => run_bounded(running, &command, args, reply),
     };
     let outcome = match calls {
         Some(calls) => calls.run(command, run),
@@ -406,6 +418,44 @@ fn end_by_keys(
             None
         }
     })
+}
+
+/// Runs a command unless its reply is too long. The limits are fixed, so that all replicas agree.
+fn run_bounded(
+    running: &mut Running<'_, '_>,
+    command: &Command,
+    args: Args<'_>,
+    reply: &mut Vec<u8>,
+) -> Result<(), CommandError> {
+    let is_logged = matches!(running.access, Access::Write(_));
+    let (first_bytes, max_bytes) = match command.is_write() {
+        _ if is_logged && running.level < Level::V7 => (usize::MAX, usize::MAX),
+        true if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
+        true => (usize::MAX, usize::MAX),
+        false => (MEASURED_FROM_BYTES, MAX_TEXT_BYTES),
+    };
+    let chance = running.chance.get();
+    let out = &mut Encoder::limited(reply, running.protocol, &first_bytes);
+    run_keyspace_command(running, command, args, out)?;
+    // Not `is_cut`: the buffer may have had room from an earlier call.
+    let bytes = out.position();
+    if bytes > max_bytes {
+        return Err(match command.is_write() {
+            true => REPLY_LEFT_OUT,
+            false => REPLY_TOO_LONG,
+        });
+    }
+    if !out.is_cut() {
+        return Ok(());
+    }
+    assert!(
+        !command.is_write(),
+        "no memory for {bytes} bytes of a script"
+    );
+    running.chance.set(chance);
+    *reply = Vec::with_capacity(bytes + MEASURED_SLACK_BYTES);
+    let out = &mut Encoder::new(reply, running.protocol);
+    run_keyspace_command(running, command, args, out)
 }
 
 fn run_keyspace_command(

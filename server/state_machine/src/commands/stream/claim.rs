@@ -305,7 +305,7 @@ fn sweep(
     out.array(3);
     write_id(cursor, out);
     out.array(claimed);
-    out.buffer().extend_from_slice(&body);
+    out.raw(&body);
     out.array(gone.len());
     gone.iter().for_each(|&id| write_id(id, out));
     (claimed + gone.len()) as u64

@@ -7,14 +7,14 @@
 //! further effect, so it does not matter how often a request is repeated; and it does not count as
 //! a change of the key, so it wakes nobody.
 
-use bailiwick_frame::{Args, Encoder};
+use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 use bailiwick_replication::Level;
 
 use super::super::{CommandError, Outcome, WriteContext};
 use super::group::{CONSUMER_CREATED, announce};
-use super::read::{ReadRequest, nothing_new, write_stream_header, write_streams_header};
+use super::read::{ReadRequest, nothing_new, write_stream_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
 use super::{id, lag, no_group};
 
@@ -35,8 +35,7 @@ pub(super) fn xreadgroup(
         .group
         .expect("a request without a group was refused");
     let ids = check(ctx, &request, group)?;
-    let mut body = Vec::new();
-    let mut body_out = Encoder::new(&mut body, out.protocol());
+    let streams = out.deferred_array();
     let mut served = 0;
     for ((key, _), &behind) in request.streams().zip(&ids) {
         let mut is_new = false;
@@ -51,7 +50,7 @@ pub(super) fn xreadgroup(
             if start.is_none() && idle.is_empty() {
                 return None;
             }
-            write_stream_header(key, &mut body_out);
+            write_stream_header(key, out);
             let mut delivery = Delivery {
                 group,
                 entries,
@@ -61,9 +60,9 @@ pub(super) fn xreadgroup(
             };
             match start {
                 Some(start) if behind != StreamId::MAX => {
-                    delivery.repeat(start, request.count, &mut body_out)
+                    delivery.repeat(start, request.count, out)
                 }
-                _ => delivery.deliver(&idle, start, &request, &mut body_out),
+                _ => delivery.deliver(&idle, start, &request, out),
             }
             Some(())
         };
@@ -80,8 +79,10 @@ pub(super) fn xreadgroup(
         return nothing_new(ctx.may_wait, &request, &ids, out);
     }
     ctx.note_changes(served as u64);
-    write_streams_header(served, out);
-    out.buffer().extend_from_slice(&body);
+    match out.protocol() {
+        Protocol::Resp2 => out.finish_array(streams, served),
+        Protocol::Resp3 => out.finish_map(streams, served),
+    }
     Ok(())
 }
 
