@@ -11,6 +11,7 @@ use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::authority::{AfterClosing, OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
+use super::service::OpenService;
 use super::settings::{OpenOptions, OpenSettings};
 use crate::group::ROOT_GROUP;
 use crate::handoff::order::{self, Decision, cluster_node, deadline, explain};
@@ -20,6 +21,8 @@ use crate::routing::internal_request::Reply;
 /// Maximum number of open prefixes: each takes two threads on every node.
 const MAX_OPEN_PREFIXES: usize = 64;
 const ASK_AGAIN: Duration = Duration::from_millis(20);
+/// Maximum wait for the nodes of a new prefix to compare their copies.
+const SETTLE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Whether a prefix is open or about to be, as far as this node knows.
 #[must_use]
@@ -74,6 +77,20 @@ fn await_drop(node: &NodeCore, prefix: &[u8]) -> Outcome {
         thread::sleep(ASK_AGAIN);
     }
     Ok(())
+}
+
+/// Waits a moment for the nodes of a prefix to count for reads. A node without files cannot tell a
+/// new prefix from lost copies until it has compared them with all others, and a cut before that
+/// would make reads fail.
+pub fn await_nodes(node: &NodeCore, service: &OpenService, prefix: &[u8]) {
+    let until = deadline(node).min(Instant::now() + SETTLE_PATIENCE);
+    while Instant::now() < until {
+        let reports = service.reports(prefix);
+        if !reports.is_empty() && reports.values().all(|it| it.figure("lost_copies") == 0) {
+            return;
+        }
+        thread::sleep(ASK_AGAIN);
+    }
 }
 
 /// Makes a strong prefix open.

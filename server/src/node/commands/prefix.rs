@@ -101,7 +101,12 @@ fn order_open(
         &format!("OPEN {}", words.join(&b' ').escape_ascii()),
     );
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
-    context.blocking(move |out| order(&node.core, &prefix, &options).map(|()| out.ok()))
+    context.blocking(move |out| {
+        order(&node.core, &prefix, &options)?;
+        open::order::await_nodes(&node.core, &node.open_prefixes, &prefix);
+        out.ok();
+        Ok(())
+    })
 }
 
 /// Whether this node knows of the prefix.

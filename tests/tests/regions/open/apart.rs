@@ -187,10 +187,14 @@ fn a_node_in_no_group_serves_its_open_prefix_after_a_restart_alone() {
         ..Options::direct(2)
     };
     let mut cluster = Cluster::start(&options).unwrap();
-    check(
-        &mut cluster.lines(2),
-        &[("PREFIX CREATE c: OPEN", "+OK"), ("SADD c:cart book", ":1")],
-    );
+    let mut client = cluster.lines(2);
+    check(&mut client, &[("PREFIX CREATE c: OPEN", "+OK")]);
+    // On a slow machine, the order does not wait long enough for this.
+    wait_until("node 2 counts for reads", || {
+        client.call("INFO cluster").contains("lost_copies=0,")
+    })
+    .unwrap();
+    check(&mut client, &[("SADD c:cart book", ":1")]);
     (1..=2).try_for_each(|node| cluster.kill(node)).unwrap();
     cluster.restart(2).unwrap();
     check(
