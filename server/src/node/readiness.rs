@@ -111,7 +111,8 @@ impl Node {
                 group_replica.group_name()
             ));
         }
-        if !group_replica.host().config().has_file {
+        let host = group_replica.host();
+        if !host.config().has_file || !host.cluster().root().nodes.contains(&own) {
             return CommandError::composed(format!(
                 "LOADING Node {own} waits for a link to its cluster; see CLUSTER LINKS"
             ));
