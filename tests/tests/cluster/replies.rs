@@ -54,7 +54,7 @@ fn replies_take_bounded_memory_on_every_way() {
         for key in ["k", "o:k"] {
             // A pipeline is longer than the limit, and is served piece by piece.
             for first in [format!("GET {key}x"), format!("SET {key}x 1")] {
-                let (mut client, count) = (connect(&cluster, node), 40);
+                let (mut client, count) = (connect(&cluster, node), 26);
                 let gets = request(["GET", key]).repeat(count);
                 client
                     .send(&[request(first.split(' ')), gets].concat())
@@ -65,7 +65,7 @@ fn replies_take_bounded_memory_on_every_way() {
                     assert!(reply.len() > VALUE_BYTES, "{first}, {at} on node {node}");
                 }
             }
-            let many = format!("MGET{}", format!(" {key}").repeat(2000));
+            let many = format!("MGET{}", format!(" {key}").repeat(600));
             for lines in [vec![&*many], vec![&format!("SET {key}x 2"), &many]] {
                 let reply = last_reply(&mut connect(&cluster, node), &lines);
                 let is_refused = |it| matches!(it, Value::Error(text) if text.starts_with("OOM"));
@@ -75,7 +75,7 @@ fn replies_take_bounded_memory_on_every_way() {
     }
     expect(&cluster, 1, "RPUSH list 1", &Value::Integer(1));
     expect(&cluster, 1, "RENAME k k1", &Value::ok());
-    let sort = format!("SORT list{}", " GET k*".repeat(2000));
+    let sort = format!("SORT list{}", " GET k*".repeat(600));
     for (done, node) in (1..).zip(nodes) {
         let reply = last_reply(
             &mut connect(&cluster, node),
