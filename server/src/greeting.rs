@@ -54,7 +54,7 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         Some(format!("{command} --tls --cacert FILE"))
     };
     if let Some(command) = plain.or_else(over_tls) {
-        tracing::info!("connect with:\n{command}");
+        tracing::info!(to_paste = %command, "connect with:");
     }
 }
 

@@ -6,8 +6,10 @@
 //!
 //! **Every line has the same form**: time, level, message, and then fields as `name=value`. Texts
 //! are in quotes; numbers, `true` and `false` are not. A group is in the field `group`, another
-//! node in `peer`, a client in `client`, all written as commands show them.
+//! node in `peer`, a client in `client`, all written as commands show them. Control characters
+//! are escaped, so that no text of a client can begin a line or steer a terminal.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Write};
@@ -178,21 +180,57 @@ where
     (subscriber, logging)
 }
 
-/// Writes a field in the standard form, whatever form the caller has chosen.
+/// Whether a character could end a line, or steer a terminal.
+#[must_use]
+pub fn is_control(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// A text with such characters escaped, as `\n` or `\u{1b}`.
+#[must_use]
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    if !text.contains(is_control) {
+        return text.into();
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_control(character) {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped.into()
+}
+
+/// Writes a field in the standard form, whatever form the caller has chosen. The field `to_paste`
+/// has a command for the operator, which gets a line of its own.
 fn write_field(out: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
     let text = format!("{value:?}");
-    if field.name() == "message" {
-        return out.write_str(&text);
+    match field.name() {
+        "message" => return out.write_str(&escape_controls(&text)),
+        "to_paste" => return write!(out, "\n{}", escape_controls(&text)),
+        _ => {}
     }
     let is_number =
         text.ends_with(|last: char| last.is_ascii_digit()) && text.parse::<f64>().is_ok();
     let is_bare = is_number || text == "true" || text == "false";
     let is_quoted = text.len() > 1 && text.starts_with('"') && text.ends_with('"');
-    if is_bare || is_quoted {
+    if is_bare || is_quoted && is_one_text(&text[1..text.len() - 1]) {
         write!(out, "{field}={text}")
     } else {
         write!(out, "{field}={text:?}")
     }
+}
+
+/// Whether a text can stand between quotes as it is.
+fn is_one_text(text: &str) -> bool {
+    let mut is_escaped = false;
+    let is_fit = text.chars().all(|character| {
+        let ends = character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        !ends && !is_control(character)
+    });
+    is_fit && !is_escaped
 }
 
 fn filter(level: LogLevel) -> LevelFilter {
@@ -265,6 +303,16 @@ mod tests {
         });
         let expected = r#"so word="x" path="/a b" list="[1, 2]" on=true n=3"#;
         assert!(text.trim_end().ends_with(expected), "{text}");
+    }
+
+    #[test]
+    fn no_text_begins_a_line_or_a_field() {
+        let text = logged(&Settings::default(), |_| {
+            let (line, field) = ("\"a\n\x1b\u{2028}\"", "\"a\" forged=\"b\"");
+            tracing::info!(a = line, b = %line, c = %field, "{line}");
+        });
+        assert!(!text.trim_end().contains(is_control), "{text:?}");
+        assert!(!text.contains("forged=\""), "{text}");
     }
 
     #[test]

@@ -7,6 +7,7 @@
 pub mod clients;
 pub mod commands;
 mod entrance;
+mod error_counts;
 mod following;
 pub mod key_sizes;
 mod monitor;
@@ -425,13 +426,7 @@ impl Node {
         if by == 0 {
             return;
         }
-        let mut errors = self.errors.lock();
-        match errors.get_mut(code) {
-            Some(count) => *count += by,
-            None => {
-                errors.insert(code.to_owned(), by);
-            }
-        }
+        error_counts::add(&mut self.errors.lock(), code, by);
     }
 
     /// Records a command in the slow log if it is slow enough.

@@ -5,7 +5,7 @@
 //! Sections about the group are written on a thread that may wait for the group's replica, the
 //! others at once.
 
-use std::fmt::{Display, Write as _};
+use std::fmt::Display;
 
 use bailiwick_cluster::cluster_file::Port;
 use bailiwick_frame::Args;
@@ -14,6 +14,7 @@ use super::overview::Overview;
 use super::{
     Flow, NodeContext, NodeOutcome, info_keyspace, info_newer, info_state, info_stats, replication,
 };
+use crate::logging::escape_controls;
 use crate::node::Node;
 
 /// Text in the form of INFO: headings and fields.
@@ -26,9 +27,10 @@ impl Lines {
         Self(format!("# {title}\r\n"))
     }
 
-    /// Adds a field.
+    /// Adds a field. It stays one line, whatever text of a client it has.
     pub(super) fn field(&mut self, name: &str, value: impl Display) {
-        write!(self.0, "{name}:{value}\r\n").expect("writing to a String does not fail");
+        self.0 += &escape_controls(&format!("{name}:{value}"));
+        self.0 += "\r\n";
     }
 
     /// Adds a number of bytes, and the same in readable form.
@@ -289,5 +291,12 @@ mod tests {
         let mut lines = Lines::under("A");
         lines.bytes("b", 2048);
         assert_eq!(lines.into_text(), "# A\r\nb:2048\r\nb_human:2.00K\r\n");
+    }
+
+    #[test]
+    fn no_value_forges_a_field() {
+        let mut lines = Lines::default();
+        lines.field("host", "a\r\nrole:master");
+        assert_eq!(lines.into_text(), "host:a\\r\\nrole:master\r\n");
     }
 }
