@@ -483,6 +483,152 @@ fn what_a_script_is_denied_stands_in_the_log_of_such_things() {
     assert_eq!(log.list().len(), 2);
 }
 
+/// Writes, and then never ends, since a comparison of long strings is only one step. The
+/// first loop makes enough steps for the node to notice that it is busy.
+const ENDLESS: &str = "redis.call('set', 'a', 2) for _ = 1, 3e6 do end
+    local s = ('x'):rep(1e7) while true do local _ = s < s end";
+const WATCHFUL: [&str; 4] = ["--log-level", "debug", "--busy-reply-threshold", "1"];
+
+/// Waits until a node's log has a line with these texts, and returns the entry that it names.
+fn named_entry(output: impl Fn() -> String, texts: [&str; 2]) -> String {
+    let mut name = None;
+    wait_until("the log names the entry", || {
+        let output = output();
+        let mut lines = output.lines();
+        let line = lines.find(|line| texts.iter().all(|text| line.contains(text)));
+        name = line.and_then(|line| Some(line.split_once("entry=\"")?.1.split_once('"')?.0.into()));
+        name.is_some()
+    })
+    .unwrap();
+    name.unwrap()
+}
+
+/// Sets `a` to 1, and returns when the endless script runs.
+fn get_stuck(mut client: Client, mut other: Client) {
+    assert_eq!(client.run("SET a 1").unwrap(), Value::ok());
+    let script = ENDLESS.replace('\n', " ");
+    client
+        .send(format!("EVAL \"{script}\" 1 a\r\n").as_bytes())
+        .unwrap();
+    wait_until(
+        "the script runs",
+        || matches!(other.run("GET a"), Ok(Value::Error(text)) if text.starts_with("BUSY")),
+    )
+    .unwrap();
+}
+
+#[test]
+fn a_node_names_the_entry_that_stops_each_start_and_can_skip_it() {
+    let launch = Launch::unsynced().unwrap().args(WATCHFUL);
+    let mut server = launch.start().unwrap();
+    get_stuck(server.connect().unwrap(), server.connect().unwrap());
+    server.kill().unwrap();
+    let mut server = launch.spawn().unwrap();
+    let stuck = named_entry(|| server.output(), ["replaying", "\"eval\""]);
+    server.kill().unwrap();
+    let mut server = launch.spawn().unwrap();
+    let name = named_entry(|| server.output(), ["--skip-entries", "\"eval\""]);
+    assert_eq!(name, stuck);
+    server.kill().unwrap();
+
+    let mut server = launch
+        .clone()
+        .args(["--skip-entries", &name])
+        .start()
+        .unwrap();
+    assert_eq!(server.lines().call("INCR a"), ":2");
+    assert_eq!(server.lines().call("SAVE"), "+OK");
+    server.kill().unwrap();
+    let server = launch.start().unwrap();
+    assert_eq!(server.lines().call("INCR a"), ":3");
+    assert!(!server.output().contains("--skip-entries"));
+}
+
+fn watchful_cluster() -> Cluster {
+    let mut options = Options::direct(3);
+    options.arguments.extend(WATCHFUL.map(String::from));
+    Cluster::start(&options).unwrap()
+}
+
+fn skipping(cluster: &Cluster, node: u32, name: &str) -> Server {
+    let launch = cluster.launch(node).clone();
+    launch.args(["--skip-entries", name]).spawn().unwrap()
+}
+
+#[test]
+fn a_group_goes_on_when_all_members_skip_an_entry() {
+    let mut cluster = watchful_cluster();
+    let leader = cluster.wait_for_leader().unwrap();
+    get_stuck(
+        cluster.connect(leader).unwrap(),
+        cluster.connect(leader).unwrap(),
+    );
+    cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
+    cluster
+        .nodes()
+        .for_each(|node| cluster.spawn(node).unwrap());
+    let outputs = || cluster.nodes().map(|node| cluster.output(node)).collect();
+    let name = named_entry(outputs, ["replaying", "\"eval\""]);
+    cluster.nodes().for_each(|node| cluster.kill(node).unwrap());
+
+    let servers = cluster.nodes().map(|node| skipping(&cluster, node, &name));
+    let mut servers: Vec<_> = servers.collect();
+    for server in &mut servers {
+        server.wait_until_ready().unwrap();
+        wait_until("the member has compared its data", || {
+            server.output().contains("agrees with the leader's")
+        })
+        .unwrap();
+        assert_eq!(
+            server.connect().unwrap().run("GET a").unwrap(),
+            Value::bytes("1")
+        );
+    }
+}
+
+#[test]
+fn a_member_that_alone_skips_an_entry_stops_although_its_group_is_idle() {
+    let mut cluster = watchful_cluster();
+    let leader = cluster.wait_for_lasting_leader().unwrap();
+    assert_eq!(cluster.lines(leader).call("SET a 1"), "+OK");
+    assert_eq!(cluster.lines(leader).call("INCR a"), ":2");
+    cluster.wait_for_agreement().unwrap();
+    let follower = cluster
+        .nodes()
+        .filter(|node| *node != leader)
+        .last()
+        .unwrap();
+    cluster.kill(follower).unwrap();
+    cluster.spawn(follower).unwrap();
+    let name = named_entry(|| cluster.output(follower), ["replaying", "\"incr\""]);
+    cluster.kill(follower).unwrap();
+
+    let mut server = skipping(&cluster, follower, &name);
+    assert_ne!(server.wait_for_end().unwrap(), 0);
+    assert!(server.output().contains("differs from the leader's"));
+    cluster.restart(follower).unwrap();
+    assert_eq!(cluster.lines(follower).call("INCR a"), ":3");
+    cluster.wait_for_agreement().unwrap();
+}
+
+#[test]
+fn text_of_a_script_forges_no_line_of_the_log_or_of_info() {
+    let server = Launch::unsynced().unwrap().start().unwrap();
+    let mut client = server.connect().unwrap();
+    let logs = "redis.log(redis.LOG_WARNING, 'one\\nforged\\27[2J')";
+    client.call(["EVAL", logs, "0"]).unwrap();
+    assert!(server.output().contains(r"one\nforged\u{1b}[2J"));
+    let fails = "return redis.error_reply(ARGV[1] .. ' text')";
+    let codes = ["\x1b[2J:#".to_owned(), "L".repeat(100_000)];
+    for code in codes.into_iter().chain((0..300).map(|at| format!("E{at}"))) {
+        client.call(["EVAL", fails, "0", &code]).unwrap();
+    }
+    let info = client.run("INFO errorstats").unwrap().text();
+    assert!(info.contains("errorstat__[2J__:count=1"), "{info}");
+    assert!(info.len() < 4096 && !info.contains('\x1b'), "{info}");
+    assert_eq!(server.lines().info("stats", "total_error_replies"), "302");
+}
+
 #[test]
 fn no_random_script_ends_the_process() {
     let mut tally = FuzzTally::default();

@@ -5,6 +5,8 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
+use bailiwick_state_machine::state::EntryName;
+
 use super::settings::{BindAddress, BufferLimit, OutputBufferLimits};
 use super::value::{Invalid, Kind, Value, parse_memory};
 
@@ -84,6 +86,19 @@ impl Value for Vec<BindAddress> {
 
     fn show(&self) -> String {
         let words: Vec<String> = self.iter().map(show_address).collect();
+        words.join(" ")
+    }
+}
+
+impl Value for Vec<EntryName> {
+    fn parse(text: &str, kind: &Kind) -> Result<Self, Invalid> {
+        let words = text.split([' ', ',']).filter(|word| !word.is_empty());
+        let names: Result<Self, ()> = words.map(str::parse).collect();
+        names.map_err(|()| Invalid::Other(format!("expected {}", kind.expected()).into()))
+    }
+
+    fn show(&self) -> String {
+        let words: Vec<String> = self.iter().map(EntryName::to_string).collect();
         words.join(" ")
     }
 }

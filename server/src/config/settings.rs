@@ -103,6 +103,8 @@ pub struct Settings {
     pub databases: usize,
     /// Bytes of log after which a checkpoint begins.
     pub checkpoint_log_size_bytes: u64,
+    /// Log entries whose commands are not run.
+    pub skip_entries: Vec<bailiwick_state_machine::state::EntryName>,
     /// Free bytes below which writes are refused; 0 switches the check off.
     pub disk_reserve_bytes: u64,
     /// Bytes per second for hints, repairs and rebalancing of each open prefix.
@@ -254,6 +256,7 @@ impl Settings {
             fsync: Fsync::Always,
             databases: 0,
             checkpoint_log_size_bytes: 0,
+            skip_entries: Vec::new(),
             disk_reserve_bytes: 0,
             open_transfer_rate_bytes: 0,
             election_period_ms: 0,

@@ -338,6 +338,18 @@ pub(super) static WORKING: &[Parameter] = &[
         default: "268435456",
         summary: "Log written since the last checkpoint before the next one is begun",
     }),
+    field!(skip_entries {
+        name: "skip-entries",
+        section: Section::Data,
+        kind: Kind::Text {
+            placeholder: "ENTRIES",
+            expected: "log entries as the node's log names them, such as 4711-9f3ac0de12345678",
+        },
+        default: "",
+        changes: Changes::AtStart,
+        summary: "Log entries that end the process at every start, and whose commands are therefore \
+                  not run; the same on all members of their group",
+    }),
     field!(open_transfer_rate_bytes {
         name: "open-transfer-rate",
         section: Section::Data,

@@ -42,6 +42,7 @@ pub fn tuning(settings: &Settings) -> Tuning {
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,
         busy_ms: settings.busy_reply_threshold_ms,
         reply_limits: settings.reply_limits(),
+        skipped_entries: settings.skip_entries.clone(),
         lease_reads: settings.lease_reads,
         thrifty_replication: settings.thrifty_replication,
     }

@@ -20,6 +20,7 @@ use super::host::{Host, read_meta};
 use super::inbox::{Event, Inbox};
 use super::member::{Change, Description, Member, MemberOptions, Survey};
 use super::recovery::{entropy, load_checkpoint};
+use super::replay_record::ReplayRecord;
 use super::runtime::Runtime;
 use super::{
     Checkpoints, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared, Standing,
@@ -323,6 +324,7 @@ impl GroupReplica {
         };
         let stop = |reason: &str| stop_process(reason);
         let source = Box::new(WalSource::new(wal.clone(), id, stop));
+        let record = ReplayRecord::open(data.path(), (id, &group_config.name), meta.end());
         let replica = Replica::open(replica_options, meta, source, applied, mark, boot_ns());
         shared.set_name(&group_config.name);
         let inbox = Arc::new(Inbox::default());
@@ -338,7 +340,8 @@ impl GroupReplica {
             )
         };
         let options = member_options(host, group_config);
-        let member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
+        let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
+        member.record_replay(record);
         let runtime = Runtime::new(
             (id, timing.tick_ns),
             member,

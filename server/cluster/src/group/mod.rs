@@ -53,6 +53,7 @@ mod read_scripts;
 mod recovery;
 mod refusal;
 mod reload;
+mod replay_record;
 mod rests;
 mod runtime;
 mod script_monitor;

@@ -31,8 +31,14 @@ pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
     let progress = LoadProgress::default();
     if data.identity().membership().is_none() {
         let (state, _, refused) = load_checkpoint(&data, ROOT_GROUP, &progress)?;
-        let policy = AccessPolicy::default();
-        let state = replay(&data, &wal, state, &refused, policy, &progress)?;
+        let state = replay(
+            &data,
+            &wal,
+            state,
+            &refused,
+            &super::Tuning::default(),
+            &progress,
+        )?;
         return Ok(vec![(ROOT_GROUP, state)]);
     }
     let wal = Arc::new(wal);

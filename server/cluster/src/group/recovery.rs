@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use bailiwick_keyspace::AccessPolicy;
 use bailiwick_replication::{
     CheckpointHeader, CheckpointReader, DataDir, Error, GroupId, LocalReplica, LogIndex, Recovery,
     Wal, WalError, WalOptions, checkpoint,
@@ -22,6 +21,7 @@ use parking_lot::Mutex;
 use super::alone::{Alone, CommitQueue, ONLY_NODE};
 use super::commit::Committer;
 use super::disk_space::RoomWait;
+use super::replay_record::ReplayRecord;
 use super::{
     Engine, FIRST_CONFIGURATION, Group, GroupHooks, Item, Mailbox, Proposal, ROOT_GROUP, Shared,
     Standing, Tuning,
@@ -135,7 +135,7 @@ impl Group {
         };
         let (wal, recovery) = Wal::open(&data, options)?;
         report_cuts(&recovery);
-        let state = replay(&data, &wal, state, &refused, tuning.access, progress)?;
+        let state = replay(&data, &wal, state, &refused, &tuning, progress)?;
         let identity = data.identity();
         let origin = first_origin(&data, &state)?;
         let (applied, hash_seed) = (state.applied, identity.hash_seed);
@@ -305,7 +305,7 @@ pub(super) fn replay(
     wal: &Wal,
     mut state: State,
     refused: &[String],
-    policy: AccessPolicy,
+    tuning: &Tuning,
     progress: &LoadProgress,
 ) -> Result<State, RecoverError> {
     let first = wal.first_index(ROOT_GROUP, FIRST_CONFIGURATION);
@@ -324,25 +324,29 @@ pub(super) fn replay(
         // The log is synced before a checkpoint that includes it, so this log has lost its end.
         return Err(gap(data, last.0, &state, refused));
     }
-    let mut replay = Replay::default();
+    let mut replay = Replay::skipping(&tuning.skipped_entries);
+    let mut record = ReplayRecord::open(data.path(), (ROOT_GROUP, DEFAULT_GROUP), last);
     // Events of an earlier incarnation do not count for this one's statistics.
     let counters = Counters::default();
     let mut report = ProgressTimer::new();
     let mut next = state.applied.next();
     while next <= last {
-        next = wal.read(
+        let applied = wal.read(
             ROOT_GROUP,
             FIRST_CONFIGURATION,
             next,
             READ_BYTES,
             &mut |index, entry| {
-                replay.apply(&mut state, index, entry, policy, &counters)?;
+                record.begin(index, entry, replay.skipped());
+                replay.apply(&mut state, index, entry, tuning.access, &counters)?;
                 drop(state.keyspace.take_garbage());
                 // The clients that waited for it have gone with the last incarnation.
                 drop(state.waiters.take_woken());
                 Ok::<(), RecoverError>(())
             },
-        )?;
+        );
+        record.pause();
+        next = applied?;
         progress
             .replayed_entries
             .store(next.0 - first.0, Ordering::Relaxed);

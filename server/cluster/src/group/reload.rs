@@ -50,8 +50,8 @@ impl Group {
         }
         let progress = LoadProgress::default();
         let (loaded, _, refused) = load_checkpoint(&self.data, self.id, &progress)?;
-        let policy = self.tuning().access;
-        let mut loaded = replay(&self.data, &self.wal, loaded, &refused, policy, &progress)?;
+        let tuning = self.tuning();
+        let mut loaded = replay(&self.data, &self.wal, loaded, &refused, &tuning, &progress)?;
         if let Some(difference) = difference(&self.shared.state.read(), &loaded) {
             return Err(ReloadError::Different(difference));
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_replication::DEFAULT_RESERVE_BYTES;
+use bailiwick_state_machine::state::EntryName;
 use bailiwick_state_machine::state::ReplyLimits;
 
 /// The time at which the log is forced to disk.
@@ -69,6 +70,8 @@ pub struct Tuning {
     pub lease_reads: bool,
     /// True if a busy leader sends entries in batches to the members that a majority does not need.
     pub thrifty_replication: bool,
+    /// Log entries that are skipped. A group reads them when it starts.
+    pub skipped_entries: Vec<EntryName>,
     /// Limit for hints, repairs and rebalancing of each open prefix.
     pub open_transfer_bytes_per_s: u64,
     /// Limits on the replies for other nodes, and on those of open prefixes.
@@ -89,6 +92,7 @@ impl Default for Tuning {
             busy_ms: 5000,
             lease_reads: true,
             thrifty_replication: true,
+            skipped_entries: Vec::new(),
             open_transfer_bytes_per_s: 64 << 20,
             reply_limits: ReplyLimits::default(),
         }

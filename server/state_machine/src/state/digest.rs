@@ -31,6 +31,10 @@ use crate::configuration::put_members;
 /// A digest is taken after every entry whose index is a multiple of this.
 pub const DIGEST_EVERY: u64 = 1024;
 
+/// The limit of an EXPIRE item that removes nothing, and asks for a digest after its entry. Builds
+/// of level 6 take none, and so neither log nor compare it.
+pub const ASK_FOR_DIGEST: u64 = 0;
+
 /// Number of digests that are remembered. The leader's digest must arrive within this many times
 /// [`DIGEST_EVERY`] entries to be compared.
 pub const REMEMBERED_DIGESTS: usize = 16;
@@ -55,6 +59,8 @@ const STRETCH_ELEMENTS: usize = 128;
 #[derive(Debug, Default)]
 pub(super) struct Digests {
     latest: VecDeque<(LogIndex, u64)>,
+    /// The current entry has asked for one.
+    pub(super) is_wanted: bool,
 }
 
 impl Digests {

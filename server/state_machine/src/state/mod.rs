@@ -16,6 +16,7 @@
 mod checkpoint;
 mod digest;
 mod entry;
+mod entry_name;
 mod examine;
 mod handoff;
 mod origins;
@@ -41,13 +42,14 @@ use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 pub use crate::record::MovedKey;
 pub use bailiwick_replication::consensus::Member;
 pub use checkpoint::{CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, Restorer};
-pub use digest::{DIGEST_EVERY, REMEMBERED_DIGESTS};
+pub use digest::{ASK_FOR_DIGEST, DIGEST_EVERY, REMEMBERED_DIGESTS};
 pub use entry::{
     ENTRY_VERSION, EntryHead, EntryVisitor, EntryWriter, MAX_OPEN_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED, ProposalHead, ProposalWriter, Proposals, ProxiedStep, Watched,
     decode, decode_head, decode_proposal, decode_proposal_head, is_seal, may_bind_groups,
     proposals_of, split_proposals,
 };
+pub use entry_name::{EntryName, commands_of};
 pub use examine::{examine_proposal, is_of_clients, only_removes};
 pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
@@ -546,6 +548,7 @@ impl Applier<'_> {
 
     /// Removes up to `limit` keys that have expired, and a similar amount of hash fields.
     pub fn expire(&mut self, limit: u64) {
+        self.state.digests.is_wanted |= limit == ASK_FOR_DIGEST;
         if self.state.upstream.is_following() {
             return;
         }
@@ -633,7 +636,9 @@ impl Applier<'_> {
             self.state.outlet.end_entry(&self.state.authority, &effects);
         }
         let index = self.state.applied;
-        if self.logged && index.0.is_multiple_of(DIGEST_EVERY) && self.state.level > Level::V5 {
+        let is_wanted = std::mem::take(&mut self.state.digests.is_wanted);
+        let is_due = is_wanted || index.0.is_multiple_of(DIGEST_EVERY);
+        if self.logged && is_due && self.state.level > Level::V5 {
             let digest = digest::digest(self.state);
             self.state.digests.remember(index, digest);
         }

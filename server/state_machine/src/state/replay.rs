@@ -4,6 +4,10 @@
 //! thread that still holds its requests, which runs them through the same [`Applier`] and answers
 //! the clients; all other replies are discarded.
 //!
+//! An entry that the operator has named is *skipped*: its commands, expiries and evictions have no
+//! effect, and nodes that wait for a reply get an error. Its proposals count as applied, so they do
+//! not run if they are sent again. Changes of members and comparisons of digests still apply.
+//!
 //! Every error is a fault: the entry is partly applied, and the node must stop.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
@@ -17,7 +21,11 @@ use super::{
     Admission, Applier, Divergence, EntryVisitor, MAX_DATABASES, Member, Origin, ProxiedStep,
     ReplyLimits, State, Watched, decode, decode_head, proxied,
 };
+use super::{EntryName, ProxiedReply, commands_of};
 use crate::commands::{self, Command, CommandRef, Counters};
+
+const SKIPPED: &[u8] =
+    b"-ERR the operator has skipped the log entry of this command, so it had no effect\r\n";
 
 /// Callback that may take over a new proposal. Returns true if it has run the items itself, in
 /// order.
@@ -35,6 +43,9 @@ pub struct Replay {
     pub limits: ReplyLimits,
     replies: Vec<u8>,
     proxied: Vec<(Origin, u64)>,
+    skipped: Vec<EntryName>,
+    /// The last entry that was skipped, unless a later digest has matched the leader's.
+    unconfirmed: Option<LogIndex>,
 }
 
 /// Reason why an entry could not be applied.
@@ -70,8 +81,8 @@ pub enum ReplayError {
     #[error(
         "the data of this node differs from the leader's after log entry {index} (digest \
          {ours:016x} here, {theirs:016x} there; found at entry {found_at}); one of the two has \
-         suffered damage in memory or on disk, or runs another version: compare them with DEBUG \
-         DIGEST, then replace the wrong one"
+         suffered damage in memory or on disk, runs another version, or has other skip-entries: \
+         compare them with DEBUG DIGEST, then replace the wrong one"
     )]
     Diverged {
         /// The entry after which the digests were taken.
@@ -86,6 +97,27 @@ pub enum ReplayError {
 }
 
 impl Replay {
+    /// Creates a replay that skips these entries.
+    #[must_use]
+    pub fn skipping(skipped: &[EntryName]) -> Self {
+        Self {
+            skipped: skipped.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    /// The entries that it skips.
+    #[must_use]
+    pub fn skipped(&self) -> &[EntryName] {
+        &self.skipped
+    }
+
+    /// Whether an entry was skipped, and no digest has shown yet that the leader did the same.
+    #[must_use]
+    pub fn has_unconfirmed_skip(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
     /// Applies the entry at `index`, which must follow `state.applied`. Accesses are recorded by
     /// `policy`, and statistics in `counters`.
     pub fn apply(
@@ -127,6 +159,14 @@ impl Replay {
         if head.time_ms < state.time_ms {
             return Err(Fault::Unfit("its time is earlier").at(index));
         }
+        let seed = head.seed;
+        let name = EntryName { index, seed };
+        let is_skipped = self.skipped.contains(&name);
+        if is_skipped {
+            self.unconfirmed = Some(index);
+            let commands = commands_of(entry);
+            tracing::warn!(entry = %name, commands, "this log entry is skipped, as the settings say");
+        }
         let clock = AccessClock::new(policy, head.time_ms, head.seed);
         let mut visitor = Visitor {
             applier: state.begin(index, head, &clock, counters),
@@ -136,6 +176,8 @@ impl Replay {
             limits: self.limits,
             keeps: None,
             take_over,
+            is_skipped,
+            unconfirmed: &mut self.unconfirmed,
             fault: None,
         };
         decode(entry, &mut visitor).map_err(failed)?;
@@ -190,6 +232,8 @@ struct Visitor<'a, 'b> {
     /// The current proxied proposal.
     keeps: Option<(Origin, u64)>,
     take_over: &'a mut TakeOver<'b>,
+    is_skipped: bool,
+    unconfirmed: &'a mut Option<LogIndex>,
     /// The first fault; nothing is applied after it.
     fault: Option<Fault>,
 }
@@ -263,12 +307,15 @@ impl EntryVisitor for Visitor<'_, '_> {
         }
         match admission {
             Admission::Duplicate => false,
-            Admission::New => !(self.take_over)(&mut self.applier, origin, sequence),
+            Admission::New => {
+                self.is_skipped || !(self.take_over)(&mut self.applier, origin, sequence)
+            }
         }
     }
 
     fn command(&mut self, database: usize, args: Args<'_>) {
-        if self.is_fit([database])
+        if !self.is_skipped
+            && self.is_fit([database])
             && let Some(command) = self.find(args)
         {
             if !self.applier.refuses_to_grow(&command) {
@@ -281,7 +328,7 @@ impl EntryVisitor for Visitor<'_, '_> {
     fn transaction(&mut self, watched: &[Watched], commands: &[(usize, Args<'_>)]) {
         let databases = watched.iter().map(|watched| watched.database);
         let databases = databases.chain(commands.iter().map(|&(database, _)| database));
-        if !self.is_fit(databases) {
+        if self.is_skipped || !self.is_fit(databases) {
             return;
         }
         let mut found = Vec::with_capacity(commands.len());
@@ -309,6 +356,9 @@ impl EntryVisitor for Visitor<'_, '_> {
     }
 
     fn proxied(&mut self, protocol: Protocol, database: usize, args: Args<'_>) {
+        if self.is_skipped {
+            return ProxiedReply::Failed(SKIPPED).put(&mut self.kept);
+        }
         if self.is_fit([database])
             && let Some(command) = self.find(args)
         {
@@ -325,6 +375,9 @@ impl EntryVisitor for Visitor<'_, '_> {
         watched: &[Watched],
         steps: &[ProxiedStep<'_>],
     ) {
+        if self.is_skipped {
+            return ProxiedReply::Discarded(SKIPPED).put(&mut self.kept);
+        }
         let databases = steps.iter().filter_map(|step| match step {
             ProxiedStep::Command(database, _) => Some(*database),
             ProxiedStep::Answered(_) => None,
@@ -356,14 +409,14 @@ impl EntryVisitor for Visitor<'_, '_> {
     }
 
     fn expire(&mut self, limit: u64) {
-        if self.is_fit([]) {
+        if !self.is_skipped && self.is_fit([]) {
             self.applier.expire(limit);
             self.applier.serve();
         }
     }
 
     fn evict(&mut self, database: usize, key: &[u8]) {
-        if self.is_fit([database]) {
+        if !self.is_skipped && self.is_fit([database]) {
             self.applier.evict(database, key);
             self.applier.serve();
         }
@@ -389,10 +442,16 @@ impl EntryVisitor for Visitor<'_, '_> {
     }
 
     fn digest(&mut self, index: LogIndex, digest: u64) {
-        if self.is_fit([])
-            && let Err(divergence) = self.applier.compare(index, digest)
-        {
+        if !self.is_fit([]) {
+            return;
+        }
+        if let Err(divergence) = self.applier.compare(index, digest) {
             self.fault = Some(Fault::Diverged(divergence));
+        } else if self.unconfirmed.is_some_and(|skipped| skipped <= index)
+            && self.applier.state.digests.at(index).is_some()
+        {
+            *self.unconfirmed = None;
+            tracing::info!("after the skipped entry, this node's data agrees with the leader's");
         }
     }
 }

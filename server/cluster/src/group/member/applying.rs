@@ -32,6 +32,9 @@ impl Member {
             }
             let is_parked = self.park();
             let applied = self.apply_entries(first, &entries, now);
+            if let Some(record) = &mut self.skipping.record {
+                record.pause();
+            }
             if is_parked {
                 self.unpark();
             }
@@ -75,6 +78,9 @@ impl Member {
                 true
             };
             let index = LogIndex(index);
+            if let Some(record) = &mut self.skipping.record {
+                record.begin(index, entry, self.replay.skipped());
+            }
             if injected_bug::is_on(InjectedBug::NoDeduplication) {
                 state.origins = Origins::default();
             }

@@ -49,6 +49,7 @@ mod proposal_batches;
 mod proxied;
 mod reads;
 mod room;
+mod skipping;
 mod succession;
 mod survivor;
 mod timekeeping;
@@ -159,6 +160,7 @@ pub struct Member {
     /// Traced proposals that were put into proposal batches in this turn.
     traced: Vec<TraceNotice>,
     replay: Replay,
+    skipping: skipping::Skipping,
     transfer: Transfer,
     bootstrap: Bootstrap,
     peers: BTreeMap<NodeId, Peer>,
@@ -198,6 +200,7 @@ impl Member {
         options: MemberOptions,
     ) -> Self {
         adopt(&mut replica, &shared.state.read());
+        let replay = Replay::skipping(&shared.tuning.load().skipped_entries);
         let mut member = Self {
             replica,
             transfer: Transfer::new(checkpoint_store, shared.clone()),
@@ -212,7 +215,8 @@ impl Member {
             proxied: Proxied::default(),
             garbage: Vec::new(),
             traced: Vec::new(),
-            replay: Replay::default(),
+            replay,
+            skipping: skipping::Skipping::default(),
             bootstrap: Bootstrap::new(options.founders.clone(), options.others.clone()),
             peers: BTreeMap::new(),
             contacts: Contacts::default(),
@@ -332,6 +336,7 @@ impl Member {
             return self.tell_progress(now);
         }
         self.advance_change(now);
+        self.confirm_skipping(now);
         if self.replica.is_leader() {
             self.lead(now);
         } else {
