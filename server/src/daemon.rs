@@ -34,6 +34,7 @@ impl Daemon {
     /// The process must have no other thread.
     pub unsafe fn start(settings: &Settings) -> io::Result<Self> {
         if let Some(path) = &settings.directives.working_directory {
+            bailiwick_cluster::group::keep_start_directory();
             let entered = fs::create_dir_all(path).and_then(|()| env::set_current_dir(path));
             entered.map_err(|error| io::Error::other(format!("dir {path:?}: {error}")))?;
         }

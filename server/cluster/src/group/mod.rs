@@ -54,6 +54,7 @@ mod recovery;
 mod refusal;
 mod reload;
 mod replay_record;
+mod restart;
 mod rests;
 mod runtime;
 mod script_monitor;
@@ -68,8 +69,6 @@ mod tuning;
 pub mod wakeups;
 mod write_traces;
 
-use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread;
@@ -99,6 +98,8 @@ pub use offline::read_states;
 pub use proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
 pub use recovery::{LoadProgress, RecoverError};
 pub use reload::ReloadError;
+pub use restart::keep_start_directory;
+use restart::restart_process;
 pub use rests::Rests;
 pub use script_monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
@@ -504,18 +505,5 @@ pub(crate) fn stop_process(reason: &str) -> ! {
         "the log failed; stopping, because what follows could not be made durable. \
          Check the disk, then start again: nothing that was acknowledged is lost"
     );
-    std::process::exit(1);
-}
-
-/// Restarts the process with the same program, arguments and process id: the state in memory is no
-/// longer valid. Ends the process if that fails.
-fn restart_process() -> ! {
-    // The file may have been replaced by another version, which is for the next start.
-    let file = std::env::current_exe().ok().filter(|path| path.is_file());
-    let program = file.unwrap_or_else(|| "/proc/self/exe".into());
-    let error = Command::new(program)
-        .args(std::env::args_os().skip(1))
-        .exec();
-    tracing::error!(%error, "the node cannot restart itself; start it again");
     std::process::exit(1);
 }
