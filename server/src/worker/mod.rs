@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::group::{Eviction, Group, Item, Mailbox, Proposal};
+use bailiwick_cluster::group::{Group, Item, Mailbox, Proposal};
 use tokio::task::LocalSet;
 
 pub use buffer_pool::BufferPool;
@@ -259,9 +259,6 @@ async fn run_committer(worker: Rc<Worker>) {
 async fn remove_expired(worker: Rc<Worker>) {
     let ticket = worker.ticket();
     let mut proposal = ticket.proposal();
-    // By group, the eviction policy and the memory use of the last attempt that evicted nothing. It
-    // is not repeated until one of them changes.
-    let mut stuck = BTreeMap::new();
     loop {
         tokio::time::sleep(worker.node.core.pace(EXPIRE_EVERY)).await;
         let enabled = worker.node.active_expire.load(Ordering::Relaxed);
@@ -275,8 +272,7 @@ async fn remove_expired(worker: Rc<Worker>) {
         worker.node.core.group_replicas.rank_for_eviction();
         for group in groups {
             proposal = remove_expired_of(&group, &ticket, proposal).await;
-            let stuck = stuck.entry(group.id()).or_insert((Eviction::None, 0));
-            proposal = shrink(&group, &ticket, proposal, stuck).await;
+            proposal = shrink(&group, &ticket, proposal).await;
         }
     }
 }
@@ -314,36 +310,17 @@ async fn remove_expired_of(
 
 /// Evicts keys after `maxmemory` was lowered or other groups have grown, even if this one has no
 /// writes. Every log entry evicts before it does anything else, so one that finds nothing expired is
-/// enough. `stuck` has the policy of the last attempt that evicted nothing, and the memory use at
-/// that time.
-async fn shrink(
-    group: &Group,
-    ticket: &Ticket,
-    mut proposal: Box<Proposal>,
-    stuck: &mut (Eviction, u64),
-) -> Box<Proposal> {
-    let (limit, eviction) = {
-        let tuning = group.tuning();
-        (group.allowance(&tuning).target_bytes, tuning.eviction)
-    };
-    if limit == u64::MAX || eviction == Eviction::None {
-        *stuck = (eviction, 0);
-        return proposal;
-    }
-    // A script that holds the state may do so for long; try again later.
-    while group.running_script().is_none() && group.standing().leads() {
-        let before = group.memory_bytes();
-        if before <= limit || *stuck == (eviction, before) {
-            break;
-        }
+/// enough.
+async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> Box<Proposal> {
+    let target = group.allowance(&group.tuning()).target_bytes;
+    let mut before = u64::MAX;
+    // Without progress it ends for now: writers that keep up with it evict by themselves.
+    while (target.saturating_add(1)..before).contains(&group.memory_bytes()) && group.can_evict() {
+        before = group.memory_bytes();
         proposal.group = group.id();
         proposal.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
         proposal.items.clear();
-        if group.memory_bytes() >= before {
-            *stuck = (eviction, before);
-            break;
-        }
         tokio::task::yield_now().await;
     }
     proposal
