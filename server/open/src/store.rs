@@ -3,6 +3,7 @@
 //! It holds the ranges that the node owns, and *strays*: keys that it keeps until their owners
 //! have them, as a stand-in or as a former owner.
 
+use std::collections::BTreeMap;
 use std::hint::black_box;
 
 use bailiwick_keyspace::LOOK_AHEAD;
@@ -63,6 +64,11 @@ impl Totals {
         }
     }
 
+    /// Whether these are the totals of an entry with a value.
+    fn is_key(self) -> bool {
+        self.bytes > 0 && self.removed == 0
+    }
+
     fn replace(&mut self, before: Self, after: Self) {
         self.removed += after.removed - before.removed;
         self.untidy += after.untidy - before.untidy;
@@ -76,6 +82,8 @@ pub(crate) struct Store {
     pub digits: u32,
     pub len: usize,
     pub totals: Totals,
+    /// The number of entries with a value in each database that has had any.
+    pub keys_by_db: BTreeMap<u32, u64>,
     /// The latest time of any version that the store has held.
     pub newest_us: u64,
 }
@@ -89,6 +97,7 @@ impl Store {
             digits,
             len: 0,
             totals: Totals::default(),
+            keys_by_db: BTreeMap::new(),
             newest_us: 0,
         }
     }
@@ -161,6 +170,10 @@ impl Store {
             let after = Totals::of(entry);
             range.totals.replace(before, after);
             self.totals.replace(before, after);
+            if before.is_key() != after.is_key() {
+                let keys = self.keys_by_db.entry(key.db).or_default();
+                *keys = *keys + u64::from(after.is_key()) - u64::from(before.is_key());
+            }
             range.digest ^= entry.digest ^ digest;
             (entry.digest, entry.delivered, range.offered) = (digest, 0, 0);
             self.newest_us = self.newest_us.max(entry.state.newest_us);

@@ -119,6 +119,29 @@ fn an_idle_group_gives_up_its_cold_keys_for_a_busy_one() {
 }
 
 #[test]
+fn open_prefixes_share_the_limit_and_are_counted() {
+    let cluster = Cluster::start(&limited(1, "noeviction")).unwrap();
+    let (mut client, mut lines) = (cluster.connect(1).unwrap(), cluster.lines(1));
+    assert_eq!(lines.call("PREFIX CREATE o: OPEN"), "+OK");
+    wait_until("the prefix is open", || {
+        lines.call("PREFIX INFO o:").contains("balanced")
+    })
+    .unwrap();
+    for_keys(&mut client, "SET", "strong:", 0..1500);
+    for_keys(&mut client, "SET", "o:", 0..700);
+    for key in ["strong:0", "o:0"] {
+        let is_refused = || lines.call(&format!("APPEND {key} x")).starts_with("-OOM ");
+        wait_until("the node is full", is_refused).unwrap();
+    }
+    let keys = lines.call("DBSIZE");
+    let counts = lines.info("keyspace", "db0");
+    assert!(
+        counts.starts_with(&format!("keys={},", &keys[1..])),
+        "{counts}"
+    );
+}
+
+#[test]
 fn reads_through_any_node_count_on_every_member() {
     let mut options = limited(4, "allkeys-lfu").with("--lfu-log-factor", "0");
     options.group = vec![1, 2, 3];

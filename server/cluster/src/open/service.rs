@@ -44,6 +44,15 @@ struct EarlyMessage {
 }
 
 impl OpenService {
+    /// Returns databases with a number of keys of which this node has copies, for each prefix.
+    pub fn keys_by_database(&self) -> Vec<(u32, u64)> {
+        let (replicas, mut counts) = (self.table.lock().replicas.clone(), Vec::new());
+        for (_, replica) in replicas.values() {
+            counts.extend(replica.state.lock().engine.keys_by_database());
+        }
+        counts
+    }
+
     /// Returns this node's report on each prefix.
     pub fn own_reports(&self) -> BTreeMap<Vec<u8>, OpenReport> {
         let replicas = self.table.lock().replicas.clone();

@@ -150,6 +150,12 @@ impl Engine {
         self.store.totals.bytes as u64
     }
 
+    /// The number of keys of which this node has a copy, by database.
+    pub fn keys_by_database(&self) -> impl Iterator<Item = (u32, u64)> {
+        let counts = self.store.keys_by_db.iter();
+        counts.filter_map(|(db, keys)| (*keys > 0).then_some((*db, *keys)))
+    }
+
     /// Refuses writes with this error, and takes no copies from other nodes. If it begins with
     /// `OOM`, removals are still accepted.
     pub fn set_refusal(&mut self, error: Option<&str>) {

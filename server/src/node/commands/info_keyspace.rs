@@ -47,6 +47,9 @@ pub(super) fn databases(node: &Node, detail: Detail) -> BTreeMap<usize, Database
             }
         }
     }
+    for (number, keys) in node.open_prefixes.keys_by_database() {
+        sizes.entry(number as usize).or_default().keys += keys;
+    }
     sizes
 }
 
