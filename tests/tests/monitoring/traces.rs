@@ -213,3 +213,28 @@ fn a_collector_that_refuses_or_hangs_costs_only_the_spans() {
         wait_until(reason, || server.output().contains(reason)).unwrap();
     }
 }
+
+#[test]
+fn a_batch_is_sent_again_after_the_collector_was_unavailable() {
+    use std::io::{Read as _, Write as _};
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let (server, http) = start_with_http(tracing(Launch::unsynced().unwrap(), &url));
+    run_in(1, &mut server.connect().unwrap(), "PING");
+    listener.set_nonblocking(true).unwrap();
+    let mut status = 503;
+    wait_until("the spans are delivered", || {
+        if let Ok((mut stream, _)) = listener.accept() {
+            let head = format!("HTTP/1.1 {status} X\r\nRetry-After: 0\r\n\r\n");
+            stream.write_all(head.as_bytes()).unwrap();
+            let _ = stream.read_to_end(&mut Vec::new());
+            status = 200;
+        }
+        Scrape::of(http).sum("bailiwick_trace_spans_exported_total") >= 2.0
+    })
+    .unwrap();
+    assert_eq!(
+        Scrape::of(http).sum("bailiwick_trace_spans_dropped_total"),
+        0.0
+    );
+}

@@ -10,6 +10,7 @@
 mod circles;
 mod docs;
 mod names;
+mod settings;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -53,7 +53,7 @@ fn shared_password(node: &Node, settings: Args<'_>) -> Option<UserChange> {
 /// Changes settings and what depends on them. If a file for TLS cannot be used, nothing changes.
 fn change(node: &Node, args: Args<'_>) -> Result<(), CommandError> {
     let concerns_tls = |rows: &[&Parameter]| rows.iter().any(|row| row.section == Section::Tls);
-    node.settings.set_after(args, |settings, rows| {
+    let rows = node.settings.set_after(args, |settings, rows| {
         let checked = node.check_peer_encryption(settings);
         checked.map_err(|error| (error.setting, error.reason))?;
         if concerns_tls(rows) && settings.needs_certificate() {
@@ -63,7 +63,27 @@ fn change(node: &Node, args: Args<'_>) -> Result<(), CommandError> {
         Ok(())
     })?;
     node.apply_settings();
+    if rows.iter().any(|row| row.name.starts_with("peer-tls")) {
+        use_peer_certificates(node);
+    }
     Ok(())
+}
+
+/// Gives the links the certificates of the settings. A failure is no refusal: certificate and key
+/// may be set one after the other.
+fn use_peer_certificates(node: &Node) {
+    let Some(host) = node.core.host() else {
+        return;
+    };
+    if node.settings.cluster_file().is_some() {
+        tracing::warn!("accepted without effect: links use [peer-tls] of the cluster's file");
+    } else if let Err(error) = node.replace_peer_certificates(host) {
+        let error = error.to_string();
+        tracing::warn!(
+            error,
+            "links keep their certificates until the new ones can be used"
+        );
+    }
 }
 
 pub(super) fn rewrite(context: &mut NodeContext<'_>) -> NodeOutcome {
