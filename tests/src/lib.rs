@@ -12,7 +12,8 @@
 //! tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
 //! [`ring`] simulates the ring of a cluster with thousands of nodes. [`script_fuzz`] runs random
-//! Lua scripts, to find one that ends the process.
+//! Lua scripts, to find one that ends the process. [`pressure`] checks the bounds of memory and
+//! disk under one trouble after the other.
 //!
 //! [`libraries`] installs client libraries and frameworks of other languages. No test measures
 //! speed.
@@ -28,6 +29,7 @@ pub mod kill;
 pub mod libraries;
 pub mod linearizability;
 pub mod moving;
+pub mod pressure;
 pub mod queueing;
 pub mod ring;
 pub mod script_fuzz;
