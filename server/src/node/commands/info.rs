@@ -154,7 +154,7 @@ static SECTIONS: &[InfoSection] = &[
 ];
 
 /// Prefix of the connection names that a Sentinel uses for its commands.
-const SENTINEL: &str = "sentinel-";
+pub(super) const SENTINEL: &str = "sentinel-";
 
 pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, wanted, port) = (context.node, context.args.from(1), context.session.port);

@@ -17,13 +17,11 @@ use bailiwick_frame::Args;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
+use super::info::SENTINEL;
 use super::{NodeContext, NodeOutcome};
 use crate::config::master_address;
 use crate::follow::{Consent, FollowHost, Master, check_reachable, masters_of};
 use crate::node::Node;
-
-/// Start of the names that Sentinel gives its connections.
-const SENTINEL: &str = "sentinel-";
 
 #[derive(Debug)]
 enum ReplicaOf {
