@@ -13,16 +13,18 @@ mod defrag;
 mod edit;
 mod field_expiries;
 mod partitions;
+mod read_log;
 mod undo;
 mod watch;
 
 use std::collections::BTreeMap;
 
+pub use read_log::ReadLog;
 pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, ReadLog, Stamp, Table,
+    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, Stamp, Table,
     Thresholds, Visibility,
 };
 use change::Totals;
