@@ -55,10 +55,11 @@ pub(in crate::config) fn rewrite(
     missing(&text)?.iter().for_each(|edit| text.replace(edit));
     // What is still missing had no line, or is overruled by an include.
     missing(&text)?.iter().for_each(|edit| text.append(edit));
-    // A new `acl-pubsub-default` changes what the lines of users mean.
+    // A new `acl-pubsub-default` changes what the lines of users mean. The line for a deleted user of
+    // an included file stays.
     let users = missing(&text)?
         .into_iter()
-        .filter(|edit| matches!(edit, Edit::User(..)));
+        .filter(|edit| matches!(edit, Edit::User(_, Some(_))));
     users.for_each(|edit| text.replace(&edit));
     missing(&text)?;
     file::replace(path, &text.bytes())
