@@ -1,9 +1,9 @@
 //! LCS: the longest common subsequence of two strings.
 //!
 //! This uses the classic table of lengths, with one cell for each pair of prefixes, which is
-//! followed back from its last cell to find the sequence or its ranges. If only the length is
-//! requested, two rows are enough. The memory limit for the table applies either way, so that the
-//! result does not depend on the options.
+//! followed back from its last cell to find the sequence or its ranges. Only two rows of it are
+//! kept, and one bit of each cell for the way back: 16 MiB at most. The strings may be as long as in
+//! Redis, which keeps the whole table.
 
 use bailiwick_frame::{Args, Encoder};
 
@@ -135,11 +135,13 @@ fn length(a: &[u8], b: &[u8]) -> u32 {
     above[b.len()]
 }
 
-/// The lengths for all pairs of prefixes of two strings.
+/// The way back from all pairs of prefixes of two strings.
 struct Table<'a> {
     a: &'a [u8],
     b: &'a [u8],
-    cells: Vec<u32>,
+    /// One bit for each pair of bytes: whether it is better to skip the byte of `a`.
+    skips_a: Vec<u64>,
+    len: u32,
 }
 
 /// A common part of both strings: where it starts in each, and its length.
@@ -152,25 +154,26 @@ struct Match {
 
 impl<'a> Table<'a> {
     fn new(a: &'a [u8], b: &'a [u8]) -> Self {
-        let width = b.len() + 1;
-        let mut cells = vec![0; (a.len() + 1) * width];
-        for (index, &byte) in a.iter().enumerate() {
-            let (above, rows) = cells[index * width..].split_at_mut(width);
-            fill_row(byte, b, above, &mut rows[..width]);
+        let mut skips_a = vec![0; (a.len() * b.len()).div_ceil(64)];
+        let (mut above, mut row) = (vec![0; b.len() + 1], vec![0; b.len() + 1]);
+        for (i, &byte) in a.iter().enumerate() {
+            fill_row(byte, b, &above, &mut row);
+            for (bit, (up, left)) in (i * b.len()..).zip(above[1..].iter().zip(&row)) {
+                skips_a[bit / 64] |= u64::from(up > left) << (bit % 64);
+            }
+            std::mem::swap(&mut above, &mut row);
         }
-        Self { a, b, cells }
+        let len = above[b.len()];
+        Self { a, b, skips_a, len }
     }
 
-    fn cell(&self, i: usize, j: usize) -> u32 {
-        self.cells[i * (self.b.len() + 1) + j]
-    }
-
-    fn len(&self) -> u32 {
-        self.cell(self.a.len(), self.b.len())
+    fn skips_a(&self, i: usize, j: usize) -> bool {
+        let bit = i * self.b.len() + j;
+        (self.skips_a[bit / 64] >> (bit % 64)) & 1 == 1
     }
 
     fn sequence(&self) -> Vec<u8> {
-        let mut sequence = Vec::with_capacity(self.len() as usize);
+        let mut sequence = Vec::with_capacity(self.len as usize);
         self.walk_back(|found| {
             sequence.extend(self.a[found.a..found.a + found.len].iter().rev());
         });
@@ -200,7 +203,7 @@ impl<'a> Table<'a> {
         });
         out.finish_array(started, count);
         out.bulk(b"len");
-        out.integer(self.len().into());
+        out.integer(self.len.into());
     }
 
     /// Visits the matches of the subsequence from the last to the first. If there are several
@@ -220,7 +223,7 @@ impl<'a> Table<'a> {
             }
             // Skipping a byte ends the current match.
             open.take().into_iter().for_each(&mut visit);
-            if self.cell(i - 1, j) > self.cell(i, j - 1) {
+            if self.skips_a(i - 1, j - 1) {
                 i -= 1;
             } else {
                 j -= 1;
@@ -299,5 +302,13 @@ mod tests {
         assert!(check_size(11584, 11584).is_ok());
         assert!(check_size(11584, 11585).is_err());
         assert!(check_size(usize::MAX / 2, 0).is_err());
+    }
+
+    #[test]
+    fn the_table_takes_a_bit_for_each_pair_of_bytes() {
+        let (a, b) = (b"ab".repeat(400), b"ba".repeat(400));
+        let table = super::Table::new(&a, &b);
+        assert_eq!(table.sequence().len(), 799);
+        assert_eq!(size_of_val(&*table.skips_a), 800 * 800 / 8);
     }
 }
