@@ -1,5 +1,7 @@
 //! Disks without room, and disks that stall.
 
+use std::path::Path;
+
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
@@ -313,5 +315,49 @@ fn clients_of_a_member_whose_disk_stalls_are_served_by_the_others() {
         });
         cluster.wait_for_agreement().unwrap();
         expect(&cluster, node, &count, &Value::Integer(4));
+    }
+}
+
+#[test]
+fn open_keys_are_removed_below_the_reserve_and_their_files_go() {
+    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let order = "PREFIX CREATE o: OPEN COPIES 3 READ 2 WRITE 2";
+    expect(&cluster, 1, order, &Value::ok());
+    let (mut client, value) = (connect(&cluster, 1), "v".repeat(100_000));
+    for number in 0..80 {
+        let key = format!("o:{number}");
+        let is_set = || client.call(["SET", &key, &value]).unwrap() == Value::ok();
+        wait_until("the key is written", is_set).unwrap();
+    }
+    for node in cluster.nodes() {
+        expect(
+            &cluster,
+            node,
+            "CONFIG SET disk-reserve 1000000gb",
+            &Value::ok(),
+        );
+    }
+    for node in cluster.nodes() {
+        let mut lines = cluster.lines(node);
+        let is_refused = || lines.call("SET o:0 v").starts_with("-MISCONF");
+        wait_until("the node is full", is_refused).unwrap();
+    }
+    for number in 0..80 {
+        let line = format!("DEL o:{number}");
+        expect(&cluster, number % 3 + 1, &line, &Value::Integer(1));
+    }
+    for node in cluster.nodes() {
+        let data = connect(&cluster, node).run("CONFIG GET data").unwrap();
+        let folder = Path::new(&data.list()[1].text()).join("open");
+        assert!(folder.is_dir(), "{}", folder.display());
+        wait_until("the files shrink", || bytes_in(&folder) < 5 << 20).unwrap();
+    }
+}
+
+/// The size of a file, or of all in a folder; 0 for one that has just been removed.
+fn bytes_in(path: &Path) -> u64 {
+    match path.read_dir() {
+        Ok(entries) => entries.flatten().map(|it| bytes_in(&it.path())).sum(),
+        Err(_) => path.metadata().map_or(0, |it| it.len()),
     }
 }

@@ -121,6 +121,11 @@ impl Journal {
         bytes > limit_bytes.max(self.snapshot_bytes) || self.older_bytes.len() >= MAX_JOURNALS
     }
 
+    /// Size of the snapshot and of all journals behind it.
+    pub(super) fn bytes_on_disk(&self) -> u64 {
+        self.snapshot_bytes + self.file_bytes + self.older_bytes.iter().sum::<u64>()
+    }
+
     /// Begins a new journal, and the snapshot that it follows.
     pub(super) fn begin_snapshot(&mut self) -> io::Result<()> {
         assert!(self.is_synced, "only the last journal may be torn");

@@ -93,7 +93,7 @@ impl<'a> JournalWriter<'a> {
         let written = self.write();
         let has_room = written.is_ok() && self.replica.host.has_room();
         let mut state = self.replica.state.lock();
-        state.set_has_room(has_room);
+        state.set_has_room(has_room, written.is_ok());
         if written.is_ok() {
             state.engine.persisted(position);
         }
@@ -125,14 +125,23 @@ impl<'a> JournalWriter<'a> {
 
     fn advance_snapshot(&mut self) -> io::Result<()> {
         let Some(cursor) = self.cursor else {
-            let limit_bytes = self.replica.state.lock().tuning.checkpoint_log_bytes;
+            let state = self.replica.state.lock();
+            let (limit_bytes, data_bytes) = (
+                state.tuning.checkpoint_log_bytes,
+                state.engine.memory_bytes(),
+            );
+            drop(state);
             let now = Instant::now();
             if now >= self.spare.1 {
                 self.spare = (self.replica.host.spare_disk_bytes(), now + IDLE);
             }
             // Journals take at most half of the space, as the snapshot needs the other half.
             let limit_bytes = limit_bytes.min(self.spare.0.max(MIN_JOURNAL_BYTES));
-            if self.journal.is_long(limit_bytes) && now >= self.rests_until {
+            // After removals, a short journal can make most of the files needless.
+            let is_due = self.journal.is_long(limit_bytes)
+                || self.journal.bytes_on_disk()
+                    > 2 * data_bytes + limit_bytes.max(MIN_JOURNAL_BYTES);
+            if is_due && now >= self.rests_until {
                 self.commit(true)?;
                 self.journal.begin_snapshot()?;
                 self.cursor = Some(0);

@@ -31,7 +31,10 @@ pub(super) struct OpenState {
     pub(super) record: Arc<OpenRecord>,
     pub(super) tuning: Tuning,
     lacks_memory: bool,
+    /// True if the disk has more free space than its reserve.
     has_room: bool,
+    /// True if the last write to the journal has fitted, if only into the reserve.
+    is_writable: bool,
     /// True if the engine is about to be replaced, and only finishes what it has begun.
     pub(super) is_retiring: bool,
     pub(super) is_closed: bool,
@@ -57,6 +60,7 @@ impl OpenState {
             tuning: Tuning::default(),
             lacks_memory: false,
             has_room: true,
+            is_writable: true,
             is_retiring: false,
             is_closed: false,
             reports: BTreeMap::new(),
@@ -138,19 +142,19 @@ impl OpenState {
         std::mem::take(&mut self.answered)
     }
 
-    pub(super) fn set_has_room(&mut self, has_room: bool) {
-        self.has_room = has_room;
+    pub(super) fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
+        (self.has_room, self.is_writable) = (has_room, is_writable);
         self.set_lacks_memory(self.lacks_memory);
     }
 
     pub(super) fn set_lacks_memory(&mut self, lacks_memory: bool) {
         self.lacks_memory = lacks_memory;
         let error = lacks_memory.then(|| CommandError::OUT_OF_MEMORY.to_string());
-        self.engine.set_refusal(if self.has_room {
-            error.as_deref()
-        } else {
-            Some(DISK_FULL)
-        });
+        let error = match self.has_room {
+            true => error.as_deref(),
+            false => Some(DISK_FULL),
+        };
+        self.engine.set_refusal(error, self.is_writable);
     }
 
     pub(super) fn has_unwritten(&self) -> bool {

@@ -86,7 +86,7 @@ impl Engine {
                 let is_urgent =
                     comparison.is_conclusive && self.members().all(|it| self.is_reachable(it));
                 let periods = match self.report.ranges_to_take {
-                    _ if self.is_out_of_memory() => FULL_PAUSE_PERIODS,
+                    _ if self.refusal.is_some() && self.spares_removals => FULL_PAUSE_PERIODS,
                     0 => comparison.pause_periods(),
                     _ if is_urgent => 0,
                     _ => PAUSE_PERIODS,
@@ -223,8 +223,7 @@ impl Engine {
     }
 
     fn begin_comparison(&mut self) -> Option<Comparison> {
-        let lacks_disk =
-            self.refusal.is_some() && !self.is_out_of_memory() || self.is_disk_behind();
+        let lacks_disk = self.refusal.is_some() && !self.spares_removals || self.is_disk_behind();
         if !self.is_due(self.anti_entropy.next_at_ms) || lacks_disk {
             return None;
         }

@@ -74,6 +74,8 @@ pub struct Engine {
     /// What waits for a position of the journal, with its deadline, in order.
     held: VecDeque<(u64, u64, persistence::Held)>,
     refusal: Option<String>,
+    /// True if the refusal is not for removals.
+    spares_removals: bool,
     outbox: Outbox,
     requests: requests::Requests,
     reads: reads::Reads,
@@ -112,6 +114,7 @@ impl Engine {
             journal: Journal::default(),
             held: VecDeque::new(),
             refusal: None,
+            spares_removals: false,
             requests: requests::Requests::default(),
             reads: reads::Reads::default(),
             writes: writes::Writes::default(),
@@ -156,9 +159,10 @@ impl Engine {
         counts.filter_map(|(db, keys)| (*keys > 0).then_some((*db, *keys)))
     }
 
-    /// Refuses writes with this error, and takes no copies from other nodes. If it begins with
-    /// `OOM`, removals are still accepted.
-    pub fn set_refusal(&mut self, error: Option<&str>) {
+    /// Refuses writes with this error, and takes no copies from other nodes. With
+    /// `spares_removals`, removals are still accepted: they are the way to make room.
+    pub fn set_refusal(&mut self, error: Option<&str>, spares_removals: bool) {
+        self.spares_removals = spares_removals;
         self.refusal = error.map(str::to_owned);
     }
 

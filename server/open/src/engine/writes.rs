@@ -20,6 +20,9 @@ use crate::journal::Record;
 use crate::key::{Key, mix};
 use crate::wire::Message;
 
+const OTHERS_FULL: &str = "CLUSTERDOWN too few nodes of the open prefix have room for the write: \
+                           others are at maxmemory, or their disks are full or stalled; see their INFO";
+
 #[derive(Default)]
 pub(super) struct Writes {
     unconfirmed: BTreeMap<u64, Write>,
@@ -190,7 +193,7 @@ impl Engine {
     fn obstacle(&self, request: &Request, quorum: Quorum) -> Option<String> {
         if self.config.sealed && request.command.name != IMPORT {
             return Some(SEALED.to_owned());
-        } else if self.refusal.is_some() && !(quorum.is_removal && self.is_out_of_memory()) {
+        } else if self.refusal.is_some() && !(quorum.is_removal && self.spares_removals) {
             return self.refusal.as_ref().map(|it| self.explain(it));
         } else if self.journal.is_stalled {
             return Some(DISK_STALLED.to_owned());
@@ -199,11 +202,25 @@ impl Engine {
         } else if quorum.copies == 1 && !quorum.only_owners {
             return None;
         }
-        let able = self
-            .members()
-            .filter(|it| self.config.takes_keys(*it) && self.accepts(*it, quorum.is_removal));
-        let able: SmallVec<[NodeId; 8]> = able.collect();
-        (!self.is_quorum(&request.key, &able, quorum)).then(|| TOO_FEW.to_owned())
+        let has_quorum = |is_removal| {
+            let able = self
+                .members()
+                .filter(|it| self.config.takes_keys(*it) && self.accepts(*it, is_removal));
+            let able: SmallVec<[NodeId; 8]> = able.collect();
+            self.is_quorum(&request.key, &able, quorum)
+        };
+        if has_quorum(quorum.is_removal) {
+            return None;
+        }
+        // Nodes that would take a removal are within reach.
+        Some(
+            if has_quorum(true) {
+                OTHERS_FULL
+            } else {
+                TOO_FEW
+            }
+            .to_owned(),
+        )
     }
 
     fn accepts(&self, node: NodeId, is_removal: bool) -> bool {

@@ -127,3 +127,13 @@ fn removals_that_fill_the_memory_while_a_node_is_away_are_explained_and_pass() {
         assert_eq!(run(cluster, 0, "SET k v"), "+OK");
     }
 }
+
+#[test]
+fn nodes_without_room_are_not_called_unreachable() {
+    let cluster = &mut started(3, config(3, 3, 2, 2));
+    cluster.set_stalled(1, true);
+    cluster.set_stalled(2, true);
+    let mut replies = (0..20).map(|n| run(cluster, 0, &format!("SET k{n} v")));
+    let refusal = replies.find(|it| it.starts_with("-CLUSTERDOWN")).unwrap();
+    assert!(refusal.contains("have room"), "{refusal}");
+}
