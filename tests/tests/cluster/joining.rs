@@ -229,6 +229,7 @@ fn a_node_with_a_secret_does_not_make_a_cluster_of_one_without() {
     let (first, file) = (node().start().unwrap(), file.to_str().unwrap());
     let launch = joining(&node(), &first).args(["--cluster-secret-file", file]);
     expect_no_start(&launch, "only one of the two");
+    expect(&first, "CONFIG SET cluster-secret-file gone", "failed");
     expect(
         &first,
         &format!("CONFIG SET cluster-secret-file {file}"),

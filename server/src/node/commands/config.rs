@@ -4,12 +4,15 @@ use bailiwick_frame::{Args, RequestBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use bailiwick_cluster::cluster_file::Secret;
 use bailiwick_state_machine::commands::{CommandError, glob_matches};
 
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::acl::UserChange;
 use crate::config::{Parameter, Section};
 use crate::node::{Node, thresholds};
+
+const SECRET_FILE: &str = "cluster-secret-file";
 
 pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, patterns) = (context.node, context.args.from(2));
@@ -56,6 +59,11 @@ fn change(node: &Node, args: Args<'_>) -> Result<(), CommandError> {
     let rows = node.settings.set_after(args, |settings, rows| {
         let checked = node.check_peer_encryption(settings);
         checked.map_err(|error| (error.setting, error.reason))?;
+        let secret_file = &settings.joining.secret_file;
+        if rows.iter().any(|row| row.name == SECRET_FILE) && !secret_file.is_empty() {
+            let read = Secret::File(secret_file.into()).read();
+            read.map_err(|error| (SECRET_FILE, error.to_string()))?;
+        }
         if concerns_tls(rows) && settings.needs_certificate() {
             let loaded = node.tls.reload(&settings.tls);
             loaded.map_err(|error| (error.setting, error.to_string()))?;
