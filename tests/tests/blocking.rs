@@ -141,8 +141,7 @@ fn entries_of_streams_are_waited_for_but_not_by_scripts() {
         "return redis.call('xread','BLOCK','0','STREAMS','s','$')",
         "0",
     ]);
-    let refused = "ERR xread command is not allowed with BLOCK option from scripts";
-    assert!(scripted.unwrap().text().starts_with(refused));
+    assert_eq!(scripted.unwrap(), Value::Null);
 }
 
 #[test]

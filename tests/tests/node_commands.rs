@@ -614,8 +614,7 @@ fn scripts_do_not_wait() {
     assert_eq!(client.call(wait), ":0");
     let read =
         client.call("EVAL \"return redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')\" 0");
-    let refused = "-ERR XREAD command is not allowed with BLOCK option from scripts";
-    assert!(read.starts_with(refused), "{read}");
+    assert_eq!(read, "$-1");
 }
 
 #[test]

@@ -93,7 +93,8 @@ fn clients_cannot_create_series_without_bound() {
         let script = format!("return redis.error_reply('E{number} failed')");
         client.call(["EVAL_RO", &script, "0"]).unwrap();
     }
-    assert_eq!(Scrape::of(http).values("redis_errors_total").len(), 200);
+    // The first 128 codes, and one for all others.
+    assert_eq!(Scrape::of(http).values("redis_errors_total").len(), 129);
 }
 
 #[test]
