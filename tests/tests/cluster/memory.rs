@@ -129,8 +129,12 @@ fn open_prefixes_share_the_limit_and_are_counted() {
     .unwrap();
     for_keys(&mut client, "SET", "strong:", 0..1500);
     for_keys(&mut client, "SET", "o:", 0..700);
-    for key in ["strong:0", "o:0"] {
-        let is_refused = || lines.call(&format!("APPEND {key} x")).starts_with("-OOM ");
+    for stem in ["strong:", "o:"] {
+        let mut numbers = 1500..;
+        let is_refused = || {
+            let replies = for_keys(&mut client, "SET", stem, numbers.next());
+            replies[0].text().starts_with("OOM ")
+        };
         wait_until("the node is full", is_refused).unwrap();
     }
     let keys = lines.call("DBSIZE");
