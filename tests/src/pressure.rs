@@ -2,7 +2,7 @@
 //! after the other.
 //!
 //! Clients overwrite keys all the time, with values whose size changes from round to round. Each
-//! round adds one [`Trouble`]. The run fails if a process ends or has ever had more memory than its
+//! round adds one trouble. The run fails if a process ends or has ever had more memory than its
 //! bound, if writes do not resume by themselves after a trouble, or if an acknowledged write is lost.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -15,8 +15,8 @@ const COUNTED_BYTES: usize = 64 << 10;
 /// The error for replies that do not fit.
 pub(super) const TOO_LARGE: HttpError = HttpError::fixed(
     StatusCode::BAD_REQUEST,
-    "ERR the replies exceed http-max-response or maxmemory-clients: ask for less at once; commands \
-     may have been executed",
+    "ERR the replies exceed http-max-response, or they or the request exceed maxmemory-clients: \
+     send and ask for less at once; commands may have been executed",
 );
 
 /// The responses of one HTTP connection.

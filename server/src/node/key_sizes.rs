@@ -30,7 +30,7 @@ const FIELDS: [&str; 5] = [
     "hashes_items",
 ];
 
-/// Numbers of keys by database and index in [`FIELDS`], and by size: 0 or a power of two.
+/// Numbers of keys by database and kind of value, and by size: 0 or a power of two.
 #[derive(Clone, Debug, Default)]
 pub struct SizeCounts(BTreeMap<(usize, usize), BTreeMap<usize, u64>>);
 

@@ -58,14 +58,14 @@ impl Default for MemoryLimits {
 /// The accounts of a node's clients.
 #[derive(Default)]
 pub struct ClientMemory {
-    ledger: Mutex<Ledger>,
+    ledger: Mutex<MemoryLedger>,
     /// Number of clients that were evicted to keep the limit on all of them.
     pub evicted: AtomicU64,
 }
 
 /// Invariant: `used_bytes` is the sum over `holders`, each of which holds something.
 #[derive(Default)]
-struct Ledger {
+struct MemoryLedger {
     limits: MemoryLimits,
     used_bytes: usize,
     /// By the address of the account, which the entry keeps alive.
@@ -136,7 +136,7 @@ impl ClientMemory {
     }
 }
 
-impl Ledger {
+impl MemoryLedger {
     /// Marks clients as evicted, the largest first, until `bytes` more will fit when they are gone.
     /// Also returns whether that is reached.
     fn victims(
