@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::node::prefix_stats::PrefixTraffic;
 use crate::node::stats::CommandTotals;
 
-/// Maximum number of prefixes, and of error codes, that get series; the most frequent ones do.
+/// Maximum number of prefixes that get series; the most frequent ones do.
 /// Clients decide how many there are.
 const MAX_LABEL_VALUES: usize = 200;
 
@@ -97,10 +97,9 @@ fn class_of(command: CommandRef) -> &'static str {
 }
 
 fn write_errors(node: &Node, out: &mut Exposition) {
-    let mut errors = Vec::from_iter(node.errors.lock().clone());
-    errors.sort_unstable_by_key(|(_, count)| Reverse(*count));
+    let errors = node.errors.lock().clone();
     out.family("redis_errors_total", "Error replies, by their code.");
-    for (code, count) in errors.iter().take(MAX_LABEL_VALUES) {
+    for (code, count) in &errors {
         out.sample(&[("err", &label_value(code.as_bytes()))], *count as f64);
     }
 }
