@@ -167,6 +167,11 @@ fn moves_that_wait_for_a_lost_region_hold_up_no_move_between_others() {
     });
     world.cluster.kill(ap).unwrap();
     expect(&world, "us", "PREFIX CREATE us:z: GROUP eu", &Value::ok());
+    let has_moved = || {
+        let owner = world.owner(us, "us:z:")?;
+        ensure!(owner.group == "eu", "{owner:?}");
+        Ok(())
+    };
+    world.wait_for("the prefix stays in us", has_moved).unwrap();
     world.wait_until_settled(us, "us:z:").unwrap();
-    assert_eq!(world.owner(us, "us:z:").unwrap().group, "eu");
 }
