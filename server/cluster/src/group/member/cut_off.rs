@@ -8,8 +8,8 @@
 //! The same happens to a leader that most members have left for another one to which it has no
 //! link: it still believes that it leads, and nothing that it proposes is decided.
 //!
-//! A member is *left behind* if its disk is stalled, or if it is catching up, while a majority goes
-//! on without it.
+//! A member is *left behind* if its disk is stalled or full, or if it is catching up, while a
+//! majority goes on without it.
 //!
 //! An election looks the same for a moment, so the condition has to last longer than one.
 //!
@@ -35,8 +35,9 @@ impl Member {
         };
         // The maximum time of an answer, including elections.
         let timeout = self.options.resend_after_ns;
-        // A disk counts as stalled only after such a time.
-        let is_cut_off = is_behind && (self.is_cut_off || self.replica.is_stalled())
+        // A disk counts as stalled only after such a time, and no election makes one look full.
+        let is_cut_off = is_behind
+            && (self.is_cut_off || self.replica.is_stalled() || self.is_full)
             || self.lost.is_some_and(|(_, since)| now >= since + timeout);
         if is_cut_off != self.is_cut_off {
             self.is_cut_off = is_cut_off;
@@ -78,7 +79,9 @@ impl Member {
     fn is_left_behind(&self) -> bool {
         let replica = &self.replica;
         let catches_up = replica.is_idle() && replica.leader().is_some();
-        if !(catches_up || replica.is_stalled()) || !replica.is_member() {
+        // A leader hands over first. If most disks are full, no other member could do better.
+        let is_full = self.is_full && !replica.is_leader() && !self.is_held_up_by_disks();
+        if !(catches_up || replica.is_stalled() || is_full) || !replica.is_member() {
             return false;
         }
         let takes_part = |node: &NodeId| {
