@@ -130,7 +130,7 @@ fn a_waiter_is_served_between_two_pushes_of_a_pipeline() {
 }
 
 #[test]
-fn each_push_of_a_streak_counts_as_an_access() {
+fn each_push_of_a_pipeline_counts_as_an_access() {
     let server = bailiwick();
     let mut client = server.connect().unwrap();
     let counting = "CONFIG SET maxmemory-policy allkeys-lfu lfu-log-factor 0 lfu-decay-time 0";

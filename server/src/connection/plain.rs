@@ -8,7 +8,6 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
@@ -34,7 +33,6 @@ impl Connection {
             return next;
         }
         let (reached, last) = match proposal.items.is_empty() {
-            true if is_ping(proposal, next) => self.ping_plain(run, proposal, next, out),
             true => self.read_plain(run, proposal, next, out),
             false => self.gather_plain(run, proposal, next),
         };
@@ -91,35 +89,6 @@ impl Connection {
         )
     }
 
-    /// Answers a run of PINGs. Also returns the command, if there was one.
-    #[inline(never)]
-    fn ping_plain(
-        &self,
-        run: &mut Run<'_>,
-        proposal: &Proposal,
-        next: usize,
-        out: &mut Vec<u8>,
-    ) -> (usize, Option<CommandRef>) {
-        let (worker, session) = (&self.guard.worker, &self.session);
-        let is_usual = session.reply_mode == ReplyMode::On
-            && session.user.is_free()
-            && !worker.node.attention.any()
-            && !worker.node.watches_fast.load(Ordering::Relaxed)
-            && !self.guard.client.push_queue.has_pending()
-            && !self.is_closing();
-        let Some(ping) = commands::find(b"ping").filter(|_| is_usual) else {
-            return (next, None);
-        };
-        run.reads.finish();
-        let began_ns = boot_ns();
-        let rest = next..proposal.requests.len();
-        let count = rest.take_while(|at| is_ping(proposal, *at)).count();
-        (0..count).for_each(|_| out.extend_from_slice(b"+PONG\r\n"));
-        let nanos = boot_ns() - began_ns;
-        worker.stats.ran(ping.id(), count as u64, nanos);
-        (next + count, Some(ping))
-    }
-
     /// Adds requests to the open proposal. Also returns the last command.
     #[inline]
     fn gather_plain(
@@ -167,11 +136,4 @@ impl Connection {
         };
         is_here.then_some(command)
     }
-}
-
-/// Whether the request at this index is a PING without a message.
-#[inline]
-fn is_ping(proposal: &Proposal, at: usize) -> bool {
-    let args = proposal.requests.args(at, &proposal.buffer);
-    args.len() == 1 && args.arg(0).eq_ignore_ascii_case(b"ping")
 }

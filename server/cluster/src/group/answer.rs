@@ -202,14 +202,6 @@ fn answer(
     let (mut at, mut prefetched) = (first, first + 1);
     while let Some(item) = asked.items.get(at) {
         if at >= prefetched {
-            // Asked only here, so that calls with different keys pay next to nothing for it.
-            if asked.repeats_key(at) {
-                let count = answers.streak(applier, &asked, at, refusals);
-                at += count;
-                if count > 0 {
-                    continue;
-                }
-            }
             let items = asked.items[at..].iter().take(LOOK_AHEAD);
             let keys = items.filter_map(|item| item.likely_key(asked.requests, asked.buffer));
             applier.keyspace().prefetch(keys);

@@ -92,13 +92,6 @@ impl Keyspace {
         }
     }
 
-    /// Uses up the versions of `count` writes that are made as a part of the next one, so that this
-    /// gets the same version as on a replica that makes each by itself.
-    #[inline]
-    pub fn skip_versions(&mut self, count: u32) {
-        self.version = self.version.wrapping_add(count);
-    }
-
     /// Records that the write with this version has created a key.
     pub(super) fn note_creation(&mut self, database: usize, key: &[u8], version: u32) {
         let slot = self.creation_slot(database, key);

@@ -11,11 +11,6 @@ use super::{Keys, NodeCommand, Outcome, ReadContext, WriteContext};
 pub type ReadHandler = fn(&ReadContext<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
 /// Runs a command that may change the keyspace. Deterministic in (state, entry, arguments).
 pub type WriteHandler = fn(&mut WriteContext<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
-/// Runs a streak: calls of one command with the same key and number of arguments, which then share
-/// their lookups. Returns how many of the first calls have run; these have the effects and the
-/// replies that the [`WriteHandler`] would give them. A call that would fail or create the key is
-/// left to that.
-pub type StreakHandler = fn(&mut WriteContext<'_>, &[Args<'_>], &mut Encoder<'_>) -> usize;
 
 /// Number of arguments, the command's name included, as Redis writes it: `-n` is "at least n".
 pub type Arity = i16;
@@ -241,8 +236,6 @@ pub struct Command {
     pub timeout: Timeout,
     /// Condition under which it changes nothing, so that the request can be run as a read.
     pub noop: Option<Noop>,
-    /// A faster way to run several calls for one key, which is the first argument.
-    pub streak: Option<StreakHandler>,
 }
 
 impl Command {
@@ -276,7 +269,6 @@ pub const DEFAULT: Command = Command {
     fan_out: FanOut::Refused,
     timeout: Timeout::Never,
     noop: None,
-    streak: None,
 };
 
 impl Command {

@@ -32,7 +32,6 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Gives fields of a hash values and counts the fields that are new.",
         syntax: "key field value [field value ...]",
         handler: Handler::Write(hset),
-        streak: Some(hset_streak),
         key_uses: &[key_uses::UPDATE],
         ..ROW
     },
@@ -143,19 +142,6 @@ fn hset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let created = set_fields(ctx, args, "hset")?;
     out.integer(created);
     Ok(())
-}
-
-fn hset_streak(ctx: &mut WriteContext<'_>, calls: &[Args<'_>], out: &mut Encoder<'_>) -> usize {
-    let (key, layout) = (calls[0].arg(1), ctx.layout());
-    let keyspace = &ctx.keyspace;
-    if calls[0].len() % 2 == 1 || keyspace.may_have_expired_fields(ctx.database, key, ctx.now_ms) {
-        return 0;
-    }
-    ctx.edit_each(calls, |hash: &mut Hash, args| {
-        let (created, changes) = set_pairs(hash, args.from(2), &layout);
-        out.integer(created);
-        changes
-    })
 }
 
 fn hmset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -43,7 +43,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "lpush",
         summary: "Puts elements at the left end of a list, one after the other.",
         handler: Handler::Write(lpush),
-        streak: Some(|ctx, calls, out| push_streak(ctx, calls, End::Front, out)),
         key_uses: &[key_uses::EXTEND],
         ..PUSH
     },
@@ -51,7 +50,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "rpush",
         summary: "Puts elements at the right end of a list, one after the other.",
         handler: Handler::Write(rpush),
-        streak: Some(|ctx, calls, out| push_streak(ctx, calls, End::Back, out)),
         key_uses: &[key_uses::EXTEND],
         ..PUSH
     },
@@ -75,7 +73,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "lpop",
         summary: "Takes one element, or several, off the left end of a list.",
         handler: Handler::Write(lpop),
-        streak: Some(|ctx, calls, out| pop_streak(ctx, calls, End::Front, out)),
         noop: Noop::if_absent(NoopReply::Null),
         key_uses: &[key_uses::REMOVE],
         ..POP
@@ -84,7 +81,6 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "rpop",
         summary: "Takes one element, or several, off the right end of a list.",
         handler: Handler::Write(rpop),
-        streak: Some(|ctx, calls, out| pop_streak(ctx, calls, End::Back, out)),
         noop: Noop::if_absent(NoopReply::Null),
         key_uses: &[key_uses::REMOVE],
         ..POP
@@ -139,20 +135,6 @@ fn push(ctx: &mut WriteContext<'_>, args: Args<'_>, end: End, out: &mut Encoder<
     let len = ctx.edit_or_create(args.arg(1), push)?;
     out.integer(len);
     Ok(())
-}
-
-fn push_streak(
-    ctx: &mut WriteContext<'_>,
-    calls: &[Args<'_>],
-    end: End,
-    out: &mut Encoder<'_>,
-) -> usize {
-    let limit = ctx.pack_limit();
-    ctx.edit_each(calls, |list: &mut List, args| {
-        let (len, changes) = push_all(list, end, args.from(2), limit);
-        out.integer(len);
-        changes
-    })
 }
 
 fn lpushx(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -218,23 +200,6 @@ fn pop(
         _ => return Err(CommandError::arity(command)),
     }
     Ok(())
-}
-
-fn pop_streak(
-    ctx: &mut WriteContext<'_>,
-    calls: &[Args<'_>],
-    end: End,
-    out: &mut Encoder<'_>,
-) -> usize {
-    let count = match ctx.peek_object::<List>(calls[0].arg(1)) {
-        Ok(Some(list)) if calls[0].len() == 2 => list.len().min(calls.len()),
-        _ => return 0,
-    };
-    let limit = ctx.pack_limit();
-    ctx.edit_each(&calls[..count], |list: &mut List, _| {
-        take_one(list, end, limit, |element| write_element(element, out));
-        1
-    })
 }
 
 fn llen(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

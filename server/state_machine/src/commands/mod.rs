@@ -104,7 +104,7 @@ pub(crate) use categories::is_container_category;
 pub use categories::{categories_of, category_names};
 pub use command::{
     Arity, Category, Command, DEFAULT, FanOut, Flag, Group, Handler, Noop, NoopReply, ReadHandler,
-    StreakHandler, Timeout, WriteHandler,
+    Timeout, WriteHandler,
 };
 pub use context::{Counters, Published, ReadContext};
 pub use dump::restored_entry;

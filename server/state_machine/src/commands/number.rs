@@ -1,7 +1,7 @@
 //! Commands on strings that are numbers: the INCR family.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Entry, Expiry, NewValue, ValueRef};
+use bailiwick_keyspace::{Expiry, NewValue};
 
 use super::decimal::Decimal;
 use super::flags::{DENYOOM, FAST, WRITE};
@@ -28,7 +28,6 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Adds one to an integer, an absent key counting as 0.",
         syntax: "key",
         handler: Handler::Write(incr),
-        streak: Some(|ctx, calls, out| add_streak(ctx, calls, |_| Some(1), out)),
         key_uses: &[key_uses::CHANGE],
         ..ROW
     },
@@ -38,7 +37,6 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Subtracts one from an integer, an absent key counting as 0.",
         syntax: "key",
         handler: Handler::Write(decr),
-        streak: Some(|ctx, calls, out| add_streak(ctx, calls, |_| Some(-1), out)),
         key_uses: &[key_uses::CHANGE],
         ..ROW
     },
@@ -48,7 +46,6 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Adds to an integer, an absent key counting as 0.",
         syntax: "key increment",
         handler: Handler::Write(incrby),
-        streak: Some(|ctx, calls, out| add_streak(ctx, calls, given_increment, out)),
         key_uses: &[key_uses::CHANGE],
         ..ROW
     },
@@ -58,9 +55,6 @@ pub(super) static COMMANDS: &[Command] = &[
         summary: "Subtracts from an integer, an absent key counting as 0.",
         syntax: "key decrement",
         handler: Handler::Write(decrby),
-        streak: Some(|ctx, calls, out| {
-            add_streak(ctx, calls, |args| given_increment(args)?.checked_neg(), out)
-        }),
         key_uses: &[key_uses::CHANGE],
         ..ROW
     },
@@ -112,33 +106,6 @@ fn add(ctx: &mut WriteContext<'_>, key: &[u8], increment: i64, out: &mut Encoder
     ctx.set(key, NewValue::Int(sum), Expiry::Keep);
     out.integer(sum);
     Ok(())
-}
-
-fn given_increment(args: Args<'_>) -> Option<i64> {
-    integer(args.arg(2)).ok()
-}
-
-#[inline]
-fn add_streak(
-    ctx: &mut WriteContext<'_>,
-    calls: &[Args<'_>],
-    increment_of: impl Fn(Args<'_>) -> Option<i64>,
-    out: &mut Encoder<'_>,
-) -> usize {
-    let key = calls[0].arg(1);
-    let Some(ValueRef::Int(mut number)) = ctx.peek(key).map(Entry::value) else {
-        return 0;
-    };
-    let sums = calls.iter().map_while(|args| {
-        number = number.checked_add(increment_of(*args)?)?;
-        out.integer(number);
-        Some(())
-    });
-    let count = sums.count();
-    if count > 0 {
-        ctx.set_last_of(count, key, NewValue::Int(number), Expiry::Keep);
-    }
-    count
 }
 
 fn incrbyfloat(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -48,7 +48,6 @@ pub(super) static COMMANDS: &[Command] = &[
                  [EX seconds | PX milliseconds | \
                  EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         handler: Handler::Write(set),
-        streak: Some(set_streak),
         noop: Some(Noop {
             may_be: |_, args| {
                 args.iter()
@@ -136,18 +135,6 @@ pub(super) static COMMANDS: &[Command] = &[
 fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     write_string(ctx.string(args.arg(1))?, out);
     Ok(())
-}
-
-/// Nothing can see the values between the calls, so only the last is stored.
-fn set_streak(ctx: &mut WriteContext<'_>, calls: &[Args<'_>], out: &mut Encoder<'_>) -> usize {
-    let last = calls[calls.len() - 1];
-    if last.len() != 3 || ctx.peek(last.arg(1)).is_none() {
-        return 0;
-    }
-    let value = NewValue::from_bytes(last.arg(2));
-    ctx.set_last_of(calls.len(), last.arg(1), value, Expiry::None);
-    calls.iter().for_each(|_| out.ok());
-    calls.len()
 }
 
 fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -2,7 +2,6 @@
 //! also counts the change and records it for notifications; code that bypasses these methods must
 //! do so itself.
 
-use bailiwick_frame::Args;
 use bailiwick_keyspace::list::PackLimit;
 use bailiwick_keyspace::{
     AccessClock, Aggregate, Edit, Entry, Expiry, Keyspace, Layout, NewValue, Object, ObjectRef,
@@ -143,14 +142,6 @@ impl WriteContext<'_> {
         self.keyspace
             .set(self.database, key, value, expiry, self.clock.fresh());
         Counters::add(&self.counters.changes, 1);
-    }
-
-    /// Has the effects of `count` calls of [`WriteContext::set`] for an existing key, the last of
-    /// them with these arguments. For [streaks](super::StreakHandler).
-    pub fn set_last_of(&mut self, count: usize, key: &[u8], value: NewValue<'_>, expiry: Expiry) {
-        self.keyspace.skip_versions(count as u32 - 1);
-        self.note_changes(count as u64 - 1);
-        self.set(key, value, expiry);
     }
 
     /// Adds to the number at `key` and returns the sum. Does nothing if the value is not stored as
@@ -312,26 +303,6 @@ impl WriteContext<'_> {
                 Ok(Some(result))
             }
         }
-    }
-
-    /// Has the effects of one [`WriteContext::edit`] for each call of a
-    /// [streak](super::StreakHandler), and returns their number; 0 if the key holds no `T`.
-    /// `change` returns its number of changes, at least one. Only the last may empty the value.
-    #[inline]
-    pub fn edit_each<T: Aggregate>(
-        &mut self,
-        calls: &[Args<'_>],
-        mut change: impl FnMut(&mut T, Args<'_>) -> u64,
-    ) -> usize {
-        let key = calls[0].arg(1);
-        if !matches!(self.peek_object::<T>(key), Ok(Some(_))) {
-            return 0;
-        }
-        self.keyspace.skip_versions(calls.len() as u32 - 1);
-        let change_all = |value: &mut T| ((), calls.iter().map(|it| change(value, *it)).sum());
-        let edited = self.edit(key, change_all);
-        assert!(matches!(edited, Ok(Some(()))), "the value was just found");
-        calls.len()
     }
 
     /// Like [`WriteContext::edit`], but starts from an empty value if the key is absent. A value

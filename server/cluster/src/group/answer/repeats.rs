@@ -1,24 +1,15 @@
 //! Finds the items of a proposal that repeat the command before them, for the short cuts of
-//! [`Applier::repeat`] and [`Applier::streak`].
+//! [`Applier::repeat`].
 
 use std::ops::Range;
 
 use bailiwick_frame::Args;
-use bailiwick_keyspace::same_bytes;
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::Applier;
 
 use super::{Answers, Item, ProposalRequests, Refusals};
 
 impl<'a> ProposalRequests<'a> {
-    /// Whether an item seems to have the key of the one before it.
-    #[inline]
-    pub(super) fn repeats_key(&self, at: usize) -> bool {
-        let key_of = |at: usize| self.items[at].likely_key(self.requests, self.buffer);
-        let keys = key_of(at).zip(key_of(at - 1));
-        keys.is_some_and(|((_, one), (_, other))| same_bytes(one, other))
-    }
-
     /// The arguments of the first of `items` that call this command in this database.
     #[inline(always)]
     fn calls(
@@ -61,24 +52,6 @@ impl Answers<'_> {
             self.failures.extend(outcome.err().map(|it| (command, it)));
             applier.serve();
         }
-        count
-    }
-
-    /// Like [`Answers::repeat`], for the items from `at` on that have one key.
-    #[inline(never)]
-    pub(super) fn streak(
-        &mut self,
-        applier: &mut Applier<'_>,
-        asked: &ProposalRequests<'_>,
-        at: usize,
-        refusals: &Refusals,
-    ) -> usize {
-        let Some((command, database)) = self.repeatable(&asked.items[at], refusals) else {
-            return 0;
-        };
-        let calls = asked.calls(at..asked.items.len(), (command, database));
-        let count = self.limited(|out| applier.streak((&command, database), calls, out));
-        self.count_repeated(count);
         count
     }
 
