@@ -12,7 +12,7 @@ use bailiwick_harness::slow_disk::SlowDisk;
 use crate::scrape::{Scrape, check_with_parsers};
 use crate::{pipeline, start_with_http};
 
-const DASHBOARD: &str = include_str!("../../../docs/grafana-dashboard.json");
+const DASHBOARD: &str = include_str!("../../../docs/operate/grafana-dashboard.json");
 
 /// The metrics that have shown their cause.
 #[derive(Default)]

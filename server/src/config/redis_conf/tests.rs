@@ -70,7 +70,7 @@ fn every_setting_of_redis_and_valkey_is_a_directive_and_a_parameter() {
 
 #[test]
 fn the_manual_names_every_parameter_without_effect() {
-    let manual = include_str!("../../../../docs/redis-conf.md");
+    let manual = include_str!("../../../../docs/from-redis/redis-conf.md");
     for row in all().filter(|row| row.section == Section::Inert) {
         assert!(manual.contains(&format!("`{}`", row.name)), "{}", row.name);
     }
@@ -78,7 +78,7 @@ fn the_manual_names_every_parameter_without_effect() {
 
 #[test]
 fn the_manual_denies_no_parameter_its_effect() {
-    let manual = include_str!("../../../../docs/redis-conf.md");
+    let manual = include_str!("../../../../docs/from-redis/redis-conf.md");
     let (_, table) = manual.split_once("| directives | reason |").unwrap();
     let cells = table.lines().filter_map(|line| line.split('|').nth(1));
     for name in cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)) {

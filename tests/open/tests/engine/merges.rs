@@ -143,7 +143,7 @@ fn other_commands_name_a_reason_and_do_nothing() {
 
 #[test]
 fn the_documentation_has_every_command() {
-    let page = include_str!("../../../../docs/open-commands.md");
+    let page = include_str!("../../../../docs/reference/open-commands.md");
     for name in command_names() {
         assert!(
             page.contains(&format!("`{}`", name.to_uppercase())),

@@ -72,7 +72,7 @@ fn both_sides_of_a_cut_write_also_after_a_restart_and_nothing_is_lost() {
 /// except for times and the context.
 #[test]
 fn the_session_in_the_manual_runs_as_written() {
-    let page = include_str!("../../../../docs/open-prefixes.md");
+    let page = include_str!("../../../../docs/guides/open-prefixes.md");
     let session = page
         .split("```console\n")
         .skip(1)
