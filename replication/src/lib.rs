@@ -4,7 +4,6 @@
 //! - [`DataDir`]: the exclusive lock of a node's directory, its identity and incarnation.
 //! - [`Wal`]: the node's write-ahead log; every group's entries share one file and one sync.
 //! - [`checkpoint`]: files with a group's whole state at one log index.
-//! - [`LocalReplica`]: the order of entries on a node without a cluster, without I/O.
 //! - [`consensus`]: the replica of a group of a cluster, over omnipaxos, without I/O.
 //! - [`link`]: the connections between nodes.
 //! - [`Level`]: which logs, checkpoints and messages of other builds a build understands.
@@ -39,7 +38,6 @@ mod ids;
 mod level;
 pub mod link;
 mod place;
-mod replica;
 mod sys;
 mod wal;
 
@@ -49,7 +47,6 @@ pub use error::{Error, WalError};
 pub use identity::{ClusterId, Identity, Membership};
 pub use ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 pub use level::Level;
-pub use replica::{LocalReady, LocalReplica};
 pub use wal::{
     CutTail, DEFAULT_RESERVE_BYTES, MAX_APPEND_BYTES, Recovery, SyncTimes, Visit, Wal, WalOptions,
     WalSource,

@@ -30,6 +30,7 @@ pub mod node_key;
 pub mod open;
 pub mod overlay;
 pub mod peer_keys;
+pub mod proposal;
 pub mod proxy;
 pub mod reporter;
 pub mod routing;

@@ -11,10 +11,9 @@ use crate::attention::Attention;
 use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, TlsAddresses};
 use crate::cluster_node::ClusterNode;
 use crate::directory::is_open_route;
-use crate::group::{
-    Group, Host, Observer, Proposal, ProposalForwarder, ROOT_GROUP, Tuning, turn_away,
-};
+use crate::group::{Group, Host, Observer, ProposalForwarder, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
+use crate::proposal::{Proposal, turn_away};
 use crate::trace::Tracer;
 
 /// The place of a node in its cluster's file.
@@ -185,10 +184,12 @@ impl NodeCore {
     /// Works at any point in a node's life: before any group is available the answer is `LOADING`,
     /// from here or from the proxy. So callers need not know how far the start has come.
     pub fn submit(&self, proposals: &mut Vec<Box<Proposal>>) {
-        while let Some(id) = proposals.first().map(|proposal| proposal.group) {
-            let is_other = |proposal: &mut Box<Proposal>| proposal.group != id;
+        while let Some(id) = proposals.first().map(|proposal| proposal.request.group) {
+            let is_other = |proposal: &mut Box<Proposal>| proposal.request.group != id;
             // Nearly always all of them are for the same group.
-            let is_mixed = proposals.iter().any(|proposal| proposal.group != id);
+            let is_mixed = proposals
+                .iter()
+                .any(|proposal| proposal.request.group != id);
             let others: Vec<_> = if is_mixed {
                 proposals.extract_if(.., is_other).collect()
             } else {

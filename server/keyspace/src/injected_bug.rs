@@ -48,6 +48,8 @@ pub enum InjectedBug {
     ScriptsDrawForThemselves,
     /// Part of a FLUSHALL is skipped without an error.
     FlushForgotten,
+    /// A node that runs alone applies an entry that its log has refused.
+    RefusedEntryApplied,
 }
 
 #[cfg(debug_assertions)]

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ pub async fn run_abandoned_waiters(worker: Rc<Worker>) {
         let timeout_ms = worker.node.settings.load().request_timeout_ms;
         let request_timeout = Duration::from_millis(timeout_ms);
         for (mut abandoned_waiter, answered) in due.into_iter().zip(answers) {
-            if let Some(rest) = abandoned_waiter.rest(&answered.replies, request_timeout) {
+            if let Some(rest) = abandoned_waiter.rest(&answered.outcome.replies, request_timeout) {
                 worker
                     .abandoned_waiters
                     .add_for(abandoned_waiter, Instant::now() + rest);
@@ -114,7 +114,7 @@ pub async fn run_abandoned_waiters(worker: Rc<Worker>) {
 async fn give_up(worker: &Rc<Worker>, abandoned_waiter: &AbandonedWaiter) -> Box<Proposal> {
     let words = abandoned_waiter.words();
     let answered = ask_after(worker, &words, abandoned_waiter.group()).await;
-    match abandoned_waiter.who_else(&answered.replies, &**worker) {
+    match abandoned_waiter.who_else(&answered.outcome.replies, &**worker) {
         Some(owner) => ask_after(worker, &words, owner).await,
         None => answered,
     }

@@ -2,7 +2,8 @@
 
 use std::rc::Rc;
 
-use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP, fail};
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, lookup_logged};
@@ -19,10 +20,10 @@ pub(super) fn prepared(
 ) -> (Ticket, Box<Proposal>, CommandRef) {
     let ticket = worker.ticket();
     let mut proposal = ticket.proposal();
-    proposal.protocol = protocol;
-    proposal.set_request(args);
+    proposal.request.protocol = protocol;
+    proposal.request.set_request(args);
     let command = lookup_logged(args).expect("the request was looked up, and wrapping is ours");
-    proposal.items.push(Item::Command {
+    proposal.request.items.push(Item::Command {
         request: 0,
         database,
         command,
@@ -46,7 +47,7 @@ pub(super) async fn ask_for(
     (ticket, mut asking, command): (Ticket, Box<Proposal>, CommandRef),
     args: Args<'_>,
 ) -> Box<Proposal> {
-    asking.group = match worker
+    asking.request.group = match worker
         .node
         .core
         .routes()
@@ -55,7 +56,7 @@ pub(super) async fn ask_for(
         None | Some(Route::Keyless) => ROOT_GROUP,
         Some(Route::Group(group)) => group,
         Some(Route::Several) => {
-            fail(&mut asking, &CommandError::CROSSSLOT);
+            asking.fail(&CommandError::CROSSSLOT);
             return asking;
         }
     };
@@ -78,5 +79,10 @@ pub(super) async fn ask_on(
 
 /// Returns how long the request took to execute.
 pub(super) fn nanos_of(answered: &Proposal) -> u64 {
-    answered.timings.iter().map(|timing| timing.nanos).sum()
+    answered
+        .outcome
+        .timings
+        .iter()
+        .map(|timing| timing.nanos)
+        .sum()
 }

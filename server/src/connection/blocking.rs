@@ -72,7 +72,7 @@ impl Connection {
         let worker = self.guard.worker.clone();
         let (database, protocol) = (self.session.database, self.session.protocol);
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         // It was looked up before, so this cannot fail.
         let Ok(command) = lookup(args) else {
             return Ok(());
@@ -97,7 +97,7 @@ impl Connection {
             _ => {
                 let mut answered = ask(&worker, args, database, protocol).await;
                 (
-                    std::mem::take(&mut answered.replies),
+                    std::mem::take(&mut answered.outcome.replies),
                     nanos_of(&answered),
                     false,
                 )
@@ -111,9 +111,9 @@ impl Connection {
         } else {
             self.note_blocking(command, request, &reply, nanos);
         }
-        let mut replies = std::mem::take(&mut self.proposal().replies);
+        let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
         self.carry_pushes_before(replies.len(), &mut replies);
-        self.proposal().replies = replies;
+        self.proposal().outcome.replies = replies;
         self.reply_later(&reply);
         Ok(())
     }
@@ -129,7 +129,7 @@ impl Connection {
         let worker = self.guard.worker.clone();
         worker.stats.ran(command.id(), 1, nanos);
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let client = Some(&*self.guard.client);
         worker.node.note_duration(command, args, nanos, client);
         if let Some(text) = reply.strip_prefix(b"-") {
@@ -234,7 +234,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            call = wakeup.rung() => BlockedEvent::Event(WaitEvent::Rung(call)),
+            call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Rung(call)),
             () = client.rights_changed() => BlockedEvent::Rights,
             with_error = client.unblock_ordered() => {
                 BlockedEvent::Event(WaitEvent::Ordered { with_error })
@@ -255,15 +255,15 @@ impl Connection {
         let stream = stream_of(&mut self.socket);
         loop {
             let proposal = self.proposal.as_mut().expect("nothing is under way");
-            if proposal.buffer.len() >= READ_AHEAD_BYTES {
+            if proposal.request.buffer.len() >= READ_AHEAD_BYTES {
                 match stream.ready(Interest::READABLE).await {
                     Ok(ready) if !ready.is_read_closed() => tokio::time::sleep(LOOK_AFTER).await,
                     _ => return,
                 }
                 continue;
             }
-            proposal.buffer.reserve(READ_BYTES);
-            let buffer = &mut proposal.buffer;
+            proposal.request.buffer.reserve(READ_BYTES);
+            let buffer = &mut proposal.request.buffer;
             match poll_fn(|context| stream.poll_receive(context, buffer)).await {
                 Ok(0) | Err(_) => return,
                 Ok(received) => {

@@ -277,7 +277,7 @@ impl Connection {
             wanted.reply(copies.local, copies.others(), &mut out);
         }
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         if let Ok(command) = lookup(args) {
             self.note_run(command, args, started);
         }
@@ -302,14 +302,14 @@ impl Connection {
         let database = self.session.database;
         let (ticket, mut asking, _) =
             prepared(&worker, internal_request.get(0), database, Protocol::Resp2);
-        asking.group = seen.group;
+        asking.request.group = seen.group;
         let asked = ask_on(&worker, (ticket, asking));
         let answered = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline, asked).await.ok(),
             None => Some(asked.await),
         };
         if let Some(answered) = answered {
-            seen.note(&answered.replies);
+            seen.note(&answered.outcome.replies);
         }
     }
 }

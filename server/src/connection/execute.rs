@@ -23,8 +23,9 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder, reply};
 use bailiwick_replication::GroupId;
@@ -115,13 +116,13 @@ impl Connection {
             Box::pin(self.supply_scripts()).await;
         }
         self.count_requests();
-        while next < self.proposal().requests.len() {
+        while next < self.proposal().request.requests.len() {
             let (reached, stop) = self.run_here(next);
             next = reached;
             self.check_evicted()?;
-            if !self.proposal().items.is_empty() {
+            if !self.proposal().request.items.is_empty() {
                 self.propose().await;
-                next = self.proposal().handed_back.take().unwrap_or(next);
+                next = self.proposal().outcome.handed_back.take().unwrap_or(next);
                 if self.is_closing() {
                     self.flush().await?;
                     return Err(End::Closed);
@@ -138,9 +139,9 @@ impl Connection {
                     return Err(End::Closed);
                 }
             }
-            if self.proposal().room.missing.get() > 0 {
+            if self.proposal().outcome.room.missing.get() > 0 {
                 Box::pin(self.wait_to_reply()).await?;
-            } else if self.proposal().replies.len() >= FLUSH_BYTES {
+            } else if self.proposal().outcome.replies.len() >= FLUSH_BYTES {
                 self.flush().await?;
             }
         }
@@ -148,7 +149,7 @@ impl Connection {
     }
 
     fn count_requests(&mut self) {
-        let count = self.proposal().requests.len() as u64;
+        let count = self.proposal().request.requests.len() as u64;
         let (worker, client) = (&self.guard.worker, &self.guard.client);
         bump(&worker.stats.processed, count);
         bump(&client.commands, count);
@@ -158,34 +159,36 @@ impl Connection {
     /// until this node has applied everything that was acknowledged before.
     pub(super) async fn propose(&mut self) {
         let mut proposal = self.proposal.take().expect("nothing is under way");
-        proposal.protocol = self.session.protocol;
-        proposal.author = self.guard.client.author();
-        proposal.listener = self.listener();
+        proposal.request.protocol = self.session.protocol;
+        proposal.request.author = self.guard.client.author();
+        proposal.request.listener = self.listener();
         match self.session.reply_mode {
-            ReplyMode::On | ReplyMode::Off => proposal.allow_hand_back(),
+            ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
             // What is skipped depends on the number of replies.
-            _ => proposal.repeatable_from = usize::MAX,
+            _ => proposal.request.repeatable_from = usize::MAX,
         }
-        let group = proposal.group;
-        proposal.may_be_stale =
+        let group = proposal.request.group;
+        proposal.request.may_be_stale =
             self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(group);
         let told = self.told_beforehand(&proposal);
-        proposal.given = told.map(|told| (told, false));
+        proposal.request.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
-        let mut before = proposal.replies.len();
-        let (has_items, began_ns) = (!proposal.items.is_empty(), worker.batch_began_ns());
+        let mut before = proposal.outcome.replies.len();
+        let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
         let mut proposal = worker.submit(proposal).await;
         let mut ended_ns = worker.answered_ns();
         if has_items {
-            self.session.marks.note_answer(group, proposal.ran_here);
-            if !proposal.is_read_only() {
+            self.session
+                .marks
+                .note_answer(group, proposal.outcome.ran_here);
+            if !proposal.request.is_read_only() {
                 self.session.marks.note_write(group);
             }
         }
         if let Some(meter) = &mut self.meter {
             meter.count_items(&worker, &proposal, before);
         }
-        if !proposal.unserved.is_empty() {
+        if !proposal.outcome.unserved.is_empty() {
             self.follow_unserved(&mut proposal).await;
             self.distrust();
             ended_ns = boot_ns();
@@ -193,23 +196,23 @@ impl Connection {
         if cfg!(debug_assertions) {
             check_replies(&proposal, before);
         }
-        if proposal.listener > 0 {
+        if proposal.request.listener > 0 {
             before = self.carry_earlier_pushes(&mut proposal, before);
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
         self.note_reader(&mut proposal);
-        proposal.items.clear();
-        proposal.runs_script = false;
-        let is_discarded = std::mem::take(&mut proposal.is_discarded);
+        proposal.request.items.clear();
+        proposal.request.runs_script = false;
+        let is_discarded = std::mem::take(&mut proposal.outcome.is_discarded);
         self.publish_queued(!is_discarded);
         if is_discarded {
-            self.note_discarded(&mut proposal.replies, before);
+            self.note_discarded(&mut proposal.outcome.replies, before);
         }
         if has_items && self.session.reply_mode != ReplyMode::On {
-            proposal.replies.truncate(before);
+            proposal.outcome.replies.truncate(before);
             self.after_suppressed_reply();
         }
-        self.carry_pushes(&mut proposal.replies);
+        self.carry_pushes(&mut proposal.outcome.replies);
         self.proposal = Some(proposal);
     }
 
@@ -217,7 +220,7 @@ impl Connection {
     /// first request that was not processed.
     fn run_here(&mut self, mut next: usize) -> (usize, Stop) {
         let mut proposal = self.proposal.take().expect("nothing is under way");
-        let mut out = std::mem::take(&mut proposal.replies);
+        let mut out = std::mem::take(&mut proposal.outcome.replies);
         let worker = self.guard.worker.clone();
         if out.capacity() == 0 {
             out = worker.reply_buffers.take();
@@ -229,10 +232,10 @@ impl Connection {
             tied: worker.node.core.host().map(|_| TiedKeys::default()),
         };
         let stop = loop {
-            if next >= proposal.requests.len() {
+            if next >= proposal.request.requests.len() {
                 break Stop::End;
             }
-            if out.len() >= FLUSH_BYTES && proposal.items.is_empty() {
+            if out.len() >= FLUSH_BYTES && proposal.request.items.is_empty() {
                 // There is nothing to propose; send the replies before gathering more.
                 break Stop::Propose;
             }
@@ -244,7 +247,7 @@ impl Connection {
                     break stop;
                 }
             }
-            if next < proposal.requests.len() {
+            if next < proposal.request.requests.len() {
                 next = self.run_plain(&mut run, &mut proposal, next, &mut out);
             }
         };
@@ -252,7 +255,7 @@ impl Connection {
         if let Some(meter) = &mut self.meter {
             meter.flush();
         }
-        proposal.replies = out;
+        proposal.outcome.replies = out;
         self.proposal = Some(proposal);
         (next, stop)
     }
@@ -267,16 +270,16 @@ impl Connection {
         at: usize,
         out: &mut Vec<u8>,
     ) -> Step {
-        let Proposal {
+        let ProposalRequest {
             group,
             buffer,
             requests,
             items,
             runs_script,
             reader,
-            room,
             ..
-        } = proposal;
+        } = &mut proposal.request;
+        let room = &proposal.outcome.room;
         let args = requests.args(at, buffer);
         let database = self.session.database;
         match self.disposition(run, args, (!items.is_empty()).then_some(*group), out) {
@@ -317,9 +320,9 @@ impl Connection {
                 let reader = self.reader();
                 let step = self.run_own(command, args, (group, items), out);
                 if matches!(step, Step::Behind(Stop::Propose)) {
-                    proposal.note_scripts();
-                    if proposal.runs_script {
-                        proposal.reader = reader;
+                    proposal.request.note_scripts();
+                    if proposal.request.runs_script {
+                        proposal.request.reader = reader;
                     }
                 }
                 return step;
@@ -572,13 +575,13 @@ impl Connection {
 fn check_replies(proposal: &Proposal, before: usize) {
     let is_command = |item: &Item| matches!(item, Item::Command { .. });
     // An item of a transaction may have several confirmations.
-    if proposal.items.iter().all(is_command) {
-        let replies = &proposal.replies[before..];
-        let count = reply::count(replies, proposal.protocol);
+    if proposal.request.items.iter().all(is_command) {
+        let replies = &proposal.outcome.replies[before..];
+        let count = reply::count(replies, proposal.request.protocol);
         assert!(
-            count.is_none_or(|count| count == proposal.items.len()),
+            count.is_none_or(|count| count == proposal.request.items.len()),
             "{} requests have {count:?} replies: {}",
-            proposal.items.len(),
+            proposal.request.items.len(),
             replies[..replies.len().min(SHOWN_BYTES)].escape_ascii()
         );
     }

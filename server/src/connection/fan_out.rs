@@ -10,7 +10,8 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::{GroupId, Level};
@@ -32,7 +33,7 @@ impl Connection {
         let mut reply = Vec::new();
         let mut weights = std::mem::take(&mut self.session.weights);
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         // It was looked up before it came here.
         let command = lookup(args).ok();
         if let Some(command) = command {
@@ -180,16 +181,16 @@ impl FanOutRequest {
     ) -> (Ticket, Box<Proposal>) {
         let ticket = self.worker.ticket();
         let mut proposal = ticket.proposal();
-        proposal.group = group;
-        proposal.protocol = protocol;
-        proposal.author = self.author;
-        proposal.set_request(words.get(0));
-        proposal.items.push(Item::Command {
+        proposal.request.group = group;
+        proposal.request.protocol = protocol;
+        proposal.request.author = self.author;
+        proposal.request.set_request(words.get(0));
+        proposal.request.items.push(Item::Command {
             request: 0,
             database: self.database,
             command,
         });
-        proposal.note_scripts();
+        proposal.request.note_scripts();
         (ticket, proposal)
     }
 }
@@ -229,7 +230,7 @@ impl FanOutRequest {
         let asked = groups.iter().map(|&group| async move {
             let (ticket, proposal) = self.proposal(group, command, words, self.protocol);
             let mut proposal = ticket.submit(proposal).await;
-            let reply = std::mem::take(&mut proposal.replies);
+            let reply = std::mem::take(&mut proposal.outcome.replies);
             match fan_out::error_of(&reply) {
                 Some(error) => Err(self.explain(&error, group, b"")),
                 None => Ok(reply),
@@ -262,7 +263,7 @@ impl FanOutRequest {
     async fn ask_part(&self, command: CommandRef, args: Args<'_>, part: Part) -> Vec<PartReply> {
         let (ticket, proposal) = self.part(command, args, &part);
         let mut proposal = ticket.submit(proposal).await;
-        let Some(unserved) = proposal.unserved.pop() else {
+        let Some(unserved) = proposal.outcome.unserved.pop() else {
             return vec![self.keep(part, *proposal)];
         };
         self.was_not_served.set(true);
@@ -292,10 +293,10 @@ impl FanOutRequest {
 
     /// Takes the reply to a part, whose memory stays counted until the whole is answered.
     fn keep(&self, part: Part, proposal: Proposal) -> PartReply {
-        self.rooms.borrow_mut().push(proposal.room);
+        self.rooms.borrow_mut().push(proposal.outcome.room);
         PartReply {
             keys: part.keys,
-            reply: proposal.replies,
+            reply: proposal.outcome.replies,
         }
     }
 

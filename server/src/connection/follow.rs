@@ -12,7 +12,7 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{Item, Proposal, Unserved, fail};
+use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::authority::NotServed;
@@ -25,8 +25,8 @@ impl Connection {
     /// Executes the unserved items where they belong. Those for which there is no time left keep
     /// the error that stands in their place.
     pub(super) async fn follow_unserved(&mut self, proposal: &mut Proposal) {
-        let unserved = std::mem::take(&mut proposal.unserved);
-        let replies = std::mem::take(&mut proposal.replies);
+        let unserved = std::mem::take(&mut proposal.outcome.unserved);
+        let replies = std::mem::take(&mut proposal.outcome.replies);
         let mut written = 0;
         let deadline = deadline(&self.guard.worker);
         for lost in unserved {
@@ -38,13 +38,14 @@ impl Connection {
                 continue;
             }
             proposal
+                .outcome
                 .replies
                 .extend_from_slice(&replies[written..lost.reply.start]);
             written = lost.reply.end;
             if proposal.has_enough_before(lost.item) {
                 return proposal.hand_back(lost.item);
             }
-            let item = match proposal.items[lost.item] {
+            let item = match proposal.request.items[lost.item] {
                 Item::Command {
                     request,
                     database,
@@ -54,7 +55,7 @@ impl Connection {
                     database,
                     command,
                 },
-                _ => std::mem::replace(&mut proposal.items[lost.item], Item::Expire(0)),
+                _ => std::mem::replace(&mut proposal.request.items[lost.item], Item::Expire(0)),
             };
             let internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
             let mut found = match pursue(
@@ -70,35 +71,43 @@ impl Connection {
             };
             // One reply replaces one placeholder.
             found.check_answered();
-            self.session.marks.note_answer(found.group, found.ran_here);
-            self.session.marks.note_write(found.group);
-            if !proposal.add_reply(lost.item, &found.replies) {
+            self.session
+                .marks
+                .note_answer(found.request.group, found.outcome.ran_here);
+            self.session.marks.note_write(found.request.group);
+            if !proposal.add_reply(lost.item, &found.outcome.replies) {
                 return;
             }
-            proposal.failures.append(&mut found.failures);
-            proposal.is_discarded = found.is_discarded;
+            proposal
+                .outcome
+                .failures
+                .append(&mut found.outcome.failures);
+            proposal.outcome.is_discarded = found.outcome.is_discarded;
         }
-        proposal.replies.extend_from_slice(&replies[written..]);
+        proposal
+            .outcome
+            .replies
+            .extend_from_slice(&replies[written..]);
     }
 
     /// Executes a proposal of one request that concerns several groups by now.
     async fn fan_out_unserved(&self, mut proposal: Box<Proposal>) -> Box<Proposal> {
         let Item::Command {
             request, command, ..
-        } = proposal.items[0]
+        } = proposal.request.items[0]
         else {
-            fail(&mut proposal, &CommandError::CROSSSLOT);
+            proposal.fail(&CommandError::CROSSSLOT);
             return proposal;
         };
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let (mut reply, mut weights) = (Vec::new(), Weights::new());
         let asked = self.ask_several(command, args, &mut weights, &mut reply);
         match asked.await {
             Ok(()) => {
-                proposal.replies = reply;
-                proposal.answered = 1;
+                proposal.outcome.replies = reply;
+                proposal.outcome.answered = 1;
             }
-            Err(error) => fail(&mut proposal, &error),
+            Err(error) => proposal.fail(&error),
         }
         proposal
     }
@@ -107,16 +116,16 @@ impl Connection {
 /// Makes a proposal of one item of another proposal.
 fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) {
     let mut proposal = ticket.proposal();
-    proposal.group = of.group;
-    proposal.protocol = of.protocol;
-    proposal.author = of.author;
+    proposal.request.group = of.request.group;
+    proposal.request.protocol = of.request.protocol;
+    proposal.request.author = of.request.author;
     let item = match item {
         Item::Command {
             request,
             database,
             command,
         } => {
-            proposal.set_request(of.requests.args(request, &of.buffer));
+            proposal.request.set_request(of.request.args(request));
             Item::Command {
                 request: 0,
                 database,
@@ -125,8 +134,8 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
         }
         item => item,
     };
-    proposal.items.push(item);
-    proposal.note_scripts();
+    proposal.request.items.push(item);
+    proposal.request.note_scripts();
     (ticket, proposal)
 }
 
@@ -140,6 +149,7 @@ pub(super) fn deadline(worker: &Worker) -> Instant {
 pub(super) fn take_lost(proposal: &mut Proposal) -> Option<NotServed> {
     let is_lost = |unserved: &mut Unserved| !matches!(unserved.not_served, NotServed::Asks { .. });
     proposal
+        .outcome
         .unserved
         .pop_if(is_lost)
         .map(|lost| lost.not_served)
@@ -156,7 +166,7 @@ pub(super) async fn follow(
     pursue(worker, internal_request, not_served, deadline)
         .await
         .unwrap_or_else(|mut fan_out| {
-            fail(&mut fan_out, &CommandError::CROSSSLOT);
+            fan_out.fail(&CommandError::CROSSSLOT);
             fan_out
         })
 }
@@ -176,25 +186,25 @@ async fn pursue(
             retry_policy.next(routes.as_ref(), &proposal, &not_served)
         };
         // The last group's answer is not a reply as long as another group can be asked.
-        proposal.ask_again();
+        proposal.outcome.ask_again();
         let (group, pause) = match next {
             Next::Ask { group, pause } => (group, pause),
             Next::Changed => {
-                Encoder::new(&mut proposal.replies, proposal.protocol).null_array();
-                proposal.is_discarded = true;
-                proposal.answered = 1;
+                Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
+                proposal.outcome.is_discarded = true;
+                proposal.outcome.answered = 1;
                 return Ok(proposal);
             }
             Next::FanOut => return Err(proposal),
             Next::Refused(error) => {
-                fail(&mut proposal, &error);
+                proposal.fail(&error);
                 return Ok(proposal);
             }
         };
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        proposal.group = group;
+        proposal.request.group = group;
         proposal = ticket.submit(proposal).await;
         match take_lost(&mut proposal) {
             Some(lost) if Instant::now() < deadline => not_served = lost,

@@ -77,15 +77,15 @@ impl Connection {
     /// if the sign of HTTP comes in the same packet.
     pub(super) async fn hang_up(&mut self, (at, protocol): (usize, Foreign)) -> Result<(), End> {
         let mut proposal = self.proposal.take().expect("nothing is under way");
-        let mut out = std::mem::take(&mut proposal.replies);
+        let mut out = std::mem::take(&mut proposal.outcome.replies);
         for before in 0..at {
-            let args = proposal.requests.args(before, &proposal.buffer);
+            let args = proposal.request.args(before);
             match commands::lookup(args) {
                 Ok(_) => break,
                 Err(error) => self.refuse(&error, args, &mut out),
             }
         }
-        proposal.replies = out;
+        proposal.outcome.replies = out;
         self.proposal = Some(proposal);
         self.note_foreign(protocol);
         self.flush().await?;

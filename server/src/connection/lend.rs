@@ -15,9 +15,9 @@ impl Connection {
     #[inline]
     pub(super) fn may_lend_socket(&self) -> bool {
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        proposal.buffer.is_empty()
-            && proposal.replies.len() <= UNLIMITED_BYTES
-            && proposal.room.bytes() == 0
+        proposal.request.buffer.is_empty()
+            && proposal.outcome.replies.len() <= UNLIMITED_BYTES
+            && proposal.outcome.room.bytes() == 0
             && self.carried_bytes == 0
             && self.trace.is_none()
             && !self.guard.client.push_queue.has_pending()
@@ -29,11 +29,13 @@ impl Connection {
     pub(super) async fn lend_socket(&mut self) -> Result<bool, End> {
         let (worker, ticket) = (&self.guard.worker, self.guard.ticket);
         let proposal = self.proposal.as_mut().expect("nothing is under way");
-        if proposal.buffer.capacity() > 0 {
-            worker.read_buffers.give(mem::take(&mut proposal.buffer));
+        if proposal.request.buffer.capacity() > 0 {
+            worker
+                .read_buffers
+                .give(mem::take(&mut proposal.request.buffer));
         }
         let mut socket = self.socket.take().expect("the socket is not lent");
-        socket.replies = mem::take(&mut proposal.replies);
+        socket.replies = mem::take(&mut proposal.outcome.replies);
         socket.database = self.session.database;
         worker.sockets.lend(socket);
         // Both wake this task by themselves.
@@ -46,8 +48,8 @@ impl Connection {
         .await;
         let socket = worker.sockets.take_back(ticket);
         let socket = self.socket.insert(socket.expect("the socket was lent"));
-        proposal.replies = mem::take(&mut socket.replies);
-        proposal.buffer = mem::take(&mut socket.received);
+        proposal.outcome.replies = mem::take(&mut socket.replies);
+        proposal.request.buffer = mem::take(&mut socket.received);
         match socket.event.take() {
             Some(SocketEvent::Received(count)) => {
                 // Pushes that arose before the requests arrived come before their replies.

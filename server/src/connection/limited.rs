@@ -5,7 +5,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use bailiwick_cluster::group::{Proposal, ROOT_GROUP};
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_replication::GroupId;
@@ -104,7 +105,7 @@ impl Connection {
 
     /// Records the denials that a proposal's scripts caused.
     pub(super) fn note_denied_calls(&self, proposal: &mut Proposal, command: CommandRef) {
-        for denied in proposal.denied.drain(..) {
+        for denied in proposal.outcome.denied.drain(..) {
             self.note_denied(acl::AclLogContext::Lua, denied, command);
         }
     }
@@ -115,7 +116,7 @@ impl Connection {
         let worker = self.guard.worker.clone();
         let (database, protocol) = (self.session.database, self.session.protocol);
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         // It was looked up before, so this cannot fail.
         let Ok(command) = lookup(args) else {
             return;
@@ -132,20 +133,20 @@ impl Connection {
         let mut answered = loop {
             let mut asking = prepared(&worker, wrapped, database, protocol);
             let proposal = &mut asking.1;
-            proposal.author = self.guard.client.author();
-            proposal.reader = self.reader();
-            proposal.note_scripts();
-            proposal.group = group_of(&worker, wrapped);
-            if self.tells(proposal.group) {
+            proposal.request.author = self.guard.client.author();
+            proposal.request.reader = self.reader();
+            proposal.request.note_scripts();
+            proposal.request.group = group_of(&worker, wrapped);
+            if self.tells(proposal.request.group) {
                 let answers = answers.get_or_insert_with(|| {
                     let beforehand = self.told_beforehand(proposal);
                     beforehand.unwrap_or_default()
                 });
-                proposal.given = Some((answers.clone(), true));
+                proposal.request.given = Some((answers.clone(), true));
             }
             let mut answered = ask_for(&worker, asking, wrapped).await;
             let Some(NotServed::Asks { question }) =
-                answered.unserved.pop().map(|it| it.not_served)
+                answered.outcome.unserved.pop().map(|it| it.not_served)
             else {
                 break answered;
             };
@@ -156,9 +157,9 @@ impl Connection {
         };
         let nanos = began.elapsed().as_nanos() as u64;
         self.note_denied_calls(&mut answered, command);
-        self.session.marks.note_write(answered.group);
+        self.session.marks.note_write(answered.request.group);
         self.note_reader(&mut answered);
-        self.note_blocking(command, request, &answered.replies, nanos);
-        self.reply_later(&answered.replies);
+        self.note_blocking(command, request, &answered.outcome.replies, nanos);
+        self.reply_later(&answered.outcome.replies);
     }
 }

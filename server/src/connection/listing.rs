@@ -262,9 +262,9 @@ impl FanOutRequest {
         let command = lookup_logged(words.get(0))?;
         let (ticket, proposal) = self.proposal(group, command, words, Protocol::Resp2);
         let mut proposal = ticket.submit(proposal).await;
-        match fan_out::error_of(&proposal.replies) {
+        match fan_out::error_of(&proposal.outcome.replies) {
             Some(error) => Err(error),
-            None => Ok(std::mem::take(&mut proposal.replies)),
+            None => Ok(std::mem::take(&mut proposal.outcome.replies)),
         }
     }
 

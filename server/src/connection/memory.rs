@@ -30,7 +30,12 @@ impl Connection {
     /// Counts the requests that are incomplete or queued, and the watched keys.
     #[inline]
     pub(super) fn count_input(&mut self) -> Result<(), End> {
-        let buffer = &mut self.proposal.as_mut().expect("nothing is under way").buffer;
+        let buffer = &mut self
+            .proposal
+            .as_mut()
+            .expect("nothing is under way")
+            .request
+            .buffer;
         if buffer.capacity() > 4 * buffer.len().max(READ_MAX_BYTES) {
             buffer.shrink_to(buffer.len() + READ_MAX_BYTES);
         }
@@ -62,13 +67,13 @@ impl Connection {
 
     /// Sends the replies so far, and reserves the room that a read has missed.
     pub(super) async fn wait_to_reply(&mut self) -> Result<(), End> {
-        let bytes = self.proposal().room.missing.take() + SLACK_BYTES;
+        let bytes = self.proposal().outcome.room.missing.take() + SLACK_BYTES;
         let memory = self.guard.client.memory.clone();
         self.flush().await?;
         if memory.could_hold(bytes) {
             let proposal = self.proposal.as_ref().expect("nothing is under way");
-            self.reserve(&proposal.room, bytes).await?;
-            let replies = &mut self.proposal().replies;
+            self.reserve(&proposal.outcome.room, bytes).await?;
+            let replies = &mut self.proposal().outcome.replies;
             *replies = Vec::new();
             if replies.try_reserve_exact(bytes).is_ok() {
                 return Ok(());

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Routes;
 use bailiwick_frame::{Args, reply};
 use bailiwick_state_machine::commands::{CommandRef, lookup};
@@ -65,10 +65,12 @@ impl Meter {
     /// Counts the items of an answered proposal, whose replies begin at `start`.
     pub(super) fn count_items(&mut self, worker: &Worker, proposal: &Proposal, start: usize) {
         let routes = worker.node.core.routes();
-        let mut replies = &proposal.replies[start..];
-        for (at, item) in proposal.items.iter().enumerate() {
-            let extent = match at + 1 < proposal.items.len() {
-                true => reply::extent(replies, proposal.protocol).ok().flatten(),
+        let mut replies = &proposal.outcome.replies[start..];
+        for (at, item) in proposal.request.items.iter().enumerate() {
+            let extent = match at + 1 < proposal.request.items.len() {
+                true => reply::extent(replies, proposal.request.protocol)
+                    .ok()
+                    .flatten(),
                 false => None,
             };
             let mut bytes = extent.unwrap_or(replies.len());
@@ -77,7 +79,7 @@ impl Meter {
                 Item::Command {
                     request, command, ..
                 } => {
-                    let args = proposal.requests.args(*request, &proposal.buffer);
+                    let args = proposal.request.args(*request);
                     self.count(routes.as_ref(), *command, args, bytes);
                 }
                 // The whole reply counts for the first key.
@@ -88,7 +90,7 @@ impl Meter {
                         }
                     }
                 }
-                Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Expire(_) => {}
             }
         }
         self.flush();
@@ -109,10 +111,15 @@ impl Connection {
         let (Some(meter), Some(proposal)) = (&mut self.meter, &self.proposal) else {
             return;
         };
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         if let Ok(command) = lookup(args) {
             let routes = self.guard.worker.node.core.routes();
-            meter.count(routes.as_ref(), command, args, proposal.replies.len());
+            meter.count(
+                routes.as_ref(),
+                command,
+                args,
+                proposal.outcome.replies.len(),
+            );
             meter.flush();
         }
     }

@@ -33,7 +33,7 @@ impl Connection {
     pub(super) async fn run_migrate(&mut self, request: usize) {
         let worker = self.guard.worker.clone();
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let mut reply = Vec::new();
         match migrate(&worker, args, self.session.database).await {
             Ok(status) => Encoder::new(&mut reply, self.session.protocol).simple(status),
@@ -154,9 +154,9 @@ impl<'a> Migration<'a> {
         let asked = requests.into_iter().map(async |words| {
             let request = RequestBuf::of(words);
             let answered = ask(self.worker, request.get(0), self.database, Protocol::Resp2).await;
-            match ReplyRef::error(&answered.replies).map(String::from_utf8_lossy) {
+            match ReplyRef::error(&answered.outcome.replies).map(String::from_utf8_lossy) {
                 Some(error) => Err(CommandError::composed(error.into_owned())),
-                None => Ok(answered.replies),
+                None => Ok(answered.outcome.replies),
             }
         });
         join::all(asked).await.into_iter().collect()

@@ -58,8 +58,8 @@ use std::time::Duration;
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::cluster_file::Port;
-use bailiwick_cluster::group::Proposal;
 use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_frame::{Encoder, Limits, Parser};
 use bailiwick_state_machine::acl::User;
 
@@ -165,7 +165,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
     let client = session.client.clone();
     worker.add_client(client.clone());
     let mut proposal = worker.new_proposal();
-    proposal.room = Reservation::new(client.memory.clone());
+    proposal.outcome.room = Reservation::new(client.memory.clone());
     let ticket = proposal.ticket;
     let connection = Connection {
         socket: Some(worker.sockets.socket(stream, client.clone(), ticket)),
@@ -298,9 +298,9 @@ impl Connection {
             if self.may_lend_socket() && self.lend_socket().await? {
                 continue;
             }
-            let known_bytes = self.proposal().buffer.len();
+            let known_bytes = self.proposal().request.buffer.len();
             self.flush().await?;
-            if self.proposal().buffer.len() > known_bytes {
+            if self.proposal().request.buffer.len() > known_bytes {
                 // Requests have arrived while the replies waited for room.
                 continue;
             }
@@ -378,7 +378,12 @@ impl Connection {
         let stream = stream_of(&mut self.socket);
         ready!(stream.poll_read_ready(context))?;
         let wanted = self.parser.wanted();
-        let buffer = &mut self.proposal.as_mut().expect("nothing is under way").buffer;
+        let buffer = &mut self
+            .proposal
+            .as_mut()
+            .expect("nothing is under way")
+            .request
+            .buffer;
         if buffer.capacity() == 0 {
             *buffer = self.guard.worker.read_buffers.take();
         }
@@ -418,9 +423,8 @@ impl Connection {
         } else {
             1
         };
-        let Proposal {
-            buffer, requests, ..
-        } = &mut **self.proposal.as_mut().expect("nothing is under way");
+        let proposal = self.proposal.as_mut().expect("nothing is under way");
+        let (buffer, requests) = (&mut proposal.request.buffer, &mut proposal.request.requests);
         requests.clear();
         let mut parsed = self.parser.parse(buffer, &limits, max_requests, requests);
         let count = requests.len();
@@ -439,16 +443,16 @@ impl Connection {
             }
             self.sample(0, sample_ratio);
             self.execute().await?;
-        } else if foreign::begins_with_tls(&self.proposal().buffer) {
+        } else if foreign::begins_with_tls(&self.proposal().request.buffer) {
             self.note_foreign(foreign::Foreign::Tls);
             return Err(End::Closed);
         }
         match parsed {
             Ok(consumed) => {
                 let proposal = self.proposal();
-                proposal.requests.clear();
-                proposal.buffer.drain(..consumed);
-                let is_too_long = proposal.buffer.len() > query_limit;
+                proposal.request.requests.clear();
+                proposal.request.buffer.drain(..consumed);
+                let is_too_long = proposal.request.buffer.len() > query_limit;
                 self.count_input()?;
                 if self.may_lend_socket() {
                     return Ok(false);
@@ -460,13 +464,13 @@ impl Connection {
                     tracing::warn!(client = %self.guard.client.address, "query buffer limit exceeded");
                     return Err(End::Closed);
                 }
-                Ok(count > 0 && consumed > 0 && !self.proposal().buffer.is_empty())
+                Ok(count > 0 && consumed > 0 && !self.proposal().request.buffer.is_empty())
             }
             Err(error) => {
                 let protocol = self.session.protocol;
                 let text = format!("ERR {error}");
                 self.guard.worker.node.note_error(&text);
-                Encoder::new(&mut self.proposal().replies, protocol).error(&text);
+                Encoder::new(&mut self.proposal().outcome.replies, protocol).error(&text);
                 self.flush().await?;
                 Err(End::Closed)
             }
@@ -477,11 +481,10 @@ impl Connection {
     async fn flush(&mut self) -> Result<(), End> {
         self.check_evicted()?;
         let Proposal {
-            replies,
-            buffer,
-            room,
-            ..
+            request, outcome, ..
         } = &mut **self.proposal.as_mut().expect("nothing is under way");
+        let (buffer, replies, room) =
+            (&mut request.buffer, &mut outcome.replies, &mut outcome.room);
         if replies.is_empty() {
             release_replies(replies, room);
             return Ok(());
@@ -536,15 +539,15 @@ impl Connection {
     fn rest(&mut self) {
         let worker = self.guard.worker.clone();
         let proposal = self.proposal();
-        if proposal.buffer.is_empty() && proposal.buffer.capacity() > 0 {
+        if proposal.request.buffer.is_empty() && proposal.request.buffer.capacity() > 0 {
             worker
                 .read_buffers
-                .give(std::mem::take(&mut proposal.buffer));
+                .give(std::mem::take(&mut proposal.request.buffer));
         }
-        if proposal.replies.capacity() > 0 {
+        if proposal.outcome.replies.capacity() > 0 {
             worker
                 .reply_buffers
-                .give(std::mem::take(&mut proposal.replies));
+                .give(std::mem::take(&mut proposal.outcome.replies));
         }
     }
 }

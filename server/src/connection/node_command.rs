@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::ProposalOutcome;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_keyspace::WatchState;
@@ -191,7 +191,7 @@ impl Connection {
         let started = Instant::now();
         let worker = self.guard.worker.clone();
         let proposal = self.proposal.take().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let mut internal_request = RequestBuf::default();
         internal_request.push(std::iter::once(&b"_WATCH"[..]).chain(args.from(1).iter()));
         let (ticket, mut asking, _) = prepared(
@@ -200,15 +200,15 @@ impl Connection {
             self.session.database,
             Protocol::Resp2,
         );
-        asking.group = group;
+        asking.request.group = group;
         let answered = ask_on(&worker, (ticket, asking)).await;
-        let outcome = watch_states(&answered.replies, args.len() - 1);
+        let outcome = watch_states(&answered.outcome.replies, args.len() - 1);
         let mut reply = Vec::new();
         if let Ok(command) = lookup(args) {
             self.note_asked(command, args, started);
             match outcome {
                 Ok(states) => {
-                    self.note_watched(answered.group, args.from(1), &states);
+                    self.note_watched(answered.request.group, args.from(1), &states);
                     Encoder::new(&mut reply, self.session.protocol).ok();
                 }
                 Err(error) => self.note_failure(command, &error, &mut reply),
@@ -222,7 +222,7 @@ impl Connection {
     pub(super) fn reply_later(&mut self, reply: &[u8]) {
         if self.session.reply_mode == ReplyMode::On {
             let protocol = self.session.protocol;
-            let Proposal { replies, room, .. } = self.proposal();
+            let ProposalOutcome { replies, room, .. } = &mut self.proposal().outcome;
             let (start, quota) = (replies.len(), room.quota(false));
             let out = &mut Encoder::limited(replies, protocol, &quota);
             out.raw(reply);
@@ -244,7 +244,7 @@ impl Connection {
         // The task does not panic; if it could not even start, there is no reply.
         let (mut reply, outcome) = work.await.map_err(|_| End::Closed)?;
         let proposal = self.proposal.take().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         if let Ok(command) = lookup(args) {
             self.note_run(command, args, started);
             if let Err(error) = outcome {
@@ -283,7 +283,7 @@ impl Connection {
             node.monitors.add(client, &node.attention);
         }
         let protocol = self.session.protocol;
-        Encoder::new(&mut self.proposal().replies, protocol).ok();
+        Encoder::new(&mut self.proposal().outcome.replies, protocol).ok();
     }
 }
 

@@ -8,7 +8,8 @@
 
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::group::{Item, Proposal, ROOT_GROUP};
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
@@ -32,7 +33,7 @@ impl Connection {
         if session.needs_attention() || session.redirects() || session.tracking.is_some() {
             return next;
         }
-        let (reached, last) = match proposal.items.is_empty() {
+        let (reached, last) = match proposal.request.items.is_empty() {
             true => self.read_plain(run, proposal, next, out),
             false => self.gather_plain(run, proposal, next),
         };
@@ -77,8 +78,8 @@ impl Connection {
         mut count: impl FnMut(Option<&Routes>, CommandRef, Args<'_>, usize),
     ) -> (usize, Option<CommandRef>) {
         let routes = run.routes.as_ref();
-        let batch = (&proposal.requests, &*proposal.buffer);
-        let quota = proposal.room.patient_quota();
+        let batch = (&proposal.request.requests, &*proposal.request.buffer);
+        let quota = proposal.outcome.room.patient_quota();
         let encoder = &mut Encoder::limited(out, self.session.protocol, &quota);
         run.reads.run_fast(
             (self.session.database, batch, next),
@@ -98,16 +99,17 @@ impl Connection {
         mut next: usize,
     ) -> (usize, Option<CommandRef>) {
         let (database, mut last) = (self.session.database, None);
-        while next < proposal.requests.len() {
-            let args = proposal.requests.args(next, &proposal.buffer);
-            let Some(command) = self.plain_command(run.routes.as_ref(), proposal.group, args)
+        while next < proposal.request.requests.len() {
+            let args = proposal.request.args(next);
+            let Some(command) =
+                self.plain_command(run.routes.as_ref(), proposal.request.group, args)
             else {
                 break;
             };
             if run.tied.as_mut().is_some_and(|it| !it.admit(command, args)) {
                 break;
             }
-            proposal.items.push(Item::Command {
+            proposal.request.items.push(Item::Command {
                 request: next,
                 database,
                 command,

@@ -10,7 +10,7 @@
 //! what has arrived.
 
 use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
 
 use super::{Connection, End, FLUSH_BYTES, stream_of};
@@ -65,18 +65,18 @@ impl Connection {
             .is_some_and(|it| it.broadcast);
         // An invalidation must not overtake a value unless it can be repeated behind it, and that
         // needs to know the keys that the client caches.
-        if proposal.reader > 0 {
+        if proposal.request.reader > 0 {
             push_queue.forget_division();
             return at;
         }
-        if !proposal.ran_here && !is_broadcast {
+        if !proposal.outcome.ran_here && !is_broadcast {
             push_queue.divide();
         }
         let mut pushes = Vec::new();
         let taken = push_queue.take_ahead(&mut pushes);
         if taken > 0 {
             self.carried_bytes += taken;
-            proposal.replies.splice(at..at, pushes);
+            proposal.outcome.replies.splice(at..at, pushes);
             self.repeat_invalidations(proposal);
         }
         at + taken

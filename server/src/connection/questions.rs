@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::group::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
@@ -80,19 +80,19 @@ impl Connection {
     /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.
     pub(super) fn told_beforehand(&self, proposal: &Proposal) -> Option<Arc<Answers>> {
         let subscription_table = self.guard.worker.node.pubsub.subscription_table();
-        if !proposal.runs_script
+        if !proposal.request.runs_script
             || !subscription_table.has_listeners()
-            || !self.tells(proposal.group)
+            || !self.tells(proposal.request.group)
         {
             return None;
         }
         let mut words: Vec<&[u8]> = Vec::new();
-        for item in &proposal.items {
+        for item in &proposal.request.items {
             match item {
                 Item::Command {
                     request, command, ..
                 } if command.runs_script() => {
-                    let args = proposal.requests.args(*request, &proposal.buffer);
+                    let args = proposal.request.args(*request);
                     words.extend(args.iter().skip(2));
                 }
                 Item::Transaction(transaction) => {
@@ -100,7 +100,7 @@ impl Connection {
                     let scripts = commands.filter(|(command, ..)| command.runs_script());
                     scripts.for_each(|(.., args)| words.extend(args.iter().skip(2)));
                 }
-                Item::Command { .. } | Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Command { .. } | Item::Expire(_) => {}
             }
         }
         let (names, is_part) = subscription_table.listeners(&words, MAX_TOLD);
@@ -153,7 +153,11 @@ impl Connection {
         }
         let Handler::Node(which) = command.handler else {
             let worker = self.guard.worker.clone();
-            return ask(&worker, args, database, protocol).await.replies.clone();
+            return ask(&worker, args, database, protocol)
+                .await
+                .outcome
+                .replies
+                .clone();
         };
         if which == NodeCommand::Wait {
             // Scripts do not wait: like transactions, they get the current count.

@@ -19,7 +19,7 @@ use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     Command, CommandError, CommandRef, Counters, Flag, Handler, Noop, Outcome, QUICK_STEPS,
-    ReadContext, ReadHandler, is_worth_trying, trial_of, within,
+    ReadContext, ReadHandler, ScriptInput, StepBudget, is_worth_trying, trial_of,
 };
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::upstream::FollowMode;
@@ -191,21 +191,23 @@ impl<'a> Reads<'a> {
             ..(view.state).read_context(database, view.now_ms, &view.clock, &view.counters)
         };
         let outcome = match command.runs_script() {
-            false => Some(handler(&context, args, encoder)),
+            false => handler(&context, args, encoder),
             true => {
                 let calls = &view.counters.calls;
                 calls.prepare(self.worker.node.core.group_replicas.wants_calls());
                 calls.begin(reader);
-                let outcome = within(QUICK_STEPS, || handler(&context, args, encoder));
+                let budget = StepBudget::new(QUICK_STEPS);
+                let script = &ScriptInput::NONE.within(&budget);
+                let outcome = handler(&ReadContext { script, ..context }, args, encoder);
                 calls.end();
                 outcome
             }
         };
-        let Some(outcome) = outcome.filter(|outcome| !belongs_elsewhere(outcome)) else {
+        if belongs_elsewhere(&outcome) {
             // It is counted where it will run. Neither kind is fast, so nothing else was timed.
             view.timer.timed = None;
             return None;
-        };
+        }
         if self.watches_fast || !command.has(Flag::Fast) {
             self.finish_timed(Some((args, client)));
         }
@@ -351,11 +353,14 @@ fn noop_handler(context: &ReadContext<'_>, noop: Noop, args: Args<'_>) -> Option
 }
 
 /// Whether nothing was done and the group has to be asked: the client may wait, or a script has
-/// come to a key of another group or has to be logged.
+/// come to a key of another group, has to be logged, or takes too long.
 fn belongs_elsewhere(outcome: &Outcome) -> bool {
     matches!(
         outcome,
-        Err(CommandError::Blocks(_) | CommandError::NotServed(_) | CommandError::Logged)
+        Err(CommandError::Blocks(_)
+            | CommandError::NotServed(_)
+            | CommandError::Logged
+            | CommandError::StepBudget)
     )
 }
 

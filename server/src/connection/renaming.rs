@@ -27,15 +27,14 @@ impl Connection {
         let settings = self.guard.worker.node.settings.load();
         let (renames, is_relayed) = (&settings.directives.renames, self.is_relayed);
         let proposal = self.proposal();
-        let batch =
-            (0..proposal.requests.len()).map(|at| proposal.requests.args(at, &proposal.buffer));
+        let batch = (0..proposal.request.requests.len()).map(|at| proposal.request.args(at));
         if batch
             .clone()
             .all(|args| renames.meaning(args.arg(0)).is_none())
         {
             return Ok(consumed);
         }
-        if proposal.buffer.len() > BUFFER_MAX_BYTES {
+        if proposal.request.buffer.len() > BUFFER_MAX_BYTES {
             return Err(End::Closed);
         }
         let (mut buffer, mut requests) = (Vec::new(), Requests::default());
@@ -49,8 +48,8 @@ impl Connection {
             requests.push(&mut buffer, [&*name].into_iter().chain(args.iter().skip(1)));
         }
         let translated = buffer.len();
-        buffer.extend_from_slice(&proposal.buffer[consumed..]);
-        (proposal.buffer, proposal.requests) = (buffer, requests);
+        buffer.extend_from_slice(&proposal.request.buffer[consumed..]);
+        (proposal.request.buffer, proposal.request.requests) = (buffer, requests);
         Ok(translated)
     }
 }

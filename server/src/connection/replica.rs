@@ -41,7 +41,7 @@ impl Connection {
         let options = *self.session.replica.clone().unwrap_or_default();
         let progress = ReplicaProgress::new(&options, &self.guard.client.address, next.is_some());
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let command = lookup(args).map_err(|_| End::Closed)?;
         if let Some(next) = next.filter(|_| !options.snapshot_only)
             && let Some(reader) = node.replicas.resume(args.arg(1), next, progress.clone())

@@ -46,8 +46,8 @@ impl Connection {
     fn writes_abroad(&mut self) -> bool {
         let node = self.guard.worker.node.clone();
         let proposal = &*self.proposal();
-        (0..proposal.requests.len()).any(|request| {
-            let args = proposal.requests.args(request, &proposal.buffer);
+        (0..proposal.request.requests.len()).any(|request| {
+            let args = proposal.request.args(request);
             lookup(args).is_ok_and(|command| goes_abroad(&node.core, &command, args))
         })
     }
@@ -58,8 +58,8 @@ impl Connection {
         let mut wants_each = self.session.queued.is_some() || self.session.redirects();
         let (mut keys, mut heads) = (Vec::new(), Vec::new());
         let proposal = &*self.proposal();
-        for request in 0..proposal.requests.len() {
-            let args = proposal.requests.args(request, &proposal.buffer);
+        for request in 0..proposal.request.requests.len() {
+            let args = proposal.request.args(request);
             let Ok(command) = lookup(args) else { continue };
             match command.handler {
                 Handler::Node(C::Multi | C::Watch) => wants_each = true,

@@ -17,7 +17,8 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::directory::is_open_route;
-use bailiwick_cluster::group::{Mailbox, Proposal, ROOT_GROUP};
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Mailbox, Proposal};
 use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
 use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
 use bailiwick_replication::GroupId;
@@ -132,8 +133,8 @@ impl Connection {
             return false;
         }
         let proposal = &*self.proposal();
-        (0..proposal.requests.len()).any(|request| {
-            let name = proposal.requests.args(request, &proposal.buffer).get(0);
+        (0..proposal.request.requests.len()).any(|request| {
+            let name = proposal.request.args(request).get(0);
             matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
         }) && self.guard.worker.node.core.routes().is_some()
     }
@@ -152,7 +153,7 @@ impl Connection {
             return BTreeSet::new();
         };
         let place_of = |request| {
-            let args = proposal.requests.args(request, &proposal.buffer);
+            let args = proposal.request.args(request);
             let command = lookup(args)
                 .ok()
                 .filter(|it| it.name.starts_with("evalsha"))?;
@@ -176,7 +177,9 @@ impl Connection {
                 || !is_open_route(group) && self.session.user.denies(command, args).is_none();
             (!is_there && may_run()).then_some(place)
         };
-        (0..proposal.requests.len()).filter_map(place_of).collect()
+        (0..proposal.request.requests.len())
+            .filter_map(place_of)
+            .collect()
     }
 }
 
@@ -224,7 +227,9 @@ impl Round {
         let propose =
             |group: &GroupId| internal_request::proposal(*group, words, mailbox.clone(), 0);
         let mut proposals: Vec<_> = groups.iter().flat_map(propose).collect();
-        proposals.iter_mut().for_each(|it| it.note_scripts());
+        proposals
+            .iter_mut()
+            .for_each(|it| it.request.note_scripts());
         let open = proposals.len();
         core.submit(&mut proposals);
         Self {
@@ -242,6 +247,9 @@ impl Round {
             tokio::time::timeout_at(until.into(), filled).await.ok()?;
         }
         let mut proposal = self.answered.pop()?;
-        Some((proposal.group, std::mem::take(&mut proposal.replies)))
+        Some((
+            proposal.request.group,
+            std::mem::take(&mut proposal.outcome.replies),
+        ))
     }
 }

@@ -11,7 +11,7 @@
 
 use std::time::Instant;
 
-use bailiwick_cluster::group::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_frame::Args;
 use bailiwick_state_machine::commands::{CommandRef, find};
 
@@ -25,29 +25,34 @@ impl Connection {
     /// long.
     pub(super) fn note_answered(&mut self, proposal: &mut Proposal, elapsed_ns: u64) {
         let worker = &self.guard.worker;
-        if !proposal.denied.is_empty() {
+        if !proposal.outcome.denied.is_empty() {
             // Scripts of clients with limited rights run separately, except in a transaction; so
             // this was EXEC.
             let exec = find(b"exec").expect("there is such a command");
             self.note_denied_calls(proposal, exec);
         }
-        for (command, error) in proposal.failures.drain(..) {
+        for (command, error) in proposal.outcome.failures.drain(..) {
             bump(&worker.stats.commands[command.id()].failed, 1);
             worker.node.note_error(&error.to_string());
         }
-        for unserved in proposal.unserved.drain(..) {
+        for unserved in proposal.outcome.unserved.drain(..) {
             worker.node.note_error(&unserved.not_served.to_string());
         }
-        let ran: u64 = proposal.timings.iter().map(|timing| timing.nanos).sum();
+        let ran: u64 = proposal
+            .outcome
+            .timings
+            .iter()
+            .map(|timing| timing.nanos)
+            .sum();
         let waited = elapsed_ns.saturating_sub(ran);
         self.last_batch.has_waited |= waited >= PATIENT_NS;
-        let mut timings = std::mem::take(&mut proposal.timings);
+        let mut timings = std::mem::take(&mut proposal.outcome.timings);
         for timing in &timings {
             let nanos = timing.nanos + waited * timing.calls;
             worker.stats.ran(timing.command.id(), timing.calls, nanos);
         }
-        if !proposal.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
-            self.note_run_elsewhere(&proposal.items, waited);
+        if !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
+            self.note_run_elsewhere(&proposal.request.items, waited);
         }
         let settings = worker.node.settings.load();
         let slow_us = u64::try_from(settings.slowlog_log_slower_than_us).unwrap_or(u64::MAX);
@@ -72,7 +77,7 @@ impl Connection {
             };
             let micros = (nanos + std::mem::take(&mut unseen)) / 1000;
             if micros >= slow_us {
-                let args = proposal.requests.args(request, &proposal.buffer);
+                let args = proposal.request.args(request);
                 let client = Some(&*self.guard.client);
                 worker.node.note_slow(timing.command, args, micros, client);
             }
@@ -80,7 +85,7 @@ impl Connection {
         if unseen > 0 && unseen / 1000 >= slow_us {
             self.note_slow_wait(proposal, unseen / 1000);
         }
-        proposal.timings = timings;
+        proposal.outcome.timings = timings;
     }
 
     /// Counts and times a request that was sent to groups separately, wherever they are.
@@ -101,7 +106,7 @@ impl Connection {
             .node
             .core
             .group_replicas
-            .get(proposal.group);
+            .get(proposal.request.group);
         let member = group.filter(|group| group.standing().serves());
         match member {
             Some(group) if group.group_replica().is_none() => latency::DISK,
@@ -122,7 +127,7 @@ impl Connection {
                         .commands()
                         .for_each(|(command, ..)| ran(command));
                 }
-                Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Expire(_) => {}
             }
         }
     }
@@ -132,11 +137,11 @@ impl Connection {
     fn note_slow_wait(&self, proposal: &Proposal, micros: u64) {
         let node = &self.guard.worker.node;
         let client = Some(&*self.guard.client);
-        match proposal.items.first() {
+        match proposal.request.items.first() {
             Some(Item::Command {
                 command, request, ..
             }) => {
-                let args = proposal.requests.args(*request, &proposal.buffer);
+                let args = proposal.request.args(*request);
                 node.note_slow(*command, args, micros, client);
             }
             Some(Item::Transaction(transaction)) => {
@@ -144,7 +149,7 @@ impl Connection {
                     node.note_slow(command, args, micros, client);
                 }
             }
-            Some(Item::Expire(_) | Item::Genesis { .. }) | None => {}
+            Some(Item::Expire(_)) | None => {}
         }
     }
 }

@@ -7,8 +7,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_cluster::group::Proposal;
 use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::trace::{Span, SpanContext, SpanKind, Tracer};
 use bailiwick_frame::{Args, Protocol, reply};
 use bailiwick_state_machine::commands::{CommandRef, Handler, NodeCommand, lookup};
@@ -92,7 +92,7 @@ impl Connection {
     pub(super) fn resample(&mut self, at: usize) {
         if let (Some(mut trace), Some(proposal)) = (self.trace.take(), &self.proposal) {
             trace.requests.end = at;
-            trace.note_errors(&proposal.replies, self.session.protocol);
+            trace.note_errors(&proposal.outcome.replies, self.session.protocol);
             if let Some(span) = &mut trace.span {
                 span.name = name_of(proposal, trace.requests.clone()).into();
             }
@@ -104,7 +104,7 @@ impl Connection {
     #[cold]
     fn begin_trace(&mut self, first: usize, parent: Option<SpanContext>) {
         let proposal = self.proposal.as_ref().expect("nothing is under way");
-        let requests = first..proposal.requests.len();
+        let requests = first..proposal.request.requests.len();
         if requests.is_empty() {
             return;
         }
@@ -119,7 +119,7 @@ impl Connection {
             tracer: self.guard.worker.node.core.tracer().clone(),
             span: Some(span),
             requests,
-            replies_at: proposal.replies.len(),
+            replies_at: proposal.outcome.replies.len(),
         }));
     }
 }
@@ -134,7 +134,7 @@ pub(super) fn sets_traceparent(command: CommandRef, args: Args<'_>) -> bool {
 /// table, because an unknown word of a client may be a secret.
 fn name_of(proposal: &Proposal, requests: Range<usize>) -> String {
     let is_pipeline = requests.len() > 1;
-    let mut commands = requests.map(|at| lookup(proposal.requests.args(at, &proposal.buffer)).ok());
+    let mut commands = requests.map(|at| lookup(proposal.request.args(at)).ok());
     let first = commands.next().flatten();
     let common =
         first.filter(|first| commands.all(|it| it.is_some_and(|it| it.id() == first.id())));

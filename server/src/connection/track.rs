@@ -7,7 +7,7 @@
 //! that applies the group's log, before it announces the changes of that entry and later ones. If a
 //! script ran elsewhere, the client has to drop its whole cache, behind the reply.
 
-use bailiwick_cluster::group::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, Flag};
@@ -38,8 +38,8 @@ impl Connection {
     /// this node does not know which keys they read, and invalidates the client's whole cache.
     pub(super) fn note_reader(&self, proposal: &mut Proposal) {
         let (reader, ran_here) = (
-            std::mem::take(&mut proposal.reader),
-            std::mem::take(&mut proposal.ran_here),
+            std::mem::take(&mut proposal.request.reader),
+            std::mem::take(&mut proposal.outcome.ran_here),
         );
         if reader > 0 && !ran_here {
             self.distrust();
@@ -75,19 +75,19 @@ impl Connection {
                 tracking.invalidate_forgotten(self.guard.client.id, keys);
             }
         };
-        for item in &proposal.items {
+        for item in &proposal.request.items {
             match item {
                 Item::Command {
                     request, command, ..
                 } => {
-                    repeat(*command, proposal.requests.args(*request, &proposal.buffer));
+                    repeat(*command, proposal.request.args(*request));
                 }
                 Item::Transaction(transaction) => {
                     transaction
                         .commands()
                         .for_each(|(command, _, args)| repeat(command, args));
                 }
-                Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Expire(_) => {}
             }
         }
     }

@@ -13,7 +13,8 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::{Eviction, Item, ROOT_GROUP, Transaction, TransactionStep};
+use bailiwick_cluster::group::{Eviction, ROOT_GROUP};
+use bailiwick_cluster::proposal::{Item, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::WatchState;

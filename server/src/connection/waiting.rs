@@ -8,8 +8,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::group::wakeups::Wakeup;
-use bailiwick_cluster::group::{Proposal, ROOT_GROUP};
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::blocked_request::{
     BlockedRequest, BlockingContext, WaitEvent, WaitStep,
 };
@@ -79,16 +80,19 @@ impl Waiting {
         };
         // The next step looks the waiter up in the state. A script may hold that for long, and this
         // thread must not block, since it serves others.
-        let waits = matches!(Blocked::of_reply(&answered.replies), Blocked::Waits { .. });
+        let waits = matches!(
+            Blocked::of_reply(&answered.outcome.replies),
+            Blocked::Waits { .. }
+        );
         let is_held = || {
-            let group_replica = worker.node.core.group_replicas.get(answered.group);
+            let group_replica = worker.node.core.group_replicas.get(answered.request.group);
             group_replica.is_some_and(|group_replica| group_replica.state_unless_held().is_none())
         };
         while waits && is_held() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         let blocked_request = &mut self.blocked_request;
-        blocked_request.answered(answered.group, &answered.replies, &*worker)
+        blocked_request.answered(answered.request.group, &answered.outcome.replies, &*worker)
     }
 
     /// Returns the time at which [`Waiting::recheck`] is due, if the request needs it.
@@ -102,7 +106,7 @@ impl Waiting {
             return;
         };
         let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
-        let reply = String::from_utf8_lossy(&answered.replies);
+        let reply = String::from_utf8_lossy(&answered.outcome.replies);
         let wait_ms = reply
             .strip_prefix(':')
             .and_then(|it| it.trim_end().parse().ok());
@@ -164,6 +168,6 @@ pub(super) async fn ask_after(
     group: GroupId,
 ) -> Box<Proposal> {
     let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
-    proposal.group = group;
+    proposal.request.group = group;
     ticket.submit(proposal).await
 }

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Protocol, RequestBuf};
-use bailiwick_keyspace::{AccessClock, Entry, rdb};
-use bailiwick_replication::{GroupId, Level, LogIndex};
-use bailiwick_state_machine::commands::{Counters, FanOut, Keys, lookup_logged, put_restore};
-use bailiwick_state_machine::state::{EntryHead, MAX_DATABASES, State};
+use bailiwick_keyspace::{Entry, rdb};
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::ScriptInput;
+use bailiwick_state_machine::commands::{FanOut, Keys, lookup_logged, put_restore};
+use bailiwick_state_machine::state::{EntryHead, MAX_DATABASES, State, execute_single};
 use bailiwick_state_machine::upstream::{BatchCommand, BatchReader, put_command};
 
 use super::Result;
@@ -166,11 +167,6 @@ fn run_on(scratch: &mut State, batch: &[u8], progress: &mut FollowProgress) {
         time_ms: clock::now_ms().max(scratch.time_ms),
         seed: fastrand::u64(..),
     };
-    let (clock, counters) = (AccessClock::default(), Counters::default());
-    let mut applier = scratch.begin(LogIndex(index), head, &clock, &counters);
-    if index == 1 {
-        applier.genesis(MAX_DATABASES, head.seed, ROOT_GROUP);
-    }
     let request = RequestBuf::of([
         &b"_FOLLOW"[..],
         b"0",
@@ -179,11 +175,13 @@ fn run_on(scratch: &mut State, batch: &[u8], progress: &mut FollowProgress) {
         b"",
         batch,
     ]);
-    let args = request.get(0);
-    let ran = lookup_logged(args)
-        .and_then(|it| applier.command(&it, 0, args, Protocol::Resp2, &mut Vec::new()));
+    let (ran, _) = execute_single(scratch, head, ScriptInput::NONE, Protocol::Resp2, |entry| {
+        if index == 1 {
+            entry.genesis(MAX_DATABASES, head.seed, ROOT_GROUP);
+        }
+        entry.command(0, request.get(0));
+    });
     ran.expect("the request is well-formed, and this state has no token");
-    applier.finish();
     let receipt = &scratch.upstream.receipt;
     progress.note_failures(receipt.failed, &receipt.error);
 }

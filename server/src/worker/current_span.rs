@@ -5,8 +5,8 @@
 
 use std::cell::Cell;
 
-use bailiwick_cluster::group::Proposal;
 use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::trace::{Span, SpanContext, SpanKind};
 
 use super::Worker;
@@ -32,15 +32,15 @@ impl Worker {
     pub(super) fn trace_proposal(&self, proposal: &mut Proposal) -> Option<Box<Span>> {
         let parent = CURRENT.try_with(Cell::get).ok()??;
         let core = &self.node.core;
-        let group = core.group_replicas.get(proposal.group);
+        let group = core.group_replicas.get(proposal.request.group);
         let (name, kind) = match group.is_some_and(|group| group.standing().serves()) {
             true => ("group", SpanKind::Internal),
             false => ("proxy", SpanKind::Client),
         };
         let mut span = Span::begin(name, Some(parent), boot_ns());
         span.kind = kind;
-        span.add_text("bailiwick.group", core.group_name(proposal.group));
-        proposal.trace = Some(span.context);
+        span.add_text("bailiwick.group", core.group_name(proposal.request.group));
+        proposal.request.trace = Some(span.context);
         Some(Box::new(span))
     }
 }

@@ -28,8 +28,9 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::group::Group;
 use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::group::{Group, Item, Mailbox, Proposal};
+use bailiwick_cluster::proposal::{Item, Mailbox, Proposal};
 use tokio::task::LocalSet;
 
 pub use buffer_pool::BufferPool;
@@ -169,7 +170,7 @@ impl Worker {
     /// Submits a proposal and waits until it is answered.
     pub async fn submit(&self, mut proposal: Box<Proposal>) -> Box<Proposal> {
         // Its items are new; the answers to the previous ones have been taken.
-        proposal.answered = 0;
+        proposal.outcome.answered = 0;
         let ticket = proposal.ticket;
         let span = match self.is_tracing {
             true => self.trace_proposal(&mut proposal),
@@ -181,14 +182,17 @@ impl Worker {
         }
         let mut proposal = poll_fn(|context| self.slots.poll(ticket, context)).await;
         if let Some(span) = span {
-            proposal.trace = None;
+            proposal.request.trace = None;
             self.node.core.tracer().finish(*span, boot_ns());
         }
-        if !proposal.unserved.is_empty() {
+        if !proposal.outcome.unserved.is_empty() {
             self.node.core.correct_directory(&proposal);
         }
-        if std::mem::take(&mut proposal.is_uncertain) {
-            self.node.notifications.tracking.doubt(proposal.author);
+        if std::mem::take(&mut proposal.outcome.is_uncertain) {
+            self.node
+                .notifications
+                .tracking
+                .doubt(proposal.request.author);
         }
         proposal
     }
@@ -294,10 +298,10 @@ async fn remove_expired_of(
         })
     };
     while is_due() {
-        proposal.group = group.id();
-        proposal.items.push(Item::Expire(EXPIRE_LIMIT));
+        proposal.request.group = group.id();
+        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
-        proposal.items.clear();
+        proposal.request.items.clear();
         let is_full = group.totals().refused_commits.load(Ordering::Relaxed);
         if is_full > 0 {
             break;
@@ -317,10 +321,10 @@ async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> 
     // Without progress it ends for now: writers that keep up with it evict by themselves.
     while (target.saturating_add(1)..before).contains(&group.memory_bytes()) && group.can_evict() {
         before = group.memory_bytes();
-        proposal.group = group.id();
-        proposal.items.push(Item::Expire(EXPIRE_LIMIT));
+        proposal.request.group = group.id();
+        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
-        proposal.items.clear();
+        proposal.request.items.clear();
         tokio::task::yield_now().await;
     }
     proposal

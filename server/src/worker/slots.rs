@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::task::{Context, Poll, Waker};
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 
 #[derive(Default)]
 struct Slot {

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 
 use super::Worker;
 
@@ -31,7 +31,7 @@ impl Ticket {
     /// Returns an empty proposal that comes back to this ticket.
     pub fn proposal(&self) -> Box<Proposal> {
         let mut proposal = Proposal::new(self.worker.mailbox.clone(), self.number);
-        proposal.room = Reservation::new(self.worker.node.clients.memory.account());
+        proposal.outcome.room = Reservation::new(self.worker.node.clients.memory.account());
         proposal
     }
 

@@ -6,14 +6,10 @@
 //! however often the proposal is sent.
 
 use bailiwick_frame::{Args, Protocol, RequestBuf};
-use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use crate::authority::{Authority, NotServed};
 use crate::commands::{Command, Keys, lookup_logged, not_served_of};
-use crate::state::{
-    EntryVisitor, Member, Origin, ProposalWriter, ProxiedStep, Watched, decode_proposal,
-    decode_proposal_head,
-};
+use crate::state::{ItemReader, LoggedItem, LoggedStep, ProposalWriter, ProxiedStep, Watched};
 
 /// The reason why a request with these watched keys and commands is not to be logged: it names a
 /// key that is not served.
@@ -34,112 +30,62 @@ pub fn unserved_keys<'a>(
 /// entries of [`Level::V7`](bailiwick_replication::Level::V7) and above.
 #[must_use]
 pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u8>> {
-    let mut sieve = Sieve {
-        authority,
-        writer: None,
-        has_unserved: false,
-    };
-    decode_proposal(proposal, &mut sieve).ok()?;
-    if !sieve.has_unserved {
-        return None;
+    let (_, mut reader) = ItemReader::of_proposal(proposal).ok()?;
+    // Most proposals have nothing to withhold, and are not copied.
+    loop {
+        let item = reader.next_item().ok()??;
+        if unserved_of(authority, &reader, &item).is_some() {
+            break;
+        }
+        reader.forget_args();
     }
-    let (head, mut out) = (decode_proposal_head(proposal).ok()?, Vec::new());
-    let writer = ProposalWriter::new(&mut out, head.origin, head.sequence, head.floor);
-    let mut sieve = Sieve {
-        authority,
-        writer: Some(writer),
-        has_unserved: true,
-    };
-    decode_proposal(proposal, &mut sieve).ok()?;
-    sieve.writer?.finish();
+    let ((head, mut reader), mut out) = (ItemReader::of_proposal(proposal).ok()?, Vec::new());
+    let mut writer = ProposalWriter::new(&mut out, head.origin, head.sequence, head.floor);
+    while let Some(item) = reader.next_item().ok()? {
+        match (unserved_of(authority, &reader, &item), &item) {
+            (Some(not_served), _) => {
+                let mut reason = Vec::new();
+                not_served.put(&mut reason);
+                let words = RequestBuf::of([&b"_UNSERVED"[..], &reason]);
+                writer.proxied(Protocol::Resp2, 0, words.get(0));
+            }
+            (None, LoggedItem::Command(call, Some(protocol))) => {
+                writer.proxied(*protocol, call.database, reader.args(*call));
+            }
+            (None, LoggedItem::Transaction(transaction, Some(protocol))) => {
+                let steps = transaction.steps.iter().map(|step| match *step {
+                    LoggedStep::Command(it) => ProxiedStep::Command(it.database, reader.args(it)),
+                    LoggedStep::Answered(reply) => ProxiedStep::Answered(reply),
+                });
+                writer.proxied_transaction(*protocol, &transaction.watched, steps);
+            }
+            (None, LoggedItem::Author(number)) => writer.author(*number),
+            // A proxied proposal has no other items.
+            (None, _) => {}
+        }
+        reader.forget_args();
+    }
+    writer.finish();
     Some(out)
 }
 
-/// Finds unserved items. With a writer, it also copies the others.
-struct Sieve<'a> {
-    authority: &'a Authority,
-    writer: Option<ProposalWriter<'a>>,
-    has_unserved: bool,
-}
-
-impl Sieve<'_> {
-    /// Whether an item is served; otherwise its substitute is written.
-    fn passes<'r>(
-        &mut self,
-        watched: &[Watched],
-        requests: impl Iterator<Item = Args<'r>>,
-    ) -> bool {
-        let of_request = |args| {
-            let command = lookup_logged(args).ok()?;
-            unserved_keys(self.authority, &[], [(&*command, args)])
-        };
-        let found = unserved_keys(self.authority, watched, []);
-        let Some(not_served) = found.or_else(|| requests.filter_map(of_request).next()) else {
-            return true;
-        };
-        self.has_unserved = true;
-        if let Some(writer) = &mut self.writer {
-            let mut reason = Vec::new();
-            not_served.put(&mut reason);
-            let words = RequestBuf::of([&b"_UNSERVED"[..], &reason]);
-            writer.proxied(Protocol::Resp2, 0, words.get(0));
-        }
-        false
-    }
-}
-
-impl EntryVisitor for Sieve<'_> {
-    fn proposal(&mut self, _: Origin, _: u64, _: u64) -> bool {
-        true
-    }
-
-    fn proxied(&mut self, protocol: Protocol, database: usize, args: Args<'_>) {
-        if self.passes(&[], [args].into_iter())
-            && let Some(writer) = &mut self.writer
-        {
-            writer.proxied(protocol, database, args);
-        }
-    }
-
-    fn proxied_transaction(
-        &mut self,
-        protocol: Protocol,
-        watched: &[Watched],
-        steps: &[ProxiedStep<'_>],
-    ) {
-        let requests = steps.iter().filter_map(|step| match step {
-            ProxiedStep::Command(_, args) => Some(*args),
-            ProxiedStep::Answered(_) => None,
-        });
-        if self.passes(watched, requests)
-            && let Some(writer) = &mut self.writer
-        {
-            writer.proxied_transaction(protocol, watched, steps.iter().copied());
-        }
-    }
-
-    fn author(&mut self, number: u64) {
-        if let Some(writer) = &mut self.writer {
-            writer.author(number);
-        }
-    }
-
-    // A proxied proposal has none of these.
-    fn command(&mut self, _: usize, _: Args<'_>) {}
-    fn transaction(&mut self, _: &[Watched], _: &[(usize, Args<'_>)]) {}
-    fn refuse_growth(&mut self) {}
-    fn expire(&mut self, _: u64) {}
-    fn evict(&mut self, _: usize, _: &[u8]) {}
-    fn genesis(&mut self, _: usize, _: u64, _: GroupId) {}
-    fn seal(&mut self, _: ConfigurationId, _: &[Member]) {}
-    fn digest(&mut self, _: LogIndex, _: u64) {}
+fn unserved_of(
+    authority: &Authority,
+    reader: &ItemReader<'_>,
+    item: &LoggedItem<'_>,
+) -> Option<NotServed> {
+    let of_request = |args| unserved_keys(authority, &[], [(&*lookup_logged(args).ok()?, args)]);
+    let mut requests = item.calls().map(|call| reader.args(call));
+    unserved_keys(authority, item.watched(), []).or_else(|| requests.find_map(of_request))
 }
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_replication::GroupId;
+
     use super::*;
-    use crate::state::PROXIED;
     use crate::state::testing::with_words;
+    use crate::state::{Origin, PROXIED, decode_proposal_head};
 
     fn proposal(node: u32, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
         let origin = Origin {

@@ -9,10 +9,11 @@ mod generate;
 mod vocabulary;
 
 use bailiwick_frame::{Protocol, ReplyRef, RequestBuf};
-use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_replication::{GroupId, Level, LogIndex};
-use bailiwick_state_machine::commands::{self, Counters, SCRIPT_STACK_BYTES, within};
-use bailiwick_state_machine::state::{EntryHead, State};
+use bailiwick_state_machine::commands::{
+    CommandError, SCRIPT_STACK_BYTES, ScriptInput, StepBudget,
+};
+use bailiwick_state_machine::state::{EntryHead, State, execute_single};
 use fastrand::Rng;
 
 use generate::Grammar;
@@ -69,7 +70,6 @@ pub fn run(seed: u64, tally: &mut FuzzTally, show: &mut (dyn FnMut(Level, &[u8])
 struct FuzzSubject<'a> {
     state: State,
     level: Level,
-    counters: Counters,
     tally: &'a mut FuzzTally,
     show: &'a mut (dyn FnMut(Level, &[u8]) + Send),
 }
@@ -83,7 +83,6 @@ impl<'a> FuzzSubject<'a> {
         Self {
             state: State::empty(),
             level,
-            counters: Counters::default(),
             tally,
             show,
         }
@@ -129,25 +128,26 @@ impl<'a> FuzzSubject<'a> {
             time_ms: 1_700_000_000_000 + index.0 as i64,
             seed: index.0,
         };
-        let clock = AccessClock::new(AccessPolicy::default(), head.time_ms, head.seed);
-        let mut applier = self.state.begin(index, head, &clock, &self.counters);
-        if index.0 == 1 {
-            applier.genesis(16, 1, GroupId(0));
-        }
         let request = RequestBuf::of(words.iter().copied());
-        let command = commands::lookup_logged(request.get(0)).expect("a known command");
         let protocol = [Protocol::Resp2, Protocol::Resp3][index.0 as usize % 2];
-        let mut out = Vec::new();
-        let run = || applier.command(&command, 0, request.get(0), protocol, &mut out);
-        let outcome = within(budget, run);
-        applier.finish();
+        let step_budget = StepBudget::new(budget);
+        let script = match budget {
+            u64::MAX => ScriptInput::NONE,
+            _ => ScriptInput::NONE.within(&step_budget),
+        };
+        let (outcome, out) = execute_single(&mut self.state, head, script, protocol, |entry| {
+            if index.0 == 1 {
+                entry.genesis(16, 1, GroupId(0));
+            }
+            entry.command(0, request.get(0));
+        });
         assert!(is_one_reply(&out), "not one reply: {}", out.escape_ascii());
         match &outcome {
-            Some(Ok(())) => self.tally.returned += 1,
-            Some(Err(_)) => self.tally.failed += 1,
-            None => self.tally.ended += 1,
+            Ok(()) => self.tally.returned += 1,
+            Err(CommandError::StepBudget) => self.tally.ended += 1,
+            Err(_) => self.tally.failed += 1,
         }
-        outcome.is_some()
+        outcome != Err(CommandError::StepBudget)
     }
 }
 

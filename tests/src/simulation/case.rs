@@ -1,6 +1,7 @@
 //! The cases of the simulation, which differ in their clients and in the services of their nodes.
 
-use bailiwick_cluster::group::{GroupHooks, Proposal};
+use bailiwick_cluster::group::GroupHooks;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::Frame;
 

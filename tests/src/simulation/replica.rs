@@ -7,9 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{
-    GroupHooks, Member, MemberOptions, Proposal, Shared, Standing, Tuning, Work,
-};
+use bailiwick_cluster::group::{GroupHooks, Member, MemberOptions, Shared, Standing, Tuning, Work};
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::consensus::{
     Configuration, LogWrite, Member as MemberId, Meta, Options, Outgoing, Replica, Timing,
 };

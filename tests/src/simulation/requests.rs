@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{Item, Mailbox, Proposal, Transaction, TransactionStep};
+use bailiwick_cluster::proposal::{Item, Mailbox, Proposal, Transaction, TransactionStep};
 use bailiwick_frame::reply::{Resp2Frame, decode_resp2};
 use bailiwick_frame::{Encoder, Limits, Parser, Protocol, RequestBuf, Requests};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
-use bailiwick_state_machine::commands::{self, CommandRef, Counters, Handler, ReadContext};
+use bailiwick_state_machine::commands::{self, CommandRef, Counters, Handler};
 use bailiwick_state_machine::state::{State, Watched};
 
 use super::subject::Subject;
@@ -51,10 +51,14 @@ fn known(requests: &Requests, at: usize, buffer: &[u8]) -> CommandRef {
 /// A pipeline of requests.
 pub(super) fn pipeline(requests: &[Words], ticket: usize) -> Box<Proposal> {
     let mut proposal = empty(ticket);
-    (proposal.buffer, proposal.requests) = parse(requests);
+    (proposal.request.buffer, proposal.request.requests) = parse(requests);
     for request in 0..requests.len() {
-        let command = known(&proposal.requests, request, &proposal.buffer);
-        proposal.items.push(Item::Command {
+        let command = known(
+            &proposal.request.requests,
+            request,
+            &proposal.request.buffer,
+        );
+        proposal.request.items.push(Item::Command {
             request,
             database: DATABASE,
             command,
@@ -81,18 +85,21 @@ pub(super) fn transaction(
             command,
         });
     }
-    proposal.items.push(Item::Transaction(Box::new(Transaction {
-        watched,
-        steps,
-        arguments,
-    })));
+    proposal
+        .request
+        .items
+        .push(Item::Transaction(Box::new(Transaction {
+            watched,
+            steps,
+            arguments,
+        })));
     proposal
 }
 
 /// The request by which a node regularly removes expired keys.
 pub(super) fn expiry(ticket: usize) -> Box<Proposal> {
     let mut proposal = empty(ticket);
-    proposal.items.push(Item::Expire(20));
+    proposal.request.items.push(Item::Expire(20));
     proposal
 }
 
@@ -119,20 +126,7 @@ pub(super) fn get(state: &State, key: &str, now_ms: i64) -> Vec<u8> {
     };
     let clock = AccessClock::new(AccessPolicy::Recency, now_ms, now_ms as u64);
     let counters = Counters::default();
-    let context = ReadContext {
-        keyspace: &state.keyspace,
-        authority: &state.authority,
-        scripts: &state.scripts,
-        database: DATABASE,
-        now_ms,
-        level: state.level,
-        clock: &clock,
-        touch: true,
-        counters: &counters,
-        may_wait: false,
-        chance: None,
-        copies: None,
-    };
+    let context = state.read_context(DATABASE, now_ms, &clock, &counters);
     let mut out = Vec::new();
     let args = requests.args(0, &buffer);
     handler(&context, args, &mut Encoder::new(&mut out, Protocol::Resp2))

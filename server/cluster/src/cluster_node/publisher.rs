@@ -310,11 +310,13 @@ fn member(id: MemberId) -> DirectoryMember {
 
 #[cfg(test)]
 mod tests {
-    use bailiwick_replication::{Level, LogIndex};
+    use bailiwick_replication::Level;
 
-    use bailiwick_keyspace::{AccessClock, AccessPolicy};
-    use bailiwick_state_machine::commands::Counters;
     use bailiwick_state_machine::state::EntryHead;
+
+    use bailiwick_frame::Protocol;
+    use bailiwick_state_machine::commands::ScriptInput;
+    use bailiwick_state_machine::state::execute_single;
 
     use super::*;
     use crate::directory::keys::KeyRing;
@@ -397,16 +399,18 @@ mod tests {
         let mut publisher = RecordPublisher::new(id(2), Arc::new(key(2)), directory, 0);
         publisher.introduce();
         let mut state = State::empty();
-        let clock = AccessClock::new(AccessPolicy::default(), 1, 1);
-        let counters = Counters::default();
         let head = EntryHead {
             level: Level::CURRENT,
             time_ms: 1,
             seed: 1,
         };
-        let mut applier = state.begin(LogIndex(1), head, &clock, &counters);
-        applier.genesis(1, 1, ROOT_GROUP);
-        applier.finish();
+        let _ = execute_single(
+            &mut state,
+            head,
+            ScriptInput::NONE,
+            Protocol::Resp2,
+            |entry| entry.genesis(1, 1, ROOT_GROUP),
+        );
         let members = [id(2), id(3)];
         state
             .authority

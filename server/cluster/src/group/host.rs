@@ -25,9 +25,9 @@ use bailiwick_replication::link::{
 use bailiwick_replication::{DataDir, Error, GroupId, Level, NodeId, Wal, WalOptions};
 use parking_lot::{Mutex, RwLock};
 
-use super::inbox::{Event, Inbox};
+use super::checkpoint::recovery::report_cuts;
+use super::order::replica::inbox::{Event, Inbox};
 use super::proxy_message::PROXY_SERVICE;
-use super::recovery::report_cuts;
 use super::{Group, NODE_SERVICES, RecoverError};
 use crate::cluster_file::Cluster;
 use crate::node_key::{KeyError, NodeKey, PublicKey};

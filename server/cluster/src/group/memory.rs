@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bailiwick_keyspace::{AccessClock, DefragCursor, DefragStep, Placement};
 
-use super::eviction::coldness;
+use super::write::eviction::coldness;
 use super::{Eviction, Group, Tuning};
 
 /// The coldest group keeps one part in this many of the limit free.

@@ -22,52 +22,21 @@
 //! If it is stalled, clients are still answered (`stall`). If the log fails in any other way the
 //! process stops: from then on, acknowledged writes and the content of the disk could differ.
 
-mod alone;
-mod answer;
-mod appending;
-mod checkpoint_files;
-mod checkpoint_store;
-mod checkpointer;
+pub(crate) mod checkpoint;
 pub mod clock;
-mod commit;
-mod conversion;
-mod disk_space;
-mod encode;
-mod eviction;
-mod group_replica;
+pub(crate) mod disk;
 mod hooks;
 mod host;
-mod inbox;
-mod inbox_quota;
-mod mailbox;
-mod member;
 mod memory;
 mod observer;
-mod offline;
-mod pace;
-mod parked;
-#[doc(hidden)]
-mod proposal;
+mod order;
 pub mod proxy_message;
-mod read_scripts;
-mod recovery;
-mod refusal;
-mod reload;
-mod replay_record;
-mod restart;
-mod rests;
-mod runtime;
-mod script_monitor;
-mod scripts;
+pub(crate) mod script;
 mod shared;
-mod short_scripts;
-mod stall;
 mod state_lock;
-mod synced;
-mod trimming;
 mod tuning;
 pub mod wakeups;
-mod write_traces;
+mod write;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -78,36 +47,35 @@ use bailiwick_replication::{ConfigurationId, DataDir, GroupId, Level, NodeId, Sy
 use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
-pub use answer::{fail, turn_away};
-pub use checkpoint_store::{CheckpointPiece, CheckpointStore};
-pub use checkpointer::{CheckpointStatus, Checkpoints};
-pub(crate) use commit::deliver;
-pub use disk_space::{DiskSpace, SpaceClaim};
-pub use group_replica::{Founding, GroupConfig, GroupReplica};
+pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
+pub use checkpoint::offline::read_states;
+pub use checkpoint::recovery::{LoadProgress, RecoverError};
+pub use checkpoint::reload::ReloadError;
+pub use checkpoint::restart::keep_start_directory;
+use checkpoint::restart::restart_process;
+pub use checkpoint::rests::Rests;
+pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
+pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings, open_data};
-use inbox::Event;
-pub use inbox_quota::{Admitted, InboxQuota};
-pub use mailbox::Mailbox;
-pub use member::{
-    Change, Description, Member, MemberDescription, MemberOptions, Survey, TransferProgress, Work,
-};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
-pub use offline::read_states;
-pub use proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
-pub use recovery::{LoadProgress, RecoverError};
-pub use reload::ReloadError;
-pub use restart::keep_start_directory;
-use restart::restart_process;
-pub use rests::Rests;
-pub use script_monitor::{Kill, RunningScript};
+pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
+pub use order::member::{
+    Change, Description, Member, MemberDescription, MemberOptions, Survey, TransferProgress, Work,
+};
+pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
+use order::replica::inbox::Event;
+pub use order::replica::inbox_quota::{Admitted, InboxQuota};
+pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
 pub use tuning::{Eviction, Fsync, SYNC_INTERVAL, Tuning};
+pub use write::build::Genesis;
 
-use alone::{Alone, ONLY_NODE};
-use bailiwick_state_machine::commands::{Counters, SCRIPT_STACK_BYTES, observe_scripts};
+use crate::proposal::Proposal;
+use bailiwick_state_machine::commands::{Counters, SCRIPT_STACK_BYTES};
 use bailiwick_state_machine::state::State;
+use order::local::alone::{Alone, ONLY_NODE};
 
 /// The group that owns the empty prefix.
 pub const ROOT_GROUP: GroupId = GroupId(0);
@@ -303,10 +271,7 @@ impl Group {
     #[must_use]
     pub fn incarnation(&self) -> (u32, u64) {
         match self.engine() {
-            Engine::Alone(alone) => {
-                let origin = alone.committer.lock().origin;
-                (ONLY_NODE, origin.incarnation)
-            }
+            Engine::Alone(alone) => (ONLY_NODE, alone.committer.lock().order.incarnation()),
             Engine::Member(group_replica) => (
                 group_replica.node().0 as u32,
                 group_replica.host().incarnation(),
@@ -363,7 +328,10 @@ impl Group {
             Engine::Member(group_replica) => return group_replica.inbox.submit(proposals),
             Engine::Alone(alone) => alone,
         };
-        if proposals.iter().any(|proposal| proposal.runs_script) {
+        if proposals
+            .iter()
+            .any(|proposal| proposal.request.runs_script)
+        {
             self.submit_scripts(alone, proposals);
         }
         if self.tuning().fsync == Fsync::Always {
@@ -390,7 +358,7 @@ impl Group {
     #[must_use]
     pub fn run(&self, mut proposal: Box<Proposal>) -> Box<Proposal> {
         // A caller that reuses a proposal has taken the answers to the earlier items.
-        proposal.answered = 0;
+        proposal.outcome.answered = 0;
         let mailbox = proposal.mailbox.clone();
         self.submit(&mut vec![proposal]);
         mailbox.wait()
@@ -458,7 +426,6 @@ impl Group {
         let Some(alone) = &self.alone else {
             return;
         };
-        observe_scripts(self.shared.clone());
         let mut proposals = Vec::new();
         while alone.queue.take(&mut proposals) {
             let sync = self.tuning().fsync == Fsync::Always;

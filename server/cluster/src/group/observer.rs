@@ -57,7 +57,7 @@ impl Shared {
 
     /// Hands over everything that was collected. Call it while holding the lock of the state: the
     /// observer must know what scripts have read before others can write to it.
-    pub(super) fn tell(&self, group: GroupId, counters: &Counters) {
+    pub(super) fn publish_events(&self, group: GroupId, counters: &Counters) {
         if let Some(called) = counters.calls.take()
             && let Some(observer) = &self.hooks.observer
         {

@@ -11,17 +11,16 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, ScriptObserver, ScriptView};
 use bailiwick_state_machine::copies::Copies;
 use bailiwick_state_machine::state::State;
-use bailiwick_state_machine::waiters::{WaiterId, Woken};
 use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::clock::{GroupClock, boot_ns};
-use super::commit::deliver;
+use super::disk::stall::StallWatch;
 use super::memory::GroupMemory;
-use super::read_scripts::ReadScriptWorker;
-use super::script_monitor::ScriptMonitor;
-use super::stall::StallWatch;
+use super::script::monitor::ScriptMonitor;
+use super::script::reader::ReadScriptWorker;
 use super::state_lock::StateLock;
-use super::{GroupHooks, Proposal, Totals, Tuning, fail};
+use super::{GroupHooks, Totals, Tuning};
+use crate::proposal::{Proposal, deliver};
 use crate::trace::Tracer;
 
 /// Time that a thread waits for the state before it checks whether a script holds it.
@@ -68,7 +67,7 @@ impl Shared {
     #[must_use]
     pub fn new(state: State, tuning: Tuning, standing: Standing, hooks: GroupHooks) -> Self {
         Self {
-            serves_all: AtomicBool::new(state.authority.is_open()),
+            serves_all: AtomicBool::new(state.authority.serves_all()),
             copies: state.copies.clone(),
             memory: GroupMemory::new(hooks.memory.clone(), state.keyspace.memory_bytes()),
             state: StateLock::new(state),
@@ -97,7 +96,7 @@ impl Shared {
     /// Updates what the group serves. Call it while holding the lock of the state, so that no
     /// thread sees the new state together with the old value.
     pub(super) fn note_served(&self, state: &State) {
-        let serves_all = state.authority.is_open();
+        let serves_all = state.authority.serves_all();
         self.serves_all.store(serves_all, Ordering::Relaxed);
     }
 
@@ -115,7 +114,7 @@ impl Shared {
         }
         let error = "CLUSTERDOWN This node is no member of the group of the keys. Nothing was done";
         for proposal in &mut proposals {
-            fail(proposal, &CommandError::text(error));
+            proposal.fail(&CommandError::text(error));
         }
         deliver(&mut proposals);
     }
@@ -147,21 +146,6 @@ impl Shared {
     #[must_use]
     pub fn standing(&self) -> &Standing {
         &self.standing
-    }
-
-    /// Rings the wake-ups of waiters that were woken since the last call, and returns the waiters
-    /// that have a reply to fetch. Call it while holding the lock of the state, see `Wakeups`.
-    pub(super) fn ring(&self, state: &mut State) -> Vec<WaiterId> {
-        let mut to_call = Vec::new();
-        for (id, woken) in state.waiters.take_woken() {
-            if woken == Woken::Look {
-                to_call.push(id);
-            }
-            if let Some(wakeups) = &self.hooks.wakeups {
-                wakeups.ring(id, woken.into());
-            }
-        }
-        to_call
     }
 
     /// Reports that the state was replaced as a whole. Call it while holding the lock of the new

@@ -1,13 +1,13 @@
 //! Notifies a connection whose request waits for keys that the wait is over.
 //!
 //! Each such request registers a [`Wakeup`] under its number before it is submitted. The thread
-//! that applies a group's log rings the wake-ups concerned **before it releases the state**: so if
+//! that applies a group's log wakes the waiters concerned **before it releases the state**: so if
 //! a waiter is missing from the state, its connection has already been told why. Requests to groups
-//! of other nodes are rung by the proxy, when the group's leader says that there is a reply to
+//! of other nodes are woken by the proxy, when the group's leader says that there is a reply to
 //! fetch; such a call may be lost, and the connection asks by itself from time to time.
 //!
 //! Not here: which waiter is served (`state_machine::waiters`), timeouts, and how a connection
-//! handles a call.
+//! handles a wake-up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 
 use bailiwick_state_machine::waiters::{WaiterId, Woken};
 
-/// The reason why a wake-up was rung.
+/// The reason why a waiter was woken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WakeReason {
     /// The request was served, and this is the reply.
@@ -42,18 +42,18 @@ pub struct Wakeups {
 #[derive(Default)]
 struct WakeupSlots {
     last: u64,
-    hung: BTreeMap<u64, Arc<Slot>>,
+    registered: BTreeMap<u64, Arc<Slot>>,
 }
 
 #[derive(Default)]
 struct Slot {
     state: Mutex<SlotState>,
-    rung: Notify,
+    woken: Notify,
 }
 
 #[derive(Default)]
 struct SlotState {
-    call: Option<WakeReason>,
+    reason: Option<WakeReason>,
     /// The group of this node in whose state it waits, if the reply comes from there.
     group: Option<GroupId>,
 }
@@ -80,7 +80,7 @@ impl Wakeups {
         inner.last += 1;
         let number = WaiterId::number_of(author, inner.last);
         let slot = Arc::<Slot>::default();
-        inner.hung.insert(number, slot.clone());
+        inner.registered.insert(number, slot.clone());
         drop(inner);
         Some(Wakeup {
             wakeups: self.clone(),
@@ -98,18 +98,18 @@ impl Wakeups {
     #[must_use]
     pub fn has_gone(&self, id: WaiterId) -> bool {
         let is_ours = *self.incarnation.lock() == Some((id.node, id.incarnation));
-        is_ours && !self.inner.lock().hung.contains_key(&id.number)
+        is_ours && !self.inner.lock().registered.contains_key(&id.number)
     }
 
-    /// Rings the wake-up of a waiter, if it belongs to this incarnation of this node and is still
+    /// Wakes a waiter, if it belongs to this incarnation of this node and is still
     /// registered.
-    pub fn ring(&self, id: WaiterId, call: WakeReason) {
+    pub fn wake(&self, id: WaiterId, reason: WakeReason) {
         if *self.incarnation.lock() != Some((id.node, id.incarnation)) {
             return;
         }
-        let slot = self.inner.lock().hung.get(&id.number).cloned();
+        let slot = self.inner.lock().registered.get(&id.number).cloned();
         if let Some(slot) = slot {
-            slot.ring(call);
+            slot.wake(reason);
         }
     }
 
@@ -119,29 +119,29 @@ impl Wakeups {
         let Some((node, incarnation)) = *self.incarnation.lock() else {
             return;
         };
-        let hung = self.inner.lock().hung.clone();
-        for (number, slot) in hung {
+        let registered = self.inner.lock().registered.clone();
+        for (number, slot) in registered {
             let id = WaiterId {
                 node,
                 incarnation,
                 number,
             };
             if slot.state.lock().group == Some(group) && !waits(id) {
-                slot.ring(WakeReason::Lost);
+                slot.wake(WakeReason::Lost);
             }
         }
     }
 }
 
 impl Slot {
-    fn ring(&self, call: WakeReason) {
+    fn wake(&self, reason: WakeReason) {
         let mut state = self.state.lock();
         // There is only one reply, and nothing after it matters.
-        if !matches!(state.call, Some(WakeReason::Done(_))) {
-            state.call = Some(call);
+        if !matches!(state.reason, Some(WakeReason::Done(_))) {
+            state.reason = Some(reason);
         }
         drop(state);
-        self.rung.notify_one();
+        self.woken.notify_one();
     }
 }
 
@@ -164,33 +164,33 @@ impl Wakeup {
         self.slot.state.lock().group
     }
 
-    /// Rings the wake-up unless it was already rung.
-    pub fn ring_if_silent(&self, call: WakeReason) {
-        if self.slot.state.lock().call.is_none() {
-            self.slot.ring(call);
+    /// Wakes the waiter unless it is woken already.
+    pub fn wake_unless_woken(&self, reason: WakeReason) {
+        if self.slot.state.lock().reason.is_none() {
+            self.slot.wake(reason);
         }
     }
 
-    /// Takes the last call, if it has not been taken yet.
+    /// Takes the last reason, if it has not been taken yet.
     #[must_use]
     pub fn take(&self) -> Option<WakeReason> {
-        self.slot.state.lock().call.take()
+        self.slot.state.lock().reason.take()
     }
 
-    /// Waits until it is rung.
-    pub async fn rung(&self) -> WakeReason {
+    /// Waits until it is woken.
+    pub async fn woken(&self) -> WakeReason {
         loop {
-            if let Some(call) = self.take() {
-                return call;
+            if let Some(reason) = self.take() {
+                return reason;
             }
-            self.slot.rung.notified().await;
+            self.slot.woken.notified().await;
         }
     }
 }
 
 impl Drop for Wakeup {
     fn drop(&mut self) {
-        self.wakeups.inner.lock().hung.remove(&self.id.number);
+        self.wakeups.inner.lock().registered.remove(&self.id.number);
     }
 }
 
@@ -209,31 +209,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_wakeup_is_rung_for_its_own_request_in_its_own_incarnation() {
+    fn a_waiter_is_woken_for_its_own_request_in_its_own_incarnation() {
         let wakeups = Arc::<Wakeups>::default();
         assert!(wakeups.hang(0).is_none());
         wakeups.set_incarnation(3, 9);
         let wakeup = wakeups.hang(0).expect("it knows who it is");
         let other = wakeups.hang(0).expect("it knows who it is");
         let id = wakeup.id();
-        wakeups.ring(
+        wakeups.wake(
             WaiterId {
                 incarnation: 8,
                 ..id
             },
             WakeReason::Again,
         );
-        wakeups.ring(WaiterId { node: 4, ..id }, WakeReason::Again);
+        wakeups.wake(WaiterId { node: 4, ..id }, WakeReason::Again);
         assert_eq!(wakeup.take(), None);
-        wakeups.ring(id, WakeReason::Done(Bytes::from_static(b"x")));
-        wakeups.ring(id, WakeReason::Look);
+        wakeups.wake(id, WakeReason::Done(Bytes::from_static(b"x")));
+        wakeups.wake(id, WakeReason::Look);
         assert_eq!(
             wakeup.take(),
             Some(WakeReason::Done(Bytes::from_static(b"x")))
         );
         assert_eq!(other.take(), None);
         drop(wakeup);
-        wakeups.ring(id, WakeReason::Again);
+        wakeups.wake(id, WakeReason::Again);
     }
 
     #[test]
@@ -241,7 +241,8 @@ mod tests {
         let wakeups = Arc::<Wakeups>::default();
         wakeups.set_incarnation(3, 9);
         let (gone, there, elsewhere) = (wakeups.hang(0), wakeups.hang(0), wakeups.hang(0));
-        let wakeups_of = [&gone, &there, &elsewhere].map(|wakeup| wakeup.as_ref().expect("hung"));
+        let wakeups_of =
+            [&gone, &there, &elsewhere].map(|wakeup| wakeup.as_ref().expect("registered"));
         let [gone, there, elsewhere] = wakeups_of;
         gone.waits_in(Some(GroupId(1)));
         there.waits_in(Some(GroupId(1)));

@@ -18,7 +18,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::plain;
-use crate::group::{Item, Proposal, Transaction, TransactionStep, Unserved};
+use crate::proposal::{Item, Proposal, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
 const FIRST_WINDOW: usize = 16;
@@ -50,14 +50,18 @@ impl EngineBatch {
     ) -> Self {
         let window = Some(proposal.read_window).filter(|it| *it > 0);
         let end = proposal
+            .request
             .repeatable_from
             .saturating_add(window.unwrap_or(FIRST_WINDOW));
         proposal.hand_back(end);
         let steps = transaction(&proposal).map(|it| it.steps.len());
         if let Some(steps) = steps {
-            Encoder::new(&mut proposal.replies, proposal.protocol).array(steps);
+            Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).array(steps);
         }
-        let (parts, mut early) = (steps.unwrap_or(proposal.items.len()), BTreeMap::new());
+        let (parts, mut early) = (
+            steps.unwrap_or(proposal.request.items.len()),
+            BTreeMap::new(),
+        );
         for at in 0..parts {
             let ticket = first_ticket + at as u64;
             match part(&proposal, at) {
@@ -72,7 +76,7 @@ impl EngineBatch {
                             early.insert(at, format!("-{error}\r\n").into_bytes());
                         }
                     } else {
-                        engine.submit(ticket, db, args, proposal.protocol);
+                        engine.submit(ticket, db, args, proposal.request.protocol);
                     }
                 }
             }
@@ -107,7 +111,7 @@ impl EngineBatch {
             self.place(&reply, prefix);
         }
         if self.placed == self.parts {
-            self.proposal.answered = self.proposal.items.len();
+            self.proposal.outcome.answered = self.proposal.request.items.len();
             let average = self.placed_bytes / self.parts.max(1);
             self.proposal.read_window = (WINDOW_BYTES / average.max(1)).max(1);
         }
@@ -127,7 +131,7 @@ impl EngineBatch {
         } else {
             at
         };
-        if item >= proposal.items.len() {
+        if item >= proposal.request.items.len() {
             // It was handed back meanwhile.
             return;
         }
@@ -136,11 +140,11 @@ impl EngineBatch {
             return;
         };
         // A read behind a write that has to be repeated must see it, so it is repeated too.
-        let is_held =
-            reply.starts_with(b"-TRYAGAIN") || !proposal.unserved.is_empty() && !command.is_write();
+        let is_held = reply.starts_with(b"-TRYAGAIN")
+            || !proposal.outcome.unserved.is_empty() && !command.is_write();
         // A read that has found no room cannot be repeated behind a later write.
         let is_final = ReplyRef::error(reply) == Some(Engine::NO_ROOM.as_bytes())
-            && proposal.items[item..]
+            && proposal.request.items[item..]
                 .iter()
                 .any(|it| matches!(it, Item::Command { command, .. } if command.is_write()));
         if is_held && !is_final && transaction(proposal).is_none() {
@@ -149,6 +153,7 @@ impl EngineBatch {
         if let Some(text) = reply.strip_prefix(b"-") {
             let text = String::from_utf8_lossy(text.trim_ascii_end()).into_owned();
             proposal
+                .outcome
                 .failures
                 .push((command, CommandError::composed(text)));
         } else if command.name == "dump"
@@ -156,7 +161,7 @@ impl EngineBatch {
         {
             let dump = rdb::dump(&plain::to_entry(&key, &Layout::new(0)));
             let mut reply = Vec::new();
-            Encoder::new(&mut reply, proposal.protocol).bulk(&dump);
+            Encoder::new(&mut reply, proposal.request.protocol).bulk(&dump);
             proposal.add_reply(item, &reply);
             return;
         }
@@ -166,8 +171,8 @@ impl EngineBatch {
 
 /// The first argument of each command outside a transaction.
 pub(super) fn likely_keys(proposal: &Proposal) -> impl Iterator<Item = &[u8]> {
-    proposal.items.iter().filter_map(|item| match item {
-        Item::Command { request, .. } => proposal.requests.args(*request, &proposal.buffer).get(1),
+    proposal.request.items.iter().filter_map(|item| match item {
+        Item::Command { request, .. } => proposal.request.args(*request).get(1),
         _ => None,
     })
 }
@@ -198,19 +203,20 @@ pub(super) fn transaction_error(proposal: &Proposal, lacks_memory: bool) -> Opti
 
 /// Answers that nothing was done, so that the connection looks for the keys again in a moment.
 pub(super) fn hold(proposal: &mut Proposal, prefix: &[u8]) {
-    (0..proposal.items.len()).for_each(|at| hold_item(proposal, at, prefix));
-    proposal.is_discarded = transaction(proposal).is_some();
-    proposal.answered = proposal.items.len();
+    (0..proposal.request.items.len()).for_each(|at| hold_item(proposal, at, prefix));
+    proposal.outcome.is_discarded = transaction(proposal).is_some();
+    proposal.outcome.answered = proposal.request.items.len();
 }
 
 fn hold_item(proposal: &mut Proposal, item: usize, prefix: &[u8]) {
     let not_served = NotServed::Held {
         prefix: prefix.to_vec(),
     };
-    let start = proposal.replies.len();
-    Encoder::new(&mut proposal.replies, proposal.protocol).error(&not_served.to_string());
-    let reply = start..proposal.replies.len();
-    proposal.unserved.push(Unserved {
+    let start = proposal.outcome.replies.len();
+    Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol)
+        .error(&not_served.to_string());
+    let reply = start..proposal.outcome.replies.len();
+    proposal.outcome.unserved.push(Unserved {
         item,
         reply,
         not_served,
@@ -218,7 +224,7 @@ fn hold_item(proposal: &mut Proposal, item: usize, prefix: &[u8]) {
 }
 
 fn transaction(proposal: &Proposal) -> Option<&Transaction> {
-    match &proposal.items[..] {
+    match &proposal.request.items[..] {
         [Item::Transaction(transaction)] => Some(transaction),
         _ => None,
     }
@@ -244,15 +250,11 @@ fn part(proposal: &Proposal, at: usize) -> Result<(CommandRef, u32, Args<'_>), &
         request,
         database,
         command,
-    } = proposal.items[at]
+    } = proposal.request.items[at]
     else {
         unreachable!("only connections ask an open prefix");
     };
-    Ok((
-        command,
-        database as u32,
-        proposal.requests.args(request, &proposal.buffer),
-    ))
+    Ok((command, database as u32, proposal.request.args(request)))
 }
 
 /// Refuses the commands that reach a group under an internal name, which no client should read.

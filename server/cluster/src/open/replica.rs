@@ -29,7 +29,8 @@ use super::batch;
 use super::replica_state::OpenState;
 use super::report::OpenReport;
 use crate::group::clock::{boot_ns, clock_ms};
-use crate::group::{Host, NODE_SERVICES, Proposal, deliver};
+use crate::group::{Host, NODE_SERVICES};
+use crate::proposal::{Proposal, deliver};
 
 /// The node service number of the engines' messages.
 pub const OPEN_SERVICE: ConfigurationId = ConfigurationId(8);

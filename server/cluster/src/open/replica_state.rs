@@ -12,7 +12,8 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::batch::{self, EngineBatch};
 use super::report::OpenReport;
-use crate::group::{Proposal, Tuning, fail};
+use crate::group::Tuning;
+use crate::proposal::Proposal;
 
 const SLOT_SHIFT: u32 = 32;
 
@@ -77,13 +78,13 @@ impl OpenState {
     /// Begins the requests of a connection.
     pub(super) fn submit(&mut self, mut proposal: Box<Proposal>) {
         let is_served = match self.record.stage {
-            OpenStage::Sealed => proposal.is_read_only(),
+            OpenStage::Sealed => proposal.request.is_read_only(),
             stage => stage.is_open(),
         };
         if self.is_retiring || !is_served {
             batch::hold(&mut proposal, &self.record.prefix);
         } else if let Some(error) = batch::transaction_error(&proposal, self.lacks_memory) {
-            fail(&mut proposal, &error);
+            proposal.fail(&error);
         } else {
             let (slot, ticket) = self.take_slot();
             let batch = EngineBatch::submit(proposal, &mut self.engine, ticket);

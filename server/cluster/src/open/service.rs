@@ -12,9 +12,10 @@ use parking_lot::Mutex;
 use super::batch;
 use super::replica::{OpenEvent, OpenReplica, now};
 use super::report::OpenReport;
+use crate::group::NodeServices;
 use crate::group::clock::boot_ns;
-use crate::group::{NodeServices, Proposal, deliver};
 use crate::node_key::PublicKey;
+use crate::proposal::{Proposal, deliver};
 
 /// Limits for messages about prefixes that this node has yet to hear of.
 const EARLY_MAX_BYTES: usize = 8 << 20;
@@ -80,15 +81,22 @@ impl OpenService {
 
     /// Runs proposals that are all for the same prefix.
     pub(super) fn submit(&self, mut proposals: Vec<Box<Proposal>>) {
-        let replica = proposals
-            .first()
-            .and_then(|first| Some(self.table.lock().replicas.get(&first.group)?.1.clone()));
+        let replica = proposals.first().and_then(|first| {
+            Some(
+                self.table
+                    .lock()
+                    .replicas
+                    .get(&first.request.group)?
+                    .1
+                    .clone(),
+            )
+        });
         if let Some(replica) = replica {
             return replica.submit(proposals);
         }
         // The replica is about to begin, or has just ended.
         for proposal in &mut proposals {
-            let key = proposal.first_key().unwrap_or_default().to_vec();
+            let key = proposal.request.first_key().unwrap_or_default().to_vec();
             batch::hold(proposal, &key);
         }
         deliver(&mut proposals);

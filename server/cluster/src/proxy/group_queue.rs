@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bailiwick_replication::NodeId;
 use bytes::Bytes;
 
-use crate::group::Proposal;
+use crate::proposal::Proposal;
 
 /// Maximum number of times that the resend delay is doubled.
 const MAX_DOUBLINGS: u32 = 4;

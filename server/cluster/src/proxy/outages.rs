@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{Flag, Keys};
 
-use crate::group::{Item, Proposal};
+use crate::proposal::{Item, Proposal};
 
 /// The times since which links are down, in nanoseconds.
 #[derive(Default)]
@@ -74,7 +74,7 @@ impl Outages {
 /// Whether a client waits for a proposal. The node's own requests, and those that look after a
 /// blocked client, are repeated when they fail, and rely on the timeout for their pace.
 pub(super) fn is_of_client(proposal: &Proposal) -> bool {
-    proposal.items.iter().all(|item| match item {
+    proposal.request.items.iter().all(|item| match item {
         Item::Command { command, .. } => {
             let is_listing = matches!(command.name, "_scan" | "_count" | "_randomkey" | "_flush");
             !command.has(Flag::Internal) || command.keys != Keys::None || is_listing

@@ -5,7 +5,7 @@ use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{ProxiedReply, decode_replies};
 
-use crate::group::{Item, Proposal, Unserved};
+use crate::proposal::{Item, Proposal, Unserved};
 
 /// Gives the unanswered requests of a request batch their replies: all of them or, where a part is
 /// enough, the first ones, at least one.
@@ -23,7 +23,7 @@ pub(super) fn distribute(
     let outcomes = decode_replies(body)?;
     let has_reply = |item: &&Item| matches!(item, Item::Command { .. } | Item::Transaction(_));
     let requests = proposals.iter().flat_map(|proposal| {
-        let open = proposal.items[proposal.answered..].iter();
+        let open = proposal.request.items[proposal.outcome.answered..].iter();
         open.filter(has_reply)
     });
     let count = requests.clone().count();
@@ -45,11 +45,13 @@ pub(super) fn distribute(
     }
     let mut outcomes = outcomes.into_iter();
     for proposal in proposals {
-        let open = proposal.items[proposal.answered..].iter().filter(has_reply);
+        let open = proposal.request.items[proposal.outcome.answered..]
+            .iter()
+            .filter(has_reply);
         let mut own = outcomes.by_ref().take(open.count());
         while !proposal.is_answered() {
-            let at = proposal.answered;
-            if has_reply(&&proposal.items[at]) {
+            let at = proposal.outcome.answered;
+            if has_reply(&&proposal.request.items[at]) {
                 let Some(outcome) = own.next() else {
                     if proposal.has_enough_before(at) {
                         proposal.hand_back(at);
@@ -60,7 +62,7 @@ pub(super) fn distribute(
                     break;
                 }
             }
-            proposal.answered += 1;
+            proposal.outcome.answered += 1;
         }
         // These belong to requests that were handed back.
         own.for_each(drop);
@@ -77,15 +79,15 @@ fn is_one(bytes: &[u8]) -> bool {
 
 /// Gives an item its reply; false if it was handed back instead.
 fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
-    let item = &proposal.items[at];
+    let item = &proposal.request.items[at];
     let reply = match outcome {
         ProxiedReply::NotServed(not_served) => {
-            let start = proposal.replies.len();
+            let start = proposal.outcome.replies.len();
             let text = not_served.to_string();
-            Encoder::new(&mut proposal.replies, proposal.protocol).error(&text);
-            proposal.is_discarded |= matches!(item, Item::Transaction(_));
-            let reply = start..proposal.replies.len();
-            proposal.unserved.push(Unserved {
+            Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).error(&text);
+            proposal.outcome.is_discarded |= matches!(item, Item::Transaction(_));
+            let reply = start..proposal.outcome.replies.len();
+            proposal.outcome.unserved.push(Unserved {
                 item: at,
                 reply,
                 not_served,
@@ -93,7 +95,7 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
             return true;
         }
         ProxiedReply::Discarded(reply) => {
-            proposal.is_discarded = true;
+            proposal.outcome.is_discarded = true;
             reply
         }
         ProxiedReply::Failed(reply) => {
@@ -101,11 +103,13 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
                 let text = String::from_utf8_lossy(reply.trim_ascii_end());
                 let error = CommandError::composed(text.trim_start_matches('-').to_owned());
                 // It had to share the room with the replies before it, and may fit by itself.
-                if error == CommandError::REPLY_TOO_LONG && at >= proposal.repeatable_from.max(1) {
+                if error == CommandError::REPLY_TOO_LONG
+                    && at >= proposal.request.repeatable_from.max(1)
+                {
                     proposal.hand_back(at);
                     return false;
                 }
-                proposal.failures.push((*command, error));
+                proposal.outcome.failures.push((*command, error));
             }
             reply
         }

@@ -16,15 +16,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_frame::{Encoder, Limits, Parser};
-use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
+use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::NodeId;
-use bailiwick_state_machine::commands::{self, CommandError, Counters, Handler};
-use bailiwick_state_machine::state::{ProxiedReply, ReplyLimits, State, end_reply};
+use bailiwick_state_machine::commands::{
+    self, CommandError, Handler, QUICK_STEPS, ScriptInput, StepBudget,
+};
+use bailiwick_state_machine::state::{ProxiedReply, ReadView, ReplyLimits};
 use bytes::Bytes;
 
 use crate::client_memory::{ClientMemory, MemoryLimits, Reservation};
 use crate::group::proxy_message::{RequestBatch, Section};
-use crate::group::{Item, Mailbox, Proposal};
+use crate::proposal::{Item, Mailbox, Proposal};
 
 /// Once an answer has this many bytes, the rest of the request batch is left for another one.
 const ANSWER_TARGET_BYTES: usize = 16 << 20;
@@ -83,11 +85,11 @@ impl ProxyHandler {
             self.last_ticket += 1;
             proposal.ticket = self.last_ticket;
             proposal.mailbox = mailbox.clone();
-            proposal.group = request_batch.group;
-            proposal.room = Reservation::new(self.memory.account());
-            proposal.allow_hand_back();
+            proposal.request.group = request_batch.group;
+            proposal.outcome.room = Reservation::new(self.memory.account());
+            proposal.request.allow_hand_back();
             if insists && proposal.ticket == first {
-                proposal.repeatable_from = proposal.repeatable_from.max(1);
+                proposal.request.repeatable_from = proposal.request.repeatable_from.max(1);
             }
         }
         let job = SubmittedBatch {
@@ -111,8 +113,8 @@ impl ProxyHandler {
     pub fn note_answered(&mut self, proposal: &mut Proposal) -> Option<Served> {
         let (&first, job) = self.jobs.range_mut(..=proposal.ticket).next_back()?;
         let (is_whole, room) = (
-            proposal.handed_back.is_none(),
-            std::mem::take(&mut proposal.room),
+            proposal.outcome.handed_back.is_none(),
+            std::mem::take(&mut proposal.outcome.room),
         );
         let mut outcomes = outcomes_of(proposal);
         if room.missing.get() > self.memory.limits().replies_bytes {
@@ -120,7 +122,7 @@ impl ProxyHandler {
             ProxiedReply::Failed(error.as_bytes()).put(&mut outcomes);
         }
         job.outcomes[proposal.ticket - first] = (outcomes, is_whole, room);
-        proposal.replies = Vec::new();
+        proposal.outcome.replies = Vec::new();
         job.left -= 1;
         if job.left > 0 {
             return None;
@@ -155,19 +157,21 @@ pub fn unpack(body: &Bytes) -> Result<Vec<Box<Proposal>>, String> {
 }
 
 /// Runs the reads on a state that is known to be the latest, and writes their outcomes: all of
-/// them, or as many as make a long answer.
+/// them, or as many as make a long answer. False if a script takes too long for a thread that others
+/// wait for; the outcomes are of no use then.
+#[must_use]
 pub fn read(
-    state: &State,
+    view: &ReadView<'_>,
     proposals: &[Box<Proposal>],
-    (clock, now_ms): (&AccessClock, i64),
-    (counters, limits): (&Counters, ReplyLimits),
+    limits: ReplyLimits,
     outcomes: &mut Vec<u8>,
-) {
-    let mut reply = Vec::new();
-    for proposal in proposals {
-        for (at, item) in proposal.items.iter().enumerate() {
+) -> bool {
+    let (mut reply, budget) = (Vec::new(), StepBudget::new(QUICK_STEPS));
+    let script = ScriptInput::NONE.within(&budget);
+    for asked in proposals.iter().map(|proposal| &proposal.request) {
+        for (at, item) in asked.items.iter().enumerate() {
             if at % LOOK_AHEAD == 0 {
-                look_ahead(state, proposal, at);
+                (view.state.keyspace).prefetch(asked.keys_read(at..at + LOOK_AHEAD));
             }
             let Item::Command {
                 request,
@@ -177,25 +181,16 @@ pub fn read(
             else {
                 continue;
             };
-            let Handler::Read(handler) = command.handler else {
-                continue;
-            };
             if outcomes.len() >= answer_bytes(limits) {
-                return;
+                return true;
             }
-            let args = proposal.requests.args(*request, &proposal.buffer);
-            if let Some(not_served) = state.not_served(command, args) {
-                ProxiedReply::NotServed(not_served).put(outcomes);
-                continue;
-            }
-            let context = state.read_context(*database, now_ms, clock, counters);
             if command.runs_script() {
-                counters.calls.begin(0);
+                view.counters.calls.begin(0);
             }
             let run = |room: usize, reply: &mut Vec<u8>| {
                 reply.clear();
-                let out = &mut Encoder::limited(reply, proposal.protocol, &room);
-                let done = end_reply(command, handler(&context, args, out), out, 0);
+                let out = &mut Encoder::limited(reply, asked.protocol, &room);
+                let done = view.answer(command, *database, asked.args(*request), &script, out);
                 (done, out.last_cut_bytes())
             };
             // A long reply is measured first, so that one that cannot fit takes no memory.
@@ -206,59 +201,53 @@ pub fn read(
             let (mut done, cut_bytes) = run(first_room, &mut reply);
             if (first_room + 1..=limits.each_bytes).contains(&cut_bytes) {
                 if !outcomes.is_empty() {
-                    return;
+                    return true;
                 }
                 reply.reserve_exact(cut_bytes);
                 done = run(limits.each_bytes, &mut reply).0;
             }
-            counters.calls.end();
+            view.counters.calls.end();
             match done {
-                // A script has accessed a key that it had not declared.
+                Err(CommandError::StepBudget) => return false,
                 Err(CommandError::NotServed(it)) => ProxiedReply::NotServed(*it).put(outcomes),
                 _ => ProxiedReply::of_reply(&reply).put(outcomes),
             }
         }
     }
-}
-
-/// Prefetches the entries of the next requests into the cache, as a connection does for its own.
-fn look_ahead(state: &State, proposal: &Proposal, from: usize) {
-    let items = proposal.items.iter().skip(from).take(LOOK_AHEAD);
-    let keys = items.filter_map(|item| item.likely_key(&proposal.requests, &proposal.buffer));
-    state.keyspace.prefetch(keys);
+    true
 }
 
 /// Turns a section into a proposal.
 fn unpack_section(section: &Section) -> Result<Box<Proposal>, String> {
     let mut proposal = Proposal::new(Arc::default(), 0);
-    proposal.buffer.extend_from_slice(&section.resp);
-    proposal.protocol = section.protocol;
-    proposal.wants_ends = true;
+    proposal.request.buffer.extend_from_slice(&section.resp);
+    proposal.request.protocol = section.protocol;
+    proposal.request.wants_ends = true;
     let mut parser = Parser::default();
     // The asking node has parsed them under its client's limits, which may differ from ours.
     let parsed = parser.parse(
-        &mut proposal.buffer,
+        &mut proposal.request.buffer,
         &Limits::NONE,
         section.count,
-        &mut proposal.requests,
+        &mut proposal.request.requests,
     );
     parsed.map_err(|error| error.to_string())?;
-    if proposal.requests.len() != section.count {
+    if proposal.request.requests.len() != section.count {
         return Err("requests are missing".to_owned());
     }
     for request in 0..section.count {
-        let args = proposal.requests.args(request, &proposal.buffer);
+        let args = proposal.request.args(request);
         let command = commands::lookup_logged(args).map_err(|error| error.to_string())?;
         if !matches!(command.handler, Handler::Read(_)) {
             return Err(format!("'{}' is not a read-only command", command.name));
         }
-        proposal.items.push(Item::Command {
+        proposal.request.items.push(Item::Command {
             request,
             database: section.database,
             command,
         });
     }
-    proposal.note_scripts();
+    proposal.request.note_scripts();
     Ok(proposal)
 }
 
@@ -271,13 +260,15 @@ pub fn answer_bytes(limits: ReplyLimits) -> usize {
 /// The outcomes of the items of an answered proposal.
 fn outcomes_of(proposal: &Proposal) -> Vec<u8> {
     let mut outcomes = Vec::new();
-    let (mut start, mut unserved) = (0, proposal.unserved.iter().peekable());
-    for (at, &end) in proposal.ends.iter().enumerate() {
+    let (mut start, mut unserved) = (0, proposal.outcome.unserved.iter().peekable());
+    for (at, &end) in proposal.outcome.ends.iter().enumerate() {
         match unserved.next_if(|unserved| unserved.item == at) {
             Some(unserved) => {
                 ProxiedReply::NotServed(unserved.not_served.clone()).put(&mut outcomes)
             }
-            None => ProxiedReply::of_reply(&proposal.replies[start..end]).put(&mut outcomes),
+            None => {
+                ProxiedReply::of_reply(&proposal.outcome.replies[start..end]).put(&mut outcomes)
+            }
         }
         start = end;
     }

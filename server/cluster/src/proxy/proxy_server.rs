@@ -13,15 +13,17 @@ use std::time::Duration;
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Links;
-use bailiwick_state_machine::commands::{Counters, QUICK_STEPS, within};
+use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::ReadView;
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::proxy_handler::{self, ProxyHandler};
 use super::read_traces::ReadTraces;
+use crate::group::Group;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::group::{Group, Mailbox, Proposal};
 use crate::group_replicas::GroupReplicas;
+use crate::proposal::{Mailbox, Proposal};
 
 /// Size from which an answer may keep its link busy.
 const LONG_BYTES: usize = 256 << 10;
@@ -272,17 +274,16 @@ fn read_now(
     counters.calls.prepare(group_replicas.wants_calls());
     let clock = AccessClock::new(group.tuning().access, now_ms, fastrand::u64(..));
     let limits = group.tuning().reply_limits;
-    let done = within(QUICK_STEPS, || {
-        proxy_handler::read(
-            &state,
-            proposals,
-            (&clock, now_ms),
-            (&counters, limits),
-            outcomes,
-        );
-    });
+    let view = ReadView {
+        state: &state,
+        now_ms,
+        clock: &clock,
+        counters: &counters,
+        entry_level: None,
+    };
+    let is_done = proxy_handler::read(&view, proposals, limits, outcomes);
     drop(state);
-    if done.is_none() {
+    if !is_done {
         // A script takes long, and others wait for this thread.
         outcomes.clear();
         return false;

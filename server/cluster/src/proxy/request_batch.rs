@@ -6,34 +6,37 @@ use bailiwick_state_machine::state::{Origin, ProposalWriter, ProxiedStep};
 use bytes::Bytes;
 
 use crate::group::proxy_message::Section;
-use crate::group::{Item, Proposal, Transaction, TransactionStep};
+use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
 
 /// Whether a proposal has a command that a member of an earlier build would not know.
 pub(super) fn is_new_to_some(proposal: &Proposal) -> bool {
     let is_new =
         |item: &Item| matches!(item, Item::Command { command, .. } if command.has(Flag::Level7));
-    proposal.items.iter().any(is_new)
+    proposal.request.items.iter().any(is_new)
 }
 
 /// Packs the sections of read-only proposals, without the items that are already answered.
 pub(super) fn pack_reads(proposals: &[Box<Proposal>]) -> Bytes {
-    let bytes: usize = proposals.iter().map(|proposal| proposal.bytes()).sum();
+    let bytes: usize = proposals
+        .iter()
+        .map(|proposal| proposal.request.bytes())
+        .sum();
     let mut out = Vec::with_capacity(bytes + 64);
     for proposal in proposals {
         let mut section = DatabaseRequests::default();
-        for item in &proposal.items[proposal.answered..] {
+        for item in &proposal.request.items[proposal.outcome.answered..] {
             match item {
                 Item::Command {
                     request, database, ..
                 } => {
-                    let args = proposal.requests.args(*request, &proposal.buffer);
-                    section.add(*database, args, proposal.protocol, &mut out);
+                    let args = proposal.request.args(*request);
+                    section.add(*database, args, proposal.request.protocol, &mut out);
                 }
                 // Proposals that contain a transaction go through the log.
-                Item::Transaction(_) | Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Transaction(_) | Item::Expire(_) => {}
             }
         }
-        section.finish(proposal.protocol, &mut out);
+        section.finish(proposal.request.protocol, &mut out);
     }
     out.into()
 }
@@ -77,29 +80,32 @@ pub(super) fn pack_writes(
     sequence: u64,
     floor: u64,
 ) -> Bytes {
-    let bytes: usize = proposals.iter().map(|proposal| proposal.bytes()).sum();
+    let bytes: usize = proposals
+        .iter()
+        .map(|proposal| proposal.request.bytes())
+        .sum();
     let mut out = Vec::with_capacity(bytes + 256);
     let mut writer = ProposalWriter::new(&mut out, origin, sequence, floor);
     let mut author = 0;
     for proposal in proposals {
-        if proposal.author != author {
-            author = proposal.author;
+        if proposal.request.author != author {
+            author = proposal.request.author;
             writer.author(author);
         }
-        writer.give(proposal.given.clone());
-        for item in &proposal.items {
+        writer.give(proposal.request.given.clone());
+        for item in &proposal.request.items {
             match item {
                 Item::Command {
                     request, database, ..
                 } => {
-                    let args = proposal.requests.args(*request, &proposal.buffer);
-                    writer.proxied(proposal.protocol, *database, args);
+                    let args = proposal.request.args(*request);
+                    writer.proxied(proposal.request.protocol, *database, args);
                 }
                 Item::Transaction(transaction) => {
-                    put_transaction(&mut writer, proposal.protocol, transaction);
+                    put_transaction(&mut writer, proposal.request.protocol, transaction);
                 }
                 // These items belong to the group itself.
-                Item::Expire(_) | Item::Genesis { .. } => {}
+                Item::Expire(_) => {}
             }
         }
     }
@@ -126,7 +132,7 @@ mod tests {
     use bailiwick_replication::{GroupId, Level, LogIndex};
     use bailiwick_state_machine::commands::key_change::ChangeKind;
     use bailiwick_state_machine::commands::{Counters, lookup};
-    use bailiwick_state_machine::state::{EntryHead, EntryWriter, PROXIED, Replay, State};
+    use bailiwick_state_machine::state::{EntryHead, EntryWriter, Executor, PROXIED, State};
 
     use super::*;
 
@@ -134,10 +140,10 @@ mod tests {
     fn each_write_goes_with_its_own_author() {
         let proposals = [0, 5, 5, 0, 6].map(|author| {
             let mut proposal = Proposal::new(Arc::default(), 0);
-            proposal.author = author;
+            proposal.request.author = author;
             let request = RequestBuf::of([&b"SET"[..], b"key", b"value"]);
-            proposal.set_request(request.get(0));
-            proposal.items.push(Item::Command {
+            proposal.request.set_request(request.get(0));
+            proposal.request.items.push(Item::Command {
                 request: 0,
                 database: 0,
                 command: lookup(request.get(0)).expect("known"),
@@ -169,8 +175,8 @@ mod tests {
         let counters = Counters::default();
         counters.key_changes.switch_on();
         let (mut state, policy) = (State::empty(), AccessPolicy::default());
-        Replay::default()
-            .apply(&mut state, LogIndex(1), &entry, policy, &counters)
+        Executor::default()
+            .replay(&mut state, LogIndex(1), &entry, policy, &counters)
             .expect("applies");
         let key_changes = counters.key_changes.take();
         let numbers = key_changes

@@ -32,7 +32,7 @@ use super::outages::{Outages, is_of_client};
 use super::outcome;
 use super::request_batch::{is_new_to_some, pack_reads, pack_writes};
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::group::{Item, Proposal, fail};
+use crate::proposal::{Item, Proposal};
 use crate::trace::TraceNotice;
 
 /// Requests beyond this many bytes go into the next request batch.
@@ -102,10 +102,11 @@ impl RequestSender {
     pub fn submit(&mut self, proposals: impl IntoIterator<Item = Box<Proposal>>, now: u64) {
         let deadline = now + self.timeouts.request_ns;
         for proposal in proposals {
-            let group_queue = self.group_queues.entry(proposal.group).or_default();
+            let group_queue = self.group_queues.entry(proposal.request.group).or_default();
             // A transaction is indivisible, and only the log keeps it together.
             let is_single = |item: &Item| matches!(item, Item::Command { .. });
-            let reads = proposal.is_read_only() && proposal.items.iter().all(is_single);
+            let reads =
+                proposal.request.is_read_only() && proposal.request.items.iter().all(is_single);
             let kind = if reads {
                 &mut group_queue.reads
             } else {
@@ -349,7 +350,7 @@ impl RequestSender {
                 while bytes < REQUEST_BATCH_TARGET_BYTES
                     && let Some((until, proposal)) = kind.waiting.pop_front()
                 {
-                    bytes += proposal.bytes();
+                    bytes += proposal.request.bytes();
                     deadline = deadline.min(until);
                     // A member refuses a whole request batch for one command that it does not know.
                     let next = kind.waiting.front().map(|(_, next)| next);
@@ -435,7 +436,7 @@ impl RequestSender {
     }
 
     fn announce_traces(&mut self, to: NodeId, batch: RequestBatch, open: &OpenBatch) {
-        for parent in open.proposals.iter().filter_map(|it| it.trace) {
+        for parent in open.proposals.iter().filter_map(|it| it.request.trace) {
             let notice = TraceNotice {
                 group: batch.group,
                 reads: batch.reads,
@@ -511,7 +512,7 @@ impl RequestSender {
         for proposal in down {
             let error = CommandError::composed(format!(
                 "CLUSTERDOWN {} cannot be reached, or has no leader. Nothing was done",
-                groups.describe(group, proposal.first_key())
+                groups.describe(group, proposal.request.first_key())
             ));
             self.fail([proposal], &error);
         }
@@ -521,7 +522,7 @@ impl RequestSender {
     fn fail(&mut self, proposals: impl IntoIterator<Item = Box<Proposal>>, error: &CommandError) {
         for mut proposal in proposals {
             // Some of the reads may have been answered.
-            fail(&mut proposal, error);
+            proposal.fail(error);
             self.answered.push(proposal);
         }
     }

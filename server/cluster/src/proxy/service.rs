@@ -16,8 +16,9 @@ use super::read_traces::ReadTraces;
 use super::request_sender::{Groups, RequestSender, Timeouts};
 use crate::group::proxy_message::ProxyMessage;
 use crate::group::wakeups::{WakeReason, Wakeups};
-use crate::group::{Host, Proposal, clock, deliver, turn_away};
+use crate::group::{Host, clock};
 use crate::group_replicas::GroupReplicas;
+use crate::proposal::{Proposal, deliver, turn_away};
 use crate::threads::spawn_early;
 use crate::trace::TraceNotice;
 
@@ -161,7 +162,7 @@ impl Proxy {
                 incarnation,
                 number,
             };
-            wakeups.ring(id, WakeReason::Look);
+            wakeups.wake(id, WakeReason::Look);
         }
     }
 

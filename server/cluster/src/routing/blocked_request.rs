@@ -500,7 +500,7 @@ impl BlockedRequest {
         self.wakeup.waits_in(Some(group));
         if !context.waits_in(group, self.wakeup.id()) {
             // It was already served or dismissed, unless the state was replaced in between.
-            self.wakeup.ring_if_silent(WakeReason::Lost);
+            self.wakeup.wake_unless_woken(WakeReason::Lost);
         }
     }
 }

@@ -18,8 +18,8 @@ use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{self, CommandError, Handler};
 
 use crate::attention::{Attention, Condition};
-use crate::group::{Item, Mailbox, Proposal};
 use crate::node_core::NodeCore;
+use crate::proposal::{Item, Mailbox, Proposal};
 
 /// A group's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +103,7 @@ pub fn proposal(
     ticket: usize,
 ) -> Result<Box<Proposal>, Failure> {
     let mut proposal = Proposal::new(mailbox, ticket);
-    proposal.group = group;
+    proposal.request.group = group;
     fill(&mut proposal, args)?;
     Ok(proposal)
 }
@@ -113,9 +113,9 @@ pub fn proposal(
 /// # Errors
 /// The group did not execute it, or replied with an error.
 pub fn answer(answered: &Proposal) -> Result<Reply, Failure> {
-    match answered.unserved.first() {
+    match answered.outcome.unserved.first() {
         Some(unserved) => Err(Failure::NotServed(unserved.not_served.clone())),
-        None => parse(&answered.replies),
+        None => parse(&answered.outcome.replies),
     }
 }
 
@@ -142,8 +142,8 @@ fn fill(proposal: &mut Proposal, args: &[&[u8]]) -> Result<(), Failure> {
         command.handler,
         Handler::Read(_) | Handler::Write(_)
     ));
-    proposal.set_request(args);
-    proposal.items.push(Item::Command {
+    proposal.request.set_request(args);
+    proposal.request.items.push(Item::Command {
         request: 0,
         database: 0,
         command,

@@ -31,9 +31,10 @@ use bailiwick_state_machine::state::Watched;
 
 use crate::cluster_node::ClusterNode;
 use crate::directory::{View, is_open_route};
-use crate::group::{Group, Proposal, ROOT_GROUP};
+use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::overlay::{Overlay, WantedRecords};
+use crate::proposal::Proposal;
 
 /// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -224,10 +225,11 @@ impl NodeCore {
             return;
         };
         let gone = proposal
+            .outcome
             .unserved
             .iter()
             .filter_map(|it| match &it.not_served {
-                NotServed::Gone { prefix, .. } if prefix.is_empty() => proposal.first_key(),
+                NotServed::Gone { prefix, .. } if prefix.is_empty() => proposal.request.first_key(),
                 NotServed::Gone { prefix, .. } => Some(prefix),
                 _ => None,
             });

@@ -18,7 +18,7 @@ use bailiwick_state_machine::commands::CommandError;
 
 use super::{Route, Routes, keyless_in_transaction};
 use crate::directory::is_open_route;
-use crate::group::{Item, Proposal};
+use crate::proposal::{Item, Proposal};
 
 /// The first and the longest wait before a request is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -60,14 +60,14 @@ impl RetryPolicy {
     /// Creates the policy for a proposal with a single item, which its group does not serve.
     #[must_use]
     pub fn new(proposal: &Proposal) -> Self {
-        let watches = match &proposal.items[0] {
+        let watches = match &proposal.request.items[0] {
             Item::Transaction(transaction) => !transaction.watched.is_empty(),
-            Item::Command { .. } | Item::Expire(_) | Item::Genesis { .. } => false,
+            Item::Command { .. } | Item::Expire(_) => false,
         };
         Self {
             pause: FIRST_PAUSE,
             hops: 0,
-            watched_in: watches.then_some(proposal.group),
+            watched_in: watches.then_some(proposal.request.group),
         }
     }
 
@@ -79,20 +79,20 @@ impl RetryPolicy {
         proposal: &Proposal,
         not_served: &NotServed,
     ) -> Next {
-        if let Item::Command { command, .. } = &proposal.items[0]
+        if let Item::Command { command, .. } = &proposal.request.items[0]
             && command.concerns_all_keys()
         {
             // Whatever this node knows of other groups, the group that was asked does not have all
             // keys.
             return Next::FanOut;
         }
-        if let Item::Transaction(transaction) = &proposal.items[0]
+        if let Item::Transaction(transaction) = &proposal.request.items[0]
             && let Some((command, ..)) = transaction.commands().find(|it| it.0.concerns_all_keys())
         {
             return Next::Refused(keyless_in_transaction(&command));
         }
         if let (Item::Command { command, .. }, NotServed::Held { prefix }) =
-            (&proposal.items[0], not_served)
+            (&proposal.request.items[0], not_served)
             && command.runs_script()
             && routes.is_some_and(|routes| is_open_route(routes.group_of(prefix)))
         {
@@ -118,7 +118,10 @@ impl RetryPolicy {
                 let pause = self.pause;
                 self.pause = (pause * 2).min(LONGEST_PAUSE);
                 self.hops = 0;
-                (route.map_or(proposal.group, |(group, _)| group), pause)
+                (
+                    route.map_or(proposal.request.group, |(group, _)| group),
+                    pause,
+                )
             }
         };
         if self
@@ -151,11 +154,11 @@ fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
 }
 
 fn route_of(routes: &Routes, proposal: &Proposal) -> Result<Route, CommandError> {
-    match &proposal.items[0] {
+    match &proposal.request.items[0] {
         Item::Command {
             request, command, ..
         } => {
-            let args = proposal.requests.args(*request, &proposal.buffer);
+            let args = proposal.request.args(*request);
             Ok(routes.of(command, args))
         }
         Item::Transaction(transaction) => {
@@ -164,7 +167,7 @@ fn route_of(routes: &Routes, proposal: &Proposal) -> Result<Route, CommandError>
             let group = routes.of_transaction(&transaction.watched, commands)?;
             Ok(group.map_or(Route::Keyless, Route::Group))
         }
-        Item::Expire(_) | Item::Genesis { .. } => Ok(Route::Keyless),
+        Item::Expire(_) => Ok(Route::Keyless),
     }
 }
 
@@ -176,16 +179,19 @@ mod tests {
     use bailiwick_state_machine::state::Watched;
 
     use super::*;
-    use crate::group::Transaction;
+    use crate::proposal::Transaction;
     use crate::routing::internal_request;
 
     fn exec(watched: Vec<Watched>) -> Box<Proposal> {
         let mut proposal = Proposal::new(Arc::default(), 0);
-        proposal.group = GroupId(1);
-        proposal.items.push(Item::Transaction(Box::new(Transaction {
-            watched,
-            ..Transaction::default()
-        })));
+        proposal.request.group = GroupId(1);
+        proposal
+            .request
+            .items
+            .push(Item::Transaction(Box::new(Transaction {
+                watched,
+                ..Transaction::default()
+            })));
         proposal
     }
 

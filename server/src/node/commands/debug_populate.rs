@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{Group, Item, Mailbox, Proposal, Transaction, TransactionStep};
+use bailiwick_cluster::group::Group;
+use bailiwick_cluster::proposal::{Item, Mailbox, Proposal, Transaction, TransactionStep};
 use bailiwick_frame::{ArgRange, Args, Encoder};
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{self, CommandError, Outcome};
@@ -43,13 +44,14 @@ impl Populate {
         let mut next = 0;
         while next < self.count {
             let end = self.count.min(next + KEYS_AN_ENTRY);
-            proposal.items.clear();
-            proposal.replies.clear();
+            proposal.request.items.clear();
+            proposal.outcome.replies.clear();
             proposal
+                .request
                 .items
                 .push(Item::Transaction(Box::new(self.transaction(next, end)?)));
             proposal = group.run(proposal);
-            if let Some(refusal) = proposal.replies.strip_prefix(b"-") {
+            if let Some(refusal) = proposal.outcome.replies.strip_prefix(b"-") {
                 let text = String::from_utf8_lossy(refusal);
                 return Err(CommandError::composed(text.trim_end().to_owned()));
             }

@@ -51,7 +51,8 @@ pub use client_line::line as client_line;
 pub use pubsub::Publication;
 pub use sentinel::SentinelView;
 
-use bailiwick_cluster::group::{Group, Item};
+use bailiwick_cluster::group::Group;
+use bailiwick_cluster::proposal::Item;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{

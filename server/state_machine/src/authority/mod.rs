@@ -260,7 +260,7 @@ impl Authority {
     /// Whether the group serves every possible key, so that no key needs checking.
     #[must_use]
     #[inline]
-    pub fn is_open(&self) -> bool {
+    pub fn serves_all(&self) -> bool {
         self.fence == Fence::Open
     }
 

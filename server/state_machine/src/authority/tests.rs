@@ -32,7 +32,7 @@ fn copy(authority: &Authority) -> Authority {
 fn the_root_group_begins_with_everything_and_others_with_nothing() {
     let root = Authority::new(HERE);
     assert_eq!(root.place(b"any"), Place::Here);
-    assert!(root.is_open());
+    assert!(root.serves_all());
     let other = Authority::new(THERE);
     let nowhere = Place::Gone {
         prefix: b"",
@@ -147,7 +147,7 @@ fn a_dropped_prefix_comes_back_at_a_higher_epoch() {
     assert_eq!(owner.delegate(b"a:", HERE), Ok(Effect::Split));
     assert_eq!(owner.drop_prefix(b"a:"), Ok(Effect::Merge));
     assert_eq!(owner.drop_prefix(b"a:"), Ok(Effect::None));
-    assert!(owner.is_open());
+    assert!(owner.serves_all());
     copy(&owner);
     assert_eq!(owner.retired().collect::<Vec<_>>(), [(&b"a:"[..], 2)]);
     assert_eq!(owner.delegate(b"a:", THERE), Ok(Effect::Split));

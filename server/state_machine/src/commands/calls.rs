@@ -12,7 +12,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_frame::Args;
 
 use super::{CommandError, CommandRef, Flag, Outcome};
+use crate::acl::Reason;
 
+/// Commands, keys and channels that were denied to scripts.
+pub type DeniedCalls = Vec<(Reason, Vec<u8>)>;
+
+/// Maximum number of denials recorded for one client's scripts at a time.
+const MAX_DENIED: usize = 16;
 /// Maximum size of the calls that monitors are shown for one batch of entries; further calls are
 /// not shown.
 const MAX_SHOWN_BYTES: usize = 16 << 20;
@@ -43,6 +49,8 @@ pub struct Calls {
     /// Statistics of the running script, by command number. Most scripts have no other records, and
     /// so allocate nothing.
     runs: RefCell<Vec<(usize, Runs)>>,
+    /// `None` unless the scripts are those of a client of this node.
+    denied: RefCell<Option<DeniedCalls>>,
 }
 
 /// Commands called by scripts.
@@ -84,6 +92,7 @@ impl Calls {
     pub fn begin(&self, reader: u64) {
         self.is_on.set(self.wants.get().is_some());
         self.reader.set(reader);
+        self.denied.replace(Some(Vec::new()));
     }
 
     /// Like [`Calls::begin`], for a client whose node is not a member of the group.
@@ -93,9 +102,30 @@ impl Calls {
         self.reader.set(0);
     }
 
-    /// Stops recording.
-    pub fn end(&self) {
+    /// Stops recording, and returns what was denied to the client's scripts.
+    pub fn end(&self) -> DeniedCalls {
         self.is_on.set(false);
+        self.denied.take().unwrap_or_default()
+    }
+
+    /// Records a call that the script's user may not make.
+    pub(super) fn deny(&self, describe: impl FnOnce() -> (Reason, Vec<u8>)) {
+        let mut denied = self.denied.borrow_mut();
+        if let Some(denied) = denied.as_mut().filter(|it| it.len() < MAX_DENIED) {
+            denied.push(describe());
+        }
+    }
+
+    /// Runs a script, and drops its denials if it is to run again on another thread.
+    pub(super) fn unless_repeated(&self, run: impl FnOnce() -> Outcome) -> Outcome {
+        let before = self.denied.borrow().as_ref().map_or(0, Vec::len);
+        let outcome = run();
+        if let (Err(CommandError::StepBudget), Some(denied)) =
+            (&outcome, &mut *self.denied.borrow_mut())
+        {
+            denied.truncate(before);
+        }
+        outcome
     }
 
     /// Removes and returns the records; `None` if there are none.

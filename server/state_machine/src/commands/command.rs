@@ -321,7 +321,11 @@ impl Command {
     #[must_use]
     #[inline]
     pub fn likely_key_index(&self) -> usize {
-        if self.runs_script() { 3 } else { 1 }
+        match self.keys {
+            _ if !self.runs_script() => 1,
+            Keys::Inner { at } => usize::from(at) + 3,
+            _ => 3,
+        }
     }
 
     /// Whether the command goes through the log.

@@ -8,7 +8,7 @@ use bailiwick_replication::{Level, LogIndex};
 use super::calls::Calls;
 use super::effects::Effects;
 use super::key_change::{ChangeKind, KeyChanges};
-use super::{CommandError, Scripts, StringRef};
+use super::{CommandError, ScriptInput, Scripts, StringRef};
 use crate::authority::Authority;
 use crate::copies::Copies;
 
@@ -78,6 +78,10 @@ pub struct ReadContext<'a> {
     pub counters: &'a Counters,
     /// True if the client may wait for keys.
     pub may_wait: bool,
+    /// True if a script has called the command.
+    pub is_scripted: bool,
+    /// The inputs of a script that the command runs.
+    pub script: &'a ScriptInput<'a>,
     /// The last applied entry, and the members' progress on disk; `None` if replies must be the
     /// same on every replica.
     pub copies: Option<(LogIndex, &'a Copies)>,

@@ -49,6 +49,9 @@ pub enum CommandError {
     /// A script that was run as a read must be run through the log. Nothing was done.
     #[error("ERR this script has to be run by the group's log")]
     Logged,
+    /// A script has exceeded its [`StepBudget`](super::StepBudget). Nothing was done.
+    #[error("ERR the script takes too long for this thread")]
+    StepBudget,
     /// Any error used in only one place; the text begins with its code.
     #[error("{0}")]
     Text(Cow<'static, str>),

@@ -183,7 +183,7 @@ fn must_wait(ctx: &WriteContext<'_>, command: &Command, args: Args<'_>) -> bool 
         // A flush could miss the keys of a prefix that is between two groups.
         return ctx.authority.unsettled().next().is_some();
     }
-    !ctx.authority.is_open() && not_served_of(ctx.authority, command, args).is_some()
+    !ctx.authority.serves_all() && not_served_of(ctx.authority, command, args).is_some()
 }
 
 fn run(

@@ -99,7 +99,7 @@ mod wait;
 mod write_context;
 
 pub use block::{Blocked, Unblocked, run_waiting, timeout_of, wants_only_new};
-pub use calls::{CallRecording, Calls, Runs, ScriptCalls};
+pub use calls::{CallRecording, Calls, DeniedCalls, Runs, ScriptCalls};
 pub(crate) use categories::is_container_category;
 pub use categories::{categories_of, category_names};
 pub use command::{
@@ -122,15 +122,14 @@ pub use parse::{int32, is_option};
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_plain,
 };
+pub(crate) use script::LOOK_STEPS;
 pub use script::sharing::digest_of_dump;
 pub use script::{
-    Answers, DeniedCalls, Listening, QUICK_STEPS, Question, RunningFunction,
-    STACK_BYTES as SCRIPT_STACK_BYTES, ScriptObserver, ScriptView, Scripts, dump_libraries,
-    give as give_answers, is_question, is_worth_trying, note_denied, observe_scripts, outside_log,
-    take_denied, testing_script_view, text_may_ask, trial_of, within,
-    write_stats as write_function_stats,
+    Answers, GivenAnswers, Listening, QUICK_STEPS, Question, RunningFunction,
+    STACK_BYTES as SCRIPT_STACK_BYTES, ScriptInput, ScriptObserver, ScriptView, Scripts,
+    StepBudget, dump_libraries, is_question, is_worth_trying, testing_script_view, text_may_ask,
+    trial_of, write_stats as write_function_stats,
 };
-pub(crate) use script::{LOOK_STEPS, denied_len, forget_denied, spent_steps};
 pub use share::{Page, ScanRequest, scan_request};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};

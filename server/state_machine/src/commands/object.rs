@@ -260,6 +260,8 @@ mod tests {
             touch: true,
             counters: &fixture.counters,
             may_wait: false,
+            is_scripted: false,
+            script: &crate::commands::ScriptInput::NONE,
             chance: None,
             copies: None,
         };

@@ -19,7 +19,6 @@ use bailiwick_replication::Level;
 
 use super::double::sort_weight;
 use super::flags::{DENYOOM, READONLY, WRITE};
-use super::script::runs_script_here;
 use super::{
     Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, ReadContext, StringRef,
     WriteContext, is_option, parse,
@@ -121,7 +120,7 @@ fn output<'a>(
     let range = options.range(source.len());
     // A stored result must not depend on the internal order of a set, nor must the result seen by a
     // script.
-    let is_ordered = options.store.is_some() || ctx.level >= Level::V6 && runs_script_here();
+    let is_ordered = options.store.is_some() || ctx.level >= Level::V6 && ctx.is_scripted;
     let order = match options.order {
         SortOrder::Kept if is_ordered && matches!(source, SortSource::Set(_)) => {
             SortOrder::Elements { alpha: true }
@@ -341,7 +340,7 @@ fn look_up<'a>(
 /// Refuses a key that the group does not serve. The command cannot be sent to another group for
 /// this, so the client gets the error.
 fn check_place(ctx: &ReadContext<'_>, key: &[u8]) -> Outcome {
-    if ctx.authority.is_open() {
+    if ctx.authority.serves_all() {
         return Ok(());
     }
     match NotServed::of(ctx.authority.place(key)) {

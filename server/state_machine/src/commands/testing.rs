@@ -3,10 +3,13 @@
 //! [`run`] takes a line as typed into redis-cli and returns the reply in a compact format, see
 //! [`show`]. Commands of the node are refused, as they have no meaning here.
 
+use std::sync::Arc;
+
 use bailiwick_frame::{Args, Encoder, Limits, Parser, Protocol, Requests};
 use bailiwick_keyspace::{AccessClock, Keyspace};
 use bailiwick_replication::{GroupId, Level};
 
+use super::{Answers, GivenAnswers, ScriptInput, ScriptObserver, StepBudget};
 use super::{
     Command, Counters, Handler, Outcome, ReadContext, Scripts, WriteContext, lookup_logged,
 };
@@ -36,6 +39,10 @@ pub(super) struct Fixture {
     pub(super) counters: Counters,
     pub(super) waiters: Waiters,
     pub(super) lacks_memory: bool,
+    pub(super) observer: Option<Arc<dyn ScriptObserver>>,
+    pub(super) answers: Option<Answers>,
+    pub(super) may_be_killed: bool,
+    pub(super) step_budget: Option<StepBudget>,
 }
 
 impl Default for Fixture {
@@ -55,7 +62,31 @@ impl Default for Fixture {
             counters: Counters::default(),
             waiters: Waiters::default(),
             lacks_memory: false,
+            observer: None,
+            answers: None,
+            may_be_killed: false,
+            step_budget: None,
         }
+    }
+}
+
+impl Fixture {
+    /// Calls `run` with a step budget for scripts, and also returns the steps of the last one.
+    pub(super) fn counting<R>(&mut self, steps: u64, run: impl FnOnce(&mut Self) -> R) -> (R, u64) {
+        self.step_budget = Some(StepBudget::new(steps));
+        let result = run(self);
+        let budget = self.step_budget.take();
+        (result, budget.map_or(0, |it| it.spent_steps()))
+    }
+
+    /// Calls `run` with a step budget for scripts; `None` if its reply says that one exceeded it.
+    pub(super) fn within<R: std::fmt::Debug>(
+        &mut self,
+        steps: u64,
+        run: impl FnOnce(&mut Self) -> R,
+    ) -> Option<R> {
+        let exceeded = super::CommandError::StepBudget.to_string();
+        Some(self.counting(steps, run).0).filter(|reply| !format!("{reply:?}").contains(&exceeded))
     }
 }
 
@@ -103,6 +134,16 @@ pub(super) fn execute(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let clock = AccessClock::new(Default::default(), fixture.now_ms, 1);
+    let script = &ScriptInput {
+        observer: fixture.observer.as_deref(),
+        may_be_killed: fixture.may_be_killed,
+        step_budget: fixture.step_budget.as_ref(),
+        answers: (fixture.answers.as_ref()).map(|answers| GivenAnswers {
+            answers,
+            may_ask: true,
+        }),
+        ..ScriptInput::NONE
+    };
     match command.handler {
         Handler::Read(handler) => {
             let context = ReadContext {
@@ -116,6 +157,8 @@ pub(super) fn execute(
                 touch: true,
                 counters: &fixture.counters,
                 may_wait: false,
+                is_scripted: false,
+                script,
                 chance: None,
                 copies: None,
             };
@@ -137,6 +180,8 @@ pub(super) fn execute(
                 counters: &fixture.counters,
                 waiters: &mut fixture.waiters,
                 may_wait: false,
+                is_scripted: false,
+                script,
                 is_proxied: false,
                 lacks_memory: fixture.lacks_memory,
             };

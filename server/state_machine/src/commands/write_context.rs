@@ -11,7 +11,7 @@ use bailiwick_replication::Level;
 
 use super::context::{held, next_random};
 use super::key_change::{ChangeKind, class};
-use super::{CommandError, Counters, ReadContext, Scripts, StringRef, expired};
+use super::{CommandError, Counters, ReadContext, ScriptInput, Scripts, StringRef, expired};
 use crate::authority::Authority;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
@@ -47,6 +47,10 @@ pub struct WriteContext<'a> {
     pub waiters: &'a mut Waiters,
     /// True if the client may wait for keys.
     pub may_wait: bool,
+    /// True if a script has called the command.
+    pub is_scripted: bool,
+    /// The inputs of a script that the command runs.
+    pub script: &'a ScriptInput<'a>,
     /// True if the client's node need not be a member of the group.
     pub is_proxied: bool,
     /// True if the leader was short of memory when it made the entry: scripts may not use more.
@@ -68,9 +72,33 @@ impl WriteContext<'_> {
             touch: true,
             counters: self.counters,
             may_wait: self.may_wait,
+            is_scripted: self.is_scripted,
+            script: self.script,
             chance: None,
             copies: None,
         }
+    }
+
+    /// Calls `run` with this context, but with other inputs for scripts.
+    pub(super) fn with_script<R>(
+        &mut self,
+        script: &ScriptInput<'_>,
+        run: impl FnOnce(&mut WriteContext<'_>) -> R,
+    ) -> R {
+        let mut inner = WriteContext {
+            keyspace: self.keyspace,
+            authority: self.authority,
+            upstream: self.upstream,
+            scripts: self.scripts,
+            users: self.users,
+            nodes: self.nodes,
+            waiters: self.waiters,
+            script,
+            ..*self
+        };
+        let result = run(&mut inner);
+        self.random = inner.random;
+        result
     }
 
     /// Returns the entry of `key` in the connection's database, counted as an access. An expired

@@ -390,7 +390,7 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
     waiters.await_all(&mut keyspace.awaited);
     keyspace.raise_fence(fence);
     Ok(State {
-        is_suspended: false,
+        suspension: None,
         keyspace,
         authority,
         upstream: Upstream::default(),

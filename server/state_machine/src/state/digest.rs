@@ -208,10 +208,13 @@ fn stretch_of(len: usize, stretch: usize, round: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::ScriptInput;
     use crate::state::EntryHead;
     use crate::state::testing::restored;
-    use crate::state::{ConfigurationId, Member};
+    use crate::state::{Member, execute_single};
+    use bailiwick_frame::Protocol;
     use bailiwick_keyspace::{Expiry, Keyspace, NewValue, Stamp};
+    use bailiwick_replication::ConfigurationId;
     use bailiwick_replication::Level;
     use bailiwick_replication::NodeId;
     use proptest::prelude::*;
@@ -271,9 +274,7 @@ mod tests {
                 time_ms: state.time_ms + 10,
                 seed: 0,
             };
-            state
-                .begin(index, head, &Default::default(), &Default::default())
-                .finish();
+            let _ = execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, |_| {});
             state.last_digest()
         };
         let (mut clean, mut littered) = (state(0), state(0));

@@ -6,10 +6,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use bailiwick_frame::{Args, Protocol};
-use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
+use bailiwick_keyspace::codec::DecodeError;
+use bailiwick_replication::LogIndex;
 
-use super::{EntryVisitor, Member, Origin, ProxiedStep, Watched, decode, decode_head};
+use super::decode_head;
+use super::entry::ItemReader;
 use crate::commands;
 
 /// The name of a log entry, written as `4711-9f3ac0de12345678`.
@@ -51,59 +52,27 @@ impl FromStr for EntryName {
 /// out, since this is for the node's log.
 #[must_use]
 pub fn commands_of(entry: &[u8]) -> String {
-    let mut names = CommandNames::default();
+    let mut names = Vec::new();
     // What precedes an error is still of use.
-    let _ = decode(entry, &mut names);
-    names.0.join(" ")
+    let _ = collect_names(entry, &mut names);
+    names.join(" ")
 }
 
-#[derive(Default)]
-struct CommandNames(Vec<&'static str>);
-
-impl EntryVisitor for CommandNames {
-    fn proposal(&mut self, _: Origin, _: u64, _: u64) -> bool {
-        true
-    }
-
-    fn command(&mut self, _: usize, args: Args<'_>) {
-        let known = (!args.is_empty()).then(|| commands::lookup_logged(args).ok());
-        let name = known.flatten().map_or("unknown", |command| command.name);
-        if !self.0.contains(&name) {
-            self.0.push(name);
-        }
-    }
-
-    fn transaction(&mut self, _: &[Watched], commands: &[(usize, Args<'_>)]) {
-        for &(database, args) in commands {
-            self.command(database, args);
-        }
-    }
-
-    fn proxied(&mut self, _: Protocol, database: usize, args: Args<'_>) {
-        self.command(database, args);
-    }
-
-    fn proxied_transaction(&mut self, _: Protocol, _: &[Watched], steps: &[ProxiedStep<'_>]) {
-        for step in steps {
-            if let ProxiedStep::Command(database, args) = *step {
-                self.command(database, args);
+fn collect_names(entry: &[u8], names: &mut Vec<&'static str>) -> Result<(), DecodeError> {
+    let (_, mut reader) = ItemReader::of_entry(entry)?;
+    while reader.next_proposal()?.is_some() {
+        while let Some(item) = reader.next_item()? {
+            for args in item.calls().map(|call| reader.args(call)) {
+                let known = (!args.is_empty()).then(|| commands::lookup_logged(args).ok());
+                let name = known.flatten().map_or("unknown", |command| command.name);
+                if !names.contains(&name) {
+                    names.push(name);
+                }
             }
+            reader.forget_args();
         }
     }
-
-    fn refuse_growth(&mut self) {}
-
-    fn author(&mut self, _: u64) {}
-
-    fn expire(&mut self, _: u64) {}
-
-    fn evict(&mut self, _: usize, _: &[u8]) {}
-
-    fn genesis(&mut self, _: usize, _: u64, _: GroupId) {}
-
-    fn seal(&mut self, _: ConfigurationId, _: &[Member]) {}
-
-    fn digest(&mut self, _: LogIndex, _: u64) {}
+    Ok(())
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@
 //! differ from then on. So the leader accepts nothing that it could not run itself: invalid
 //! proposals, from newer or faulty nodes, are refused, and their clients get an error.
 
-use bailiwick_frame::{Args, Protocol};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_replication::Level;
 
-use super::{EntryVisitor, Member, Origin, ProxiedStep, Watched, decode_proposal, is_removal};
-use crate::commands::{self, Flag};
+use super::entry::{ItemReader, LoggedItem};
+use super::is_removal;
+use crate::commands::{self, CommandRef, Flag};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
 /// encoded proposal.
@@ -16,163 +16,82 @@ use crate::commands::{self, Flag};
 /// # Errors
 /// Fails if it cannot. The text is an error for the clients.
 pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Result<(), String> {
-    let mut examiner = Examiner::new(databases, level);
-    let decoded = decode_proposal(proposal, &mut examiner);
-    let fault = decoded.err().map(|error| error.to_string());
-    match examiner.fault.or(fault) {
-        None => Ok(()),
-        Some(fault) => Err(format!(
-            "ERR the leader of the group cannot run this: {fault}"
-        )),
-    }
+    examine(proposal, databases, level, |_| {})
+        .map_err(|fault| format!("ERR the leader of the group cannot run this: {fault}"))
 }
 
 /// Whether this encoded proposal has no items that only nodes issue by themselves. False if it is
 /// malformed.
 #[must_use]
 pub fn is_of_clients(proposal: &[u8]) -> bool {
-    let mut examiner = Examiner::new(usize::MAX, Level::CURRENT);
-    let decoded = decode_proposal(proposal, &mut examiner);
-    decoded.is_ok() && examiner.fault.is_none() && !examiner.is_internal
+    has_only(proposal, |command| !command.has(Flag::Internal))
 }
 
 /// Whether all writes in this encoded proposal are [removals](is_removal). False if it is malformed.
 #[must_use]
 pub fn only_removes(proposal: &[u8]) -> bool {
-    let mut examiner = Examiner::new(usize::MAX, Level::CURRENT);
-    let decoded = decode_proposal(proposal, &mut examiner);
-    decoded.is_ok() && examiner.fault.is_none() && !examiner.may_add
+    has_only(proposal, |command| {
+        !command.is_write() || is_removal(command)
+    })
 }
 
-struct Examiner {
+fn has_only(proposal: &[u8], is_meant: impl Fn(CommandRef) -> bool) -> bool {
+    let mut all = true;
+    let examined = examine(proposal, usize::MAX, Level::CURRENT, |it| {
+        all &= is_meant(it)
+    });
+    examined.is_ok() && all
+}
+
+/// Calls `found` with each command, and returns the first fault.
+fn examine(
+    proposal: &[u8],
     databases: usize,
     level: Level,
-    is_proxied: bool,
-    /// True if an item may not be requested by clients.
-    is_internal: bool,
-    /// True if there is a write that is no removal.
-    may_add: bool,
-    /// The first fault found.
-    fault: Option<String>,
-}
-
-impl Examiner {
-    fn new(databases: usize, level: Level) -> Self {
-        Self {
-            databases,
-            level,
-            is_proxied: false,
-            is_internal: false,
-            may_add: false,
-            fault: None,
-        }
-    }
-
-    fn command(&mut self, database: usize, args: Args<'_>) {
-        if database >= self.databases {
-            self.refuse("it names a database that does not exist");
-        } else if args.is_empty() {
-            self.refuse("it holds a command without a name");
-        } else {
-            match commands::lookup_logged(args) {
-                Ok(command) if self.level < command.since() => {
-                    self.refuse("a member of the group runs a version that does not know it");
+    mut found: impl FnMut(CommandRef),
+) -> Result<(), Box<dyn std::error::Error>> {
+    let (head, mut reader) = ItemReader::of_proposal(proposal)?;
+    while let Some(item) = reader.next_item()? {
+        match item {
+            LoggedItem::Command(_, Some(_)) | LoggedItem::Transaction(_, Some(_)) => {}
+            LoggedItem::Author(_) => {}
+            LoggedItem::Command(..) | LoggedItem::Transaction(..) | LoggedItem::Expire(_) => {
+                if head.origin.is_proxied() {
+                    return Err("only members of the group may propose this".into());
                 }
-                Ok(command) => {
-                    self.is_internal |= command.has(Flag::Internal);
-                    self.may_add |= command.is_write() && !is_removal(command);
-                }
-                Err(error) => self.refuse(&error.to_string()),
             }
+            _ => return Err("only the leader itself proposes this".into()),
         }
-    }
-
-    fn watched(&mut self, watched: &[Watched]) {
-        if watched.iter().any(|key| key.database >= self.databases) {
-            self.refuse("it watches a database that does not exist");
+        if item.watched().iter().any(|key| key.database >= databases) {
+            return Err("it watches a database that does not exist".into());
         }
-    }
-
-    fn refuse(&mut self, fault: &str) {
-        self.fault.get_or_insert_with(|| fault.to_owned());
-    }
-
-    /// Refuses an item that nodes outside of the group may not propose.
-    fn members_only(&mut self) {
-        if self.is_proxied {
-            self.refuse("only members of the group may propose this");
-        }
-    }
-
-    fn leaders_only(&mut self) {
-        self.refuse("only the leader itself proposes this");
-    }
-}
-
-impl EntryVisitor for Examiner {
-    fn proposal(&mut self, origin: Origin, _: u64, _: u64) -> bool {
-        self.is_proxied = origin.is_proxied();
-        true
-    }
-
-    fn command(&mut self, database: usize, args: Args<'_>) {
-        self.members_only();
-        Self::command(self, database, args);
-    }
-
-    fn transaction(&mut self, watched: &[Watched], commands: &[(usize, Args<'_>)]) {
-        self.members_only();
-        self.watched(watched);
-        for &(database, args) in commands {
-            Self::command(self, database, args);
-        }
-    }
-
-    fn proxied(&mut self, _: Protocol, database: usize, args: Args<'_>) {
-        Self::command(self, database, args);
-    }
-
-    fn proxied_transaction(&mut self, _: Protocol, watched: &[Watched], steps: &[ProxiedStep<'_>]) {
-        self.watched(watched);
-        for step in steps {
-            if let ProxiedStep::Command(database, args) = *step {
-                Self::command(self, database, args);
+        for call in item.calls() {
+            let args = reader.args(call);
+            if call.database >= databases {
+                return Err("it names a database that does not exist".into());
             }
+            if args.is_empty() {
+                return Err("it holds a command without a name".into());
+            }
+            let command = commands::lookup_logged(args)?;
+            if level < command.since() {
+                return Err("a member of the group runs a version that does not know it".into());
+            }
+            found(command);
         }
+        reader.forget_args();
     }
-
-    fn refuse_growth(&mut self) {
-        self.leaders_only();
-    }
-
-    fn author(&mut self, _: u64) {}
-
-    fn expire(&mut self, _: u64) {
-        self.members_only();
-    }
-
-    fn evict(&mut self, _: usize, _: &[u8]) {
-        self.leaders_only();
-    }
-
-    fn genesis(&mut self, _: usize, _: u64, _: GroupId) {
-        self.leaders_only();
-    }
-
-    fn seal(&mut self, _: ConfigurationId, _: &[Member]) {
-        self.leaders_only();
-    }
-
-    fn digest(&mut self, _: LogIndex, _: u64) {
-        self.leaders_only();
-    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_frame::Protocol;
+    use bailiwick_replication::ConfigurationId;
+
     use super::*;
     use crate::state::testing::with_words;
-    use crate::state::{PROXIED, ProposalWriter};
+    use crate::state::{Origin, PROXIED, ProposalWriter};
 
     fn examined(node: u32, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Result<(), String> {
         let origin = Origin {

@@ -20,7 +20,7 @@ use bailiwick_replication::Level;
 
 use super::{Applier, ReplyLimits, end_reply};
 use crate::authority::NotServed;
-use crate::commands::{CommandError, CommandRef, Outcome, lookup_logged, run_waiting};
+use crate::commands::{CommandError, CommandRef, Outcome, ScriptInput, lookup_logged, run_waiting};
 use crate::waiters::{AwaitedType, QueuePosition, Waiter, WaiterId};
 
 /// Bytes of replies after which a step serves no more waiters.
@@ -29,7 +29,7 @@ const STEP_BYTES: usize = if cfg!(test) { 1 << 16 } else { 16 << 20 };
 impl Applier<'_> {
     /// Serves the waiters of all touched keys. Must be called after each item of a proposal.
     #[inline]
-    pub fn serve(&mut self) {
+    pub(super) fn serve(&mut self) {
         if self.authority_changed || self.state.keyspace.awaited.has_touched() {
             self.serve_touched();
         }
@@ -41,7 +41,7 @@ impl Applier<'_> {
             self.dismiss_unserved();
             self.state.keyspace.awaited.note_all();
         }
-        let mut left_bytes = match self.rules() >= Level::V7 {
+        let mut left_bytes = match self.head.level >= Level::V7 {
             true => STEP_BYTES,
             false => usize::MAX,
         };
@@ -88,7 +88,7 @@ impl Applier<'_> {
             return self.state.waiters.dismiss(id, awaited);
         }
         // A read can be made again, whereas a write has taken what it replies with.
-        let is_repeatable = !command.is_write() && self.rules() >= Level::V7;
+        let is_repeatable = !command.is_write() && self.head.level >= Level::V7;
         let room = match is_repeatable {
             true => *left_bytes,
             false => ReplyLimits::default().each_bytes,
@@ -116,10 +116,9 @@ impl Applier<'_> {
         (id, waiter): (WaiterId, &Waiter),
         out: &mut Encoder<'_>,
     ) -> Outcome {
-        self.ordinal += 1;
         let key_changes = &self.counters.key_changes;
         let author = key_changes.set_author(id.author());
-        let mut context = self.write_context(waiter.database);
+        let mut context = self.next_write(waiter.database, &ScriptInput::NONE);
         let outcome = run_waiting(&mut context, command, waiter.request(), out);
         key_changes.set_author(author);
         outcome

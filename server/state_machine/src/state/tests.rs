@@ -7,7 +7,6 @@ use proptest::prelude::*;
 
 use super::testing::restored;
 use super::*;
-use crate::commands::lookup;
 
 /// Commands with two numbers to fill in, the second one also in ranges of words.
 const TEMPLATES: &[&str] = &[
@@ -86,19 +85,16 @@ fn apply(state: &mut State, line: &str) -> Vec<u8> {
         .parse(&mut buf, &limits, 1, &mut requests)
         .expect("the line is well formed");
     let args = requests.args(0, &buf);
-    let command = lookup(args).expect("the command exists");
     let index = state.applied.next();
     let head = EntryHead {
         level: Level::CURRENT,
         time_ms: state.time_ms + 1,
         seed: index.0 * 77,
     };
-    let (clock, counters) = (AccessClock::default(), Counters::default());
-    let mut applier = state.begin(index, head, &clock, &counters);
-    let mut reply = Vec::new();
-    let _ = applier.command(&command, 0, args, Protocol::Resp3, &mut reply);
-    applier.finish();
-    reply
+    execute_single(state, head, ScriptInput::NONE, Protocol::Resp3, |it| {
+        it.command(0, args)
+    })
+    .1
 }
 
 /// Returns all observable parts of a state as one text.

@@ -11,7 +11,7 @@
 //!   lost*).
 
 use bailiwick_cluster::directory::ROOT_GROUP;
-use bailiwick_cluster::group::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_state_machine::state::Watched;
 
 use super::OneGroup;
@@ -354,10 +354,10 @@ impl Simulation<OneGroup> {
     pub(super) fn take_answers(&mut self, answered: Vec<Box<Proposal>>) {
         for proposal in answered {
             proposal.check_answered();
-            if matches!(proposal.items[..], [Item::Expire(_)]) {
+            if matches!(proposal.request.items[..], [Item::Expire(_)]) {
                 continue;
             }
-            self.take_answer(proposal.ticket, &proposal.replies);
+            self.take_answer(proposal.ticket, &proposal.outcome.replies);
         }
     }
 

@@ -11,7 +11,8 @@ pub(super) mod plan;
 use std::collections::BTreeMap;
 
 use bailiwick_cluster::directory::ROOT_GROUP;
-use bailiwick_cluster::group::{Change, Proposal};
+use bailiwick_cluster::group::Change;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::NodeId;
 
 use super::agenda::Event;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_replication::GroupId;
@@ -109,7 +109,7 @@ impl World {
             return;
         };
         let (_, mut abandoned_waiter, is_second) = asked.swap_remove(at);
-        let reply = &proposal.replies;
+        let reply = &proposal.outcome.replies;
         if self.is_told {
             println!("{abandoned_waiter:?}: {}", reply.escape_ascii());
         }

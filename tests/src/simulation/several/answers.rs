@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
@@ -19,8 +19,8 @@ impl World {
     /// Handles a group's answer to a client's request.
     pub(super) fn take_answer(&mut self, mut proposal: Box<Proposal>) {
         let client = proposal.ticket;
-        let Some(unserved) = proposal.unserved.pop() else {
-            return self.take_reply(client, &proposal.replies);
+        let Some(unserved) = proposal.outcome.unserved.pop() else {
+            return self.take_reply(client, &proposal.outcome.replies);
         };
         let node = self.clients[client].node;
         let now = self.now;
@@ -33,13 +33,13 @@ impl World {
             .retry_policy
             .get_or_insert_with(|| (RetryPolicy::new(&proposal), now + REQUEST_TIMEOUT_NS));
         if now >= *deadline {
-            return self.take_reply(client, &proposal.replies);
+            return self.take_reply(client, &proposal.outcome.replies);
         }
         match retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served) {
             Next::Ask { group, pause } => {
-                proposal.group = group;
+                proposal.request.group = group;
                 asked.group = group;
-                proposal.ask_again();
+                proposal.outcome.ask_again();
                 asked.waits = Some(proposal);
                 let serial = asked.serial;
                 self.resubmit_after(client, serial, pause);

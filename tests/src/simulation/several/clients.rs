@@ -6,10 +6,9 @@
 //! are commands of all kinds on their own keys (`mixed`), which must leave all replicas equal, and
 //! keys that are written once, which listings must return.
 
-use bailiwick_cluster::group::Proposal;
-use bailiwick_cluster::routing::internal_request;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::retry_policy::RetryPolicy;
-use bailiwick_cluster::routing::{Route, Routes};
+use bailiwick_cluster::routing::{Route, Routes, internal_request};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::Place;
@@ -410,10 +409,10 @@ impl World {
         let Some(process) = &self.nodes[&node].running else {
             return;
         };
-        proposal.group = group_of(process.routes().as_ref(), key);
+        proposal.request.group = group_of(process.routes().as_ref(), key);
         proposal.mailbox = process.services.mail.clients.clone();
         if let Some(asked) = &mut self.clients[client].asked {
-            asked.group = proposal.group;
+            asked.group = proposal.request.group;
         }
         self.submit(node, proposal);
     }
@@ -425,7 +424,7 @@ impl World {
         let Some(process) = running.and_then(Node::process_mut) else {
             return;
         };
-        let group = proposal.group;
+        let group = proposal.request.group;
         let group_replica = process.group_replicas.get_mut(&group);
         match group_replica.filter(|group_replica| group_replica.shared.standing().takes_part()) {
             Some(group_replica) => {

@@ -11,10 +11,11 @@ use bailiwick_cluster::cluster_node::DIRECTORY_SERVICE;
 use bailiwick_cluster::cluster_node::publisher::RecordPublisher;
 use bailiwick_cluster::directory::record::GroupRecord;
 use bailiwick_cluster::directory::{Directory, View};
+use bailiwick_cluster::group::NODE_SERVICES;
 use bailiwick_cluster::group::proxy_message::{PROXY_SERVICE, ProxyMessage, RequestBatch};
 use bailiwick_cluster::group::wakeups::WakeReason;
-use bailiwick_cluster::group::{Mailbox, NODE_SERVICES, Proposal};
 use bailiwick_cluster::node_key::NodeKey;
+use bailiwick_cluster::proposal::{Mailbox, Proposal};
 use bailiwick_cluster::proxy::proxy_handler::{self, ProxyHandler};
 use bailiwick_cluster::proxy::{Groups, RequestSender, Timeouts};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
@@ -22,6 +23,7 @@ use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::{Class, Frame};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::ReadView;
 use bailiwick_state_machine::state::{Origin, PROXIED, decode_proposal_head};
 use bailiwick_state_machine::waiters::WaiterId;
 use bytes::Bytes;
@@ -286,13 +288,15 @@ impl SimClusterNode {
             let now_ms = group_replica.shared.time_ms(&state, moment.clock);
             let clock = AccessClock::new(AccessPolicy::Recency, now_ms, now_ms as u64);
             let (counters, mut outcomes) = (Counters::default(), Vec::new());
-            proxy_handler::read(
-                &state,
-                &proposals,
-                (&clock, now_ms),
-                (&counters, limits),
-                &mut outcomes,
-            );
+            let view = ReadView {
+                state: &state,
+                now_ms,
+                clock: &clock,
+                counters: &counters,
+                entry_level: None,
+            };
+            let is_done = proxy_handler::read(&view, &proposals, limits, &mut outcomes);
+            assert!(is_done, "simulated scripts are short");
             drop(state);
             let done = self.done(group_replica, request_batch, outcomes);
             out.frames.push((from, done.frame()));
@@ -390,7 +394,7 @@ impl World {
                 incarnation,
                 number,
             };
-            process.services.wakeups.ring(waiter, WakeReason::Look);
+            process.services.wakeups.wake(waiter, WakeReason::Look);
         }
         if !called.is_empty() {
             self.listen_for_wakeups(id);

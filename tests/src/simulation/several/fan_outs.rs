@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
@@ -175,15 +175,19 @@ impl World {
         let (Some(process), Some(mut track)) = (process, track) else {
             return;
         };
-        let Some(unserved) = proposal.unserved.pop() else {
-            return self.end_part(client, track.keys, std::mem::take(&mut proposal.replies));
+        let Some(unserved) = proposal.outcome.unserved.pop() else {
+            return self.end_part(
+                client,
+                track.keys,
+                std::mem::take(&mut proposal.outcome.replies),
+            );
         };
         self.counts.not_served += 1;
         if track.keys.len() > 1 {
             // By now, each key may belong to a different group.
             for at in track.keys {
                 let part = Part {
-                    group: proposal.group,
+                    group: proposal.request.group,
                     keys: vec![at],
                 };
                 self.ask_part(client, part, None);
@@ -196,8 +200,8 @@ impl World {
         let next = retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served);
         match next {
             Next::Ask { group, pause } if now < *deadline => {
-                proposal.group = group;
-                proposal.ask_again();
+                proposal.request.group = group;
+                proposal.outcome.ask_again();
                 track.rests = Some(proposal);
                 if let Some(spreading) = &mut self.clients[client].spreading {
                     spreading.open.insert(ticket, track);
@@ -206,7 +210,7 @@ impl World {
                 self.agenda
                     .own_at(at, ClusterEvent::Respread { client, ticket });
             }
-            Next::Ask { .. } => self.end_part(client, track.keys, proposal.replies),
+            Next::Ask { .. } => self.end_part(client, track.keys, proposal.outcome.replies),
             other => self.fail(format!("a part of a request comes to {other:?}")),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{Item, Mailbox, Proposal};
+use bailiwick_cluster::proposal::{Item, Mailbox, Proposal};
 use bailiwick_cluster::routing::internal_request;
 
 use super::World;
@@ -25,7 +25,7 @@ impl World {
     pub(super) fn take_answers(&mut self, id: u64, answered: Vec<Box<Proposal>>) {
         for proposal in answered {
             proposal.check_answered();
-            if matches!(proposal.items[..], [Item::Expire(_)]) {
+            if matches!(proposal.request.items[..], [Item::Expire(_)]) {
                 continue;
             }
             let Some(process) = &self.nodes[&id].running else {
@@ -36,7 +36,11 @@ impl World {
             if is(&mail.clients) {
                 self.take_answer(proposal);
             } else if is(&mail.listings) {
-                self.take_share(proposal.ticket, proposal.group, &proposal.replies);
+                self.take_share(
+                    proposal.ticket,
+                    proposal.request.group,
+                    &proposal.outcome.replies,
+                );
             } else if is(&mail.internal_requests) {
                 self.take_internal_request(proposal.ticket, internal_request::answer(&proposal));
             } else if is(&mail.waits) {

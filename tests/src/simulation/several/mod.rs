@@ -46,8 +46,9 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bailiwick_cluster::group::{NODE_SERVICES, Proposal};
+use bailiwick_cluster::group::NODE_SERVICES;
 use bailiwick_cluster::joining::{ROSTER_SERVICE, RosterExchange};
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Authority;

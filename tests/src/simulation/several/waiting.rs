@@ -8,7 +8,7 @@
 //! Everything that clients know is recorded in the
 //! [`ElementHistory`](super::queues::ElementHistory), which checks it.
 
-use bailiwick_cluster::group::Proposal;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::blocked_request::{
     self, BlockedRequest, BlockingContext, WaitStep,
 };
@@ -281,7 +281,7 @@ impl World {
         let (Some(process), Some(wait)) = (process, wait) else {
             return;
         };
-        if let Some(unserved) = proposal.unserved.pop().filter(|_| wait.is_keyed) {
+        if let Some(unserved) = proposal.outcome.unserved.pop().filter(|_| wait.is_keyed) {
             self.counts.not_served += 1;
             let (retry_policy, deadline) = wait
                 .retry_policy
@@ -291,8 +291,8 @@ impl World {
             if let Next::Ask { group, pause } = next
                 && now < *deadline
             {
-                proposal.group = group;
-                proposal.ask_again();
+                proposal.request.group = group;
+                proposal.outcome.ask_again();
                 wait.rests = Some(proposal);
                 let at = now + pause.as_nanos() as u64 + self.rng.u64(..MS / 5);
                 return self
@@ -301,13 +301,15 @@ impl World {
             }
         }
         if self.is_told {
-            let reply = proposal.replies.escape_ascii();
+            let reply = proposal.outcome.replies.escape_ascii();
             let id = wait.blocked_request.wakeup().id();
-            println!("{id:?} hears from {}: {reply}", proposal.group);
+            println!("{id:?} hears from {}: {reply}", proposal.request.group);
         }
-        let step = wait
-            .blocked_request
-            .answered(proposal.group, &proposal.replies, process);
+        let step = wait.blocked_request.answered(
+            proposal.request.group,
+            &proposal.outcome.replies,
+            process,
+        );
         self.go_on_waiting(client, step);
     }
 

@@ -9,11 +9,13 @@ mod lost;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bailiwick_frame::{ArgRange, Args, Protocol};
-use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::authority::Place;
-use bailiwick_state_machine::commands::{self, CommandError, Counters};
-use bailiwick_state_machine::state::{EntryHead, FrozenState, State};
+use bailiwick_state_machine::commands::{self, CommandError};
+use bailiwick_state_machine::commands::{Outcome, ScriptInput};
+use bailiwick_state_machine::state::{
+    EntryHead, FrozenState, ProposalWriter, State, execute_single,
+};
 use lost::Away;
 
 use super::chance::Chance;
@@ -488,26 +490,17 @@ fn unsettled(state: &State) -> Vec<(Vec<u8>, bool)> {
 
 fn begun(group: GroupId) -> State {
     let mut state = State::empty();
-    with_applier(&mut state, |applier| applier.genesis(2, 9, group));
+    let _ = execute(&mut state, |entry| entry.genesis(2, 9, group));
     state
 }
 
-fn with_applier<R>(
-    state: &mut State,
-    act: impl FnOnce(&mut bailiwick_state_machine::state::Applier<'_>) -> R,
-) -> R {
-    let clock = AccessClock::new(AccessPolicy::default(), NOW_MS, 1);
-    let counters = Counters::default();
+fn execute(state: &mut State, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> (Outcome, Vec<u8>) {
     let head = EntryHead {
         level: Level::CURRENT,
         time_ms: NOW_MS,
         seed: 5,
     };
-    let index = state.applied.next();
-    let mut applier = state.begin(index, head, &clock, &counters);
-    let done = act(&mut applier);
-    applier.finish();
-    done
+    execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, fill)
 }
 
 fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
@@ -519,11 +512,7 @@ fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
         ranges.push(ArgRange { start, end });
     }
     let args = Args::new(&bytes, &ranges);
-    let found = commands::lookup_logged(args).expect("a command");
-    let mut reply = Vec::new();
-    let outcome = with_applier(state, |applier| {
-        applier.command(&found, 0, args, Protocol::Resp2, &mut reply)
-    });
+    let (outcome, reply) = execute(state, |entry| entry.command(0, args));
     match outcome {
         Ok(()) => internal_request::parse(&reply),
         Err(CommandError::NotServed(not_served)) => Err(Failure::NotServed(*not_served)),

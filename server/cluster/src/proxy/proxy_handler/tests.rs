@@ -29,9 +29,9 @@ fn section(count: usize, words: &[&[u8]]) -> Vec<u8> {
 
 /// Answers each request of a proposal with a string of this many bytes.
 fn answer(proposal: &mut Proposal, bytes: usize) {
-    for _ in 0..proposal.items.len() {
-        Encoder::new(&mut proposal.replies, Protocol::Resp2).bulk(&vec![b'v'; bytes]);
-        proposal.ends.push(proposal.replies.len());
+    for _ in 0..proposal.request.items.len() {
+        Encoder::new(&mut proposal.outcome.replies, Protocol::Resp2).bulk(&vec![b'v'; bytes]);
+        proposal.outcome.ends.push(proposal.outcome.replies.len());
     }
 }
 
@@ -84,7 +84,7 @@ fn a_request_of_more_words_than_a_client_may_send_by_default_is_understood() {
     let mut words: Vec<&[u8]> = vec![b"k"; Limits::default().max_args + 1];
     words[0] = b"MGET";
     let proposals = unpack(&section(1, &words).into()).unwrap();
-    assert_eq!(proposals[0].items.len(), 1);
+    assert_eq!(proposals[0].request.items.len(), 1);
 }
 
 #[test]

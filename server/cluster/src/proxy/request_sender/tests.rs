@@ -7,7 +7,7 @@ use bailiwick_state_machine::commands;
 use bailiwick_state_machine::state::{PROXIED, ProxiedReply};
 
 use super::*;
-use crate::group::{Item, Mailbox};
+use crate::proposal::{Item, Mailbox};
 
 const GROUP: GroupId = GroupId(4);
 const MS: u64 = 1_000_000;
@@ -62,9 +62,9 @@ fn proposal(words: &[&str]) -> Box<Proposal> {
         .collect();
     let args = Args::new(&bytes, &ranges);
     let mut proposal = Proposal::new(Arc::new(Mailbox::default()), 0);
-    proposal.group = GROUP;
-    proposal.set_request(args);
-    proposal.items.push(Item::Command {
+    proposal.request.group = GROUP;
+    proposal.request.set_request(args);
+    proposal.request.items.push(Item::Command {
         request: 0,
         database: 0,
         command: commands::lookup(args).unwrap(),
@@ -140,12 +140,15 @@ fn requests_of_a_kind_travel_together_and_get_their_own_replies() {
         request_sender.receive(NodeId(2), done(request_batch, 2, replies), 1);
     }
     let answered = request_sender.take_answered();
-    let replies: Vec<&[u8]> = answered.iter().map(|one| &one.replies[..]).collect();
+    let replies: Vec<&[u8]> = answered
+        .iter()
+        .map(|one| &one.outcome.replies[..])
+        .collect();
     assert_eq!(
         replies,
         [&b"$1\r\nA\r\n"[..], b"-WRONGTYPE no\r\n", b"+OK\r\n"]
     );
-    assert_eq!(answered[1].failures.len(), 1);
+    assert_eq!(answered[1].outcome.failures.len(), 1);
     assert!(request_sender.is_idle());
 }
 
@@ -329,7 +332,7 @@ fn a_group_that_cannot_be_reached_is_named_and_nothing_is_in_doubt() {
     let answered = request_sender.take_answered();
     assert_eq!(answered.len(), 2);
     for proposal in answered.iter() {
-        let reply = String::from_utf8_lossy(&proposal.replies);
+        let reply = String::from_utf8_lossy(&proposal.outcome.replies);
         assert!(
             reply.starts_with("-CLUSTERDOWN Group 'eu' of 'eu:"),
             "{reply}"
@@ -359,7 +362,7 @@ fn a_write_that_every_member_sent_elsewhere_was_not_done() {
                 }
             }
         }
-        let reply = request_sender.take_answered().remove(0).replies;
+        let reply = request_sender.take_answered().remove(0).outcome.replies;
         let code: &[u8] = if is_one_lost {
             b"-UNCERTAIN "
         } else {
@@ -403,7 +406,7 @@ fn a_write_that_may_have_been_done_is_in_doubt_when_time_is_up() {
     step(&mut request_sender, 2_000 * MS);
     assert!(request_sender.take_answered().is_empty());
     step(&mut request_sender, 5_000 * MS);
-    let reply = request_sender.take_answered().remove(0).replies;
+    let reply = request_sender.take_answered().remove(0).outcome.replies;
     assert!(
         reply.starts_with(b"-UNCERTAIN "),
         "{}",
@@ -424,7 +427,7 @@ fn an_answer_that_makes_no_sense_gives_no_wrong_reply() {
         let answered: Vec<_> = request_sender.take_answered().drain(..).collect();
         assert_eq!(answered.len(), 2, "{replies} answers to two of {word}");
         for proposal in answered {
-            assert!(proposal.replies.starts_with(b"-UNCERTAIN "));
+            assert!(proposal.outcome.replies.starts_with(b"-UNCERTAIN "));
         }
     }
 }
@@ -434,13 +437,15 @@ fn pipeline(requests: &[&[&str]]) -> Box<Proposal> {
     let mut all = proposal(requests[0]);
     for words in &requests[1..] {
         let one = proposal(words);
-        let args = one.requests.args(0, &one.buffer);
-        all.requests.push(&mut all.buffer, args.iter());
-        let Item::Command { command, .. } = one.items[0] else {
+        let args = one.request.args(0);
+        all.request
+            .requests
+            .push(&mut all.request.buffer, args.iter());
+        let Item::Command { command, .. } = one.request.items[0] else {
             unreachable!("it was made of a command");
         };
-        all.items.push(Item::Command {
-            request: all.items.len(),
+        all.request.items.push(Item::Command {
+            request: all.request.items.len(),
             database: 0,
             command,
         });
@@ -482,7 +487,7 @@ fn what_a_long_answer_leaves_out_is_asked_for_again_and_each_request_is_answered
     let answered = request_sender.take_answered();
     let replies: Vec<_> = answered
         .iter()
-        .map(|one| one.replies.escape_ascii().to_string())
+        .map(|one| one.outcome.replies.escape_ascii().to_string())
         .collect();
     assert_eq!(
         replies,
@@ -501,7 +506,7 @@ fn what_a_long_answer_leaves_out_fails_alone_and_in_its_own_time() {
     request_sender.receive(to, answer, 4_000 * MS);
     request_sender.link_down(NodeId(1));
     step(&mut request_sender, 5_000 * MS);
-    let reply = request_sender.take_answered().remove(0).replies;
+    let reply = request_sender.take_answered().remove(0).outcome.replies;
     let reply = String::from_utf8(reply).unwrap();
     assert!(reply.starts_with("$1\r\nA\r\n-CLUSTERDOWN "), "{reply}");
     assert_eq!(reply.lines().count(), 3, "{reply}");
@@ -584,7 +589,12 @@ fn a_refusal_of_what_was_sent_twice_leaves_the_write_in_doubt() {
             reason: "MISCONF full".to_owned(),
         };
         request_sender.receive(to, refused, wait_ms * MS);
-        assert!(request_sender.take_answered()[0].replies.starts_with(error));
+        assert!(
+            request_sender.take_answered()[0]
+                .outcome
+                .replies
+                .starts_with(error)
+        );
     }
 }
 
@@ -607,7 +617,7 @@ fn a_busy_group_is_believed_when_it_has_refused_every_copy() {
         assert!(
             answered
                 .iter()
-                .all(|it| it.replies.starts_with(b"-BUSY for"))
+                .all(|it| it.outcome.replies.starts_with(b"-BUSY for"))
         );
     }
     assert!(request_sender.is_idle());
@@ -659,7 +669,7 @@ fn take_failed(request_sender: &mut RequestSender) -> usize {
     assert!(
         answered
             .iter()
-            .all(|it| it.replies.starts_with(b"-CLUSTERDOWN"))
+            .all(|it| it.outcome.replies.starts_with(b"-CLUSTERDOWN"))
     );
     answered.len()
 }
@@ -702,7 +712,7 @@ fn a_command_that_earlier_builds_lack_travels_alone() {
     let mut request_sender = request_sender_without(&[]);
     let mut recent = proposal(&["GET", "b"]);
     let words = bailiwick_frame::RequestBuf::of([&b"_ISMEMBER"[..], b"1"]);
-    recent.items[0] = Item::Command {
+    recent.request.items[0] = Item::Command {
         request: 0,
         database: 0,
         command: commands::lookup_logged(words.get(0)).unwrap(),

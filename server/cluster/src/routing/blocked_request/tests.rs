@@ -102,7 +102,7 @@ fn a_wakeup_that_rings_while_the_waiting_ends_is_heard() {
     let reply = Bytes::from_static(b"$1\r\nx\r\n");
     blocked_request
         .wakeup()
-        .ring_if_silent(WakeReason::Done(reply));
+        .wake_unless_woken(WakeReason::Done(reply));
     let served = blocked_request.answered(GroupId(1), b"+GONE\r\n", &MEMBER);
     assert_eq!(shown(&served), "$1\\r\\nx\\r\\n");
 }

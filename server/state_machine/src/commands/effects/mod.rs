@@ -98,7 +98,7 @@ pub(super) fn clear(ctx: &WriteContext<'_>, database: usize) {
     }
     let keys = ctx.keyspace.len_of(database);
     effects.account_for(keys as u64);
-    if ctx.authority.is_open() {
+    if ctx.authority.serves_all() {
         effects.push(database, &[b"FLUSHDB", b"ASYNC"]);
     } else if keys > MAX_FLUSHED_KEYS {
         effects.lose();

@@ -51,7 +51,7 @@ impl<'a> Executed<'a> {
             | "sdiffstore" | "zadd" | "zincrby" | "zrem" | "zremrangebyrank"
             | "zremrangebyscore" | "zremrangebylex" | "zpopmin" | "zpopmax" | "zmpop"
             | "geoadd" | "xdel" | "xack" | "xsetid" => self.unchanged(),
-            "swapdb" if self.ctx.authority.is_open() => self.unchanged(),
+            "swapdb" if self.ctx.authority.serves_all() => self.unchanged(),
             "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" | "getex" => self.expiry(),
             // Rounding, the order of equal elements and the options differ between servers.
             "zunionstore" | "zinterstore" | "zdiffstore" | "zrangestore" | "geosearchstore"

@@ -21,16 +21,14 @@
 //!
 //! **Not here**: the answers themselves (`connection/questions.rs`).
 
-use std::cell::RefCell;
-use std::sync::{Arc, LazyLock};
-
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
+use super::ScriptInput;
+use super::limited::run_wrapped;
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::{
-    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, WriteContext, effects,
-    glob_matches, lookup_logged,
+    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, WriteContext, glob_matches,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -250,20 +248,20 @@ impl Answers {
 }
 
 /// Answers that a script runs with.
-#[derive(Clone, Debug)]
-pub(super) struct GivenAnswers {
-    answers: Arc<Answers>,
+#[derive(Clone, Copy, Debug)]
+pub struct GivenAnswers<'a> {
+    pub answers: &'a Answers,
     /// The script can be retried with more answers.
-    may_ask: bool,
+    pub may_ask: bool,
 }
 
-impl GivenAnswers {
+impl<'a> GivenAnswers<'a> {
     /// Whether another question may be asked.
     pub(super) fn may_ask(&self) -> bool {
         self.may_ask && self.answers.replies.len() < MAX_REPLIES
     }
 
-    pub(super) fn reply(&self, question: &Question) -> Option<&[u8]> {
+    pub(super) fn reply(&self, question: &Question) -> Option<&'a [u8]> {
         self.answers.reply(question)
     }
 
@@ -277,41 +275,16 @@ impl GivenAnswers {
     }
 }
 
-thread_local! {
-    /// Answers for the next scripts on this thread.
-    static GIVEN: RefCell<Option<GivenAnswers>> = const { RefCell::new(None) };
-}
-
-/// Sets the answers for scripts on this thread, and whether they may ask for more.
-pub fn give(answers: Option<(Arc<Answers>, bool)>) {
-    GIVEN.set(answers.map(|(answers, may_ask)| GivenAnswers { answers, may_ask }));
-}
-
-/// Answers for the script that is about to run on this thread.
-pub(super) fn given() -> Option<GivenAnswers> {
-    GIVEN.with_borrow(Clone::clone)
-}
-
 fn run_given(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    /// The common case: there are no subscribers.
-    static NONE: LazyLock<Arc<Answers>> = LazyLock::new(Arc::default);
-    let (answers, may_ask) = match args.arg(1) {
-        [may_ask, 0, 0] => (NONE.clone(), *may_ask == 1),
-        bytes => {
-            let (answers, may_ask) = Answers::take(bytes).map_err(|_| MALFORMED)?;
-            (Arc::new(answers), may_ask)
-        }
+    let (answers, may_ask) = Answers::take(args.arg(1)).map_err(|_| MALFORMED)?;
+    let script = ScriptInput {
+        answers: Some(GivenAnswers {
+            answers: &answers,
+            may_ask,
+        }),
+        ..*ctx.script
     };
-    let request = args.from(REQUEST_AT.into());
-    let command = lookup_logged(request)?;
-    give(Some((answers, may_ask)));
-    let outcome = match command.handler {
-        Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
-        Handler::Read(handler) => handler(&ctx.reader(), request, out),
-        Handler::Node(_) | Handler::Container => Err(MALFORMED),
-    };
-    give(None);
-    outcome
+    run_wrapped(ctx, &script, args.from(REQUEST_AT.into()), out)
 }
 
 #[cfg(test)]

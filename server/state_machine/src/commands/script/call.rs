@@ -220,17 +220,16 @@ impl Running<'_, '_> {
 
 /// Says whether the script's user may run a command.
 fn check_known(running: &mut Running<'_, '_>) -> Result<(), Failure> {
-    let request = &mut running.request;
-    let args = Args::new(&request.bytes, &request.ranges);
+    let args = Args::new(&running.request.bytes, &running.request.ranges);
     if is_too_new(args, running.level) {
         return Err(INVALID.into());
     }
-    let is_allowed = match (lookup(args), &running.limits) {
+    let is_allowed = match (lookup(args), running.input.limits) {
         (Err(error), _) if is_unknown(&error) => return Err(INVALID.into()),
-        (Ok(command), Some(limits)) => limits.check(command, args, running.level).is_ok(),
+        (Ok(command), Some(limits)) => limits.check(running, command, args).is_ok(),
         _ => true,
     };
-    Encoder::new(&mut request.reply, Protocol::Resp3).boolean(is_allowed);
+    Encoder::new(&mut running.request.reply, Protocol::Resp3).boolean(is_allowed);
     Ok(())
 }
 
@@ -308,8 +307,8 @@ fn admitted(
     if running.level < Level::V7 && !released::takes(&command, args.len(), running.level) {
         return Err(WRONG_ARITY);
     }
-    if let Some(limits) = &running.limits {
-        limits.check(command, args, running.level)?;
+    if let Some(limits) = running.input.limits {
+        limits.check(running, command, args)?;
     }
     if is_released && command.name == released::MIGRATE.name {
         let end = end_by_keys(running, &released::MIGRATE, args)?;
@@ -401,7 +400,7 @@ fn end_by_keys(
         Access::Read(context) => context.authority,
         Access::Nothing => return Err(NOT_ALLOWED),
     };
-    if authority.is_open() || command.keys.are_hidden_at(running.level, args) {
+    if authority.serves_all() || command.keys.are_hidden_at(running.level, args) {
         return Ok(None);
     }
     if command.keys == Keys::None {
@@ -470,11 +469,12 @@ fn run_keyspace_command(
             crate::commands::check_writable(context.upstream.mode, command)?;
             running.may_grow = true;
             let before = (context.database, context.may_wait);
-            (context.database, context.may_wait) = (database, false);
+            (context.database, context.may_wait, context.is_scripted) = (database, false, true);
             let outcome = noted(context.counters, command, args, || {
                 effects::run(context, command, handler, args, out)
             });
             (context.database, context.may_wait) = before;
+            context.is_scripted = false;
             outcome
         }
         (Access::Write(context), Handler::Read(handler)) => {
@@ -482,6 +482,7 @@ fn run_keyspace_command(
                 database,
                 chance: Some(chance),
                 may_wait: false,
+                is_scripted: true,
                 ..context.reader()
             };
             match listing::replacement(command.name) {
@@ -496,6 +497,7 @@ fn run_keyspace_command(
             let context = ReadContext {
                 database,
                 may_wait: false,
+                is_scripted: true,
                 ..**context
             };
             // A cursor from a trial run must also be valid in a logged run.

@@ -6,19 +6,18 @@
 
 use std::cell::{Cell, RefCell};
 use std::ptr;
-use std::sync::Arc;
 
 use bailiwick_frame::{ArgRange, Args, Protocol};
 use bailiwick_replication::Level;
 
-use super::answers::{GivenAnswers, Question};
+use super::answers::Question;
+use super::input::ScriptInput;
 use super::library::Registration;
-use super::limited::Limits;
-use super::observe_scripts::{self, LOOK_STEPS, ScriptView};
+use super::observer::{LOOK_STEPS, ScriptView};
 use super::random::Lrand;
 use super::run::{Name, RunOptions};
 use crate::authority::NotServed;
-use crate::commands::{ReadContext, Scripts, WriteContext};
+use crate::commands::{Counters, ReadContext, Scripts, WriteContext};
 
 /// Step limit of a script: a few seconds of work. One Lua instruction is one step. **All replicas
 /// abort a script at the same step**, so changing this number needs a new version of the log.
@@ -37,6 +36,17 @@ pub(super) enum Access<'a, 'b> {
     Read(&'a ReadContext<'b>),
     /// Nothing: a library is being loaded.
     Nothing,
+}
+
+impl<'b> Access<'_, 'b> {
+    /// The statistics of the script's commands.
+    pub(super) fn counters(&self) -> Option<&'b Counters> {
+        match self {
+            Self::Write(context) => Some(context.counters),
+            Self::Read(context) => Some(context.counters),
+            Self::Nothing => None,
+        }
+    }
 }
 
 /// Reason why a script was aborted. All its effects are undone.
@@ -61,6 +71,7 @@ pub(super) enum Ended {
 /// A script while it runs.
 pub(super) struct Running<'a, 'b> {
     pub(super) access: Access<'a, 'b>,
+    pub(super) input: &'b ScriptInput<'b>,
     /// The level whose rules apply.
     pub(super) level: Level,
     pub(super) may_write: bool,
@@ -97,12 +108,8 @@ pub(super) struct Running<'a, 'b> {
     pub(super) is_collecting: bool,
     /// The group serves a key that the script named or used.
     pub(super) is_at_home: bool,
-    /// Answers of its client's node; `None` if no node can be asked.
-    pub(super) given: Option<GivenAnswers>,
     /// The time that it has read, which is frozen while it runs.
     pub(super) told_us: Option<i64>,
-    /// Permissions of its user, if they are restricted.
-    pub(super) limits: Option<Arc<Limits>>,
     /// A library is being loaded, and may register functions.
     pub(super) is_loading: bool,
     /// It has written to the process log.
@@ -174,13 +181,20 @@ impl Running<'_, '_> {
         self.charge(steps) && !self.is_doomed
     }
 
+    /// Tells the observer, if it has seen the script, that the script is over.
+    pub(super) fn leave_observer(&self) {
+        if let Some(observer) = self.input.observer.filter(|_| self.was_seen) {
+            observer.left();
+        }
+    }
+
     /// Calls the observer.
     #[cold]
     fn look(&mut self) {
         self.look_at = self.steps + LOOK_STEPS;
         let (scripts, may_be_ended) = match &self.access {
             Access::Write(context) => (Some(&*context.scripts), false),
-            Access::Read(context) => (Some(context.scripts), observe_scripts::is_outside_log()),
+            Access::Read(context) => (Some(context.scripts), self.input.may_be_killed),
             Access::Nothing => (None, false),
         };
         let name = self
@@ -196,7 +210,8 @@ impl Running<'_, '_> {
             functions: scripts.map_or(0, Scripts::functions),
             name,
         };
-        if let Some(goes_on) = observe_scripts::look(&script_view) {
+        if let Some(observer) = self.input.observer {
+            let goes_on = observer.look(&script_view);
             self.was_seen = true;
             self.is_doomed |= may_be_ended && !goes_on;
         }
@@ -229,11 +244,6 @@ impl Running<'_, '_> {
     fn swap_request(&mut self) {
         REQUEST.with_borrow_mut(|kept| std::mem::swap(kept, &mut self.request));
     }
-}
-
-/// Whether a script runs on this thread, which means that it has called the current command.
-pub(in crate::commands) fn runs_script_here() -> bool {
-    !CURRENT.get().is_null()
 }
 
 /// Calls `f` with the script that runs on this thread.

@@ -8,7 +8,6 @@ use super::compiled::{Digest, ScriptSource, SourceKind};
 use super::current::Access;
 use super::engine::Job;
 use super::flags::{self, NO_WRITES};
-use super::observe_scripts;
 use super::run::{self, Name, RunOptions};
 use super::store::digest_of;
 use super::texts::script_digest;
@@ -284,7 +283,10 @@ fn run_script(
     };
     let job = Job::Script(source, call);
     let outcome = run::run(Access::Write(ctx), &job, &terms, out);
-    if !matches!(outcome, Err(CommandError::NotServed(_))) && !observe_scripts::is_exceeded() {
+    if !matches!(
+        outcome,
+        Err(CommandError::NotServed(_) | CommandError::StepBudget)
+    ) {
         ctx.scripts.note_use(digest, text);
     }
     outcome

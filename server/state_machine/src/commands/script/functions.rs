@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
 
 use super::answers::names_question;
 use super::compiled::{ScriptSource, SourceKind};
@@ -241,7 +240,7 @@ fn too_many(subcommand: &str) -> CommandError {
 }
 
 /// Builds a library by running its code, which registers its functions.
-fn library_of(code: &[u8], level: Level) -> Result<Library, CommandError> {
+fn library_of(ctx: &WriteContext<'_>, code: &[u8]) -> Result<Library, CommandError> {
     let (body, name) = flags::of_library(code)?;
     let digest = digest_of(code);
     let source = ScriptSource {
@@ -249,10 +248,10 @@ fn library_of(code: &[u8], level: Level) -> Result<Library, CommandError> {
         digest,
         body,
     };
-    run::compile(source, level).map_err(|problem| {
+    run::compile(source, ctx.level).map_err(|problem| {
         CommandError::composed(format!("ERR Error compiling function: {problem}"))
     })?;
-    let functions = run::load(source, level).map_err(|problem| {
+    let functions = run::load(source, ctx.level, ctx.script).map_err(|problem| {
         CommandError::composed(format!("ERR Error registering functions: {problem}"))
     })?;
     if functions.is_empty() {
@@ -287,7 +286,7 @@ fn load(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         let text = format!("ERR Library '{name}' already exists");
         return Err(CommandError::composed(text));
     }
-    let library = library_of(code, ctx.level)?;
+    let library = library_of(ctx, code)?;
     ctx.scripts
         .add_library(library)
         .map_err(|function| taken(&function))?;
@@ -466,7 +465,7 @@ pub(super) fn restore(
         scripts.flush_libraries();
     }
     for code in payload::read(args.arg(2), ctx.level)? {
-        add(&mut scripts, (&code, ctx.level), &policy)?;
+        add(&mut scripts, library_of(ctx, &code)?, &policy)?;
     }
     // All of them, or none.
     *ctx.scripts = scripts;
@@ -474,8 +473,7 @@ pub(super) fn restore(
     Ok(())
 }
 
-fn add(scripts: &mut Scripts, (code, level): (&[u8], Level), policy: &Policy) -> Outcome {
-    let library = library_of(code, level)?;
+fn add(scripts: &mut Scripts, library: Library, policy: &Policy) -> Outcome {
     if !matches!(policy, Policy::Replace) && scripts.library(&library.name).is_some() {
         let text = format!("ERR Library {} already exists", library.name);
         return Err(CommandError::composed(text));

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
-use crate::acl::{self, Reason, Rules};
+use super::ScriptInput;
+use super::current::Running;
+use crate::acl::{self, Rules};
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteContext,
@@ -20,8 +22,6 @@ use crate::commands::{
 
 /// Index of the first argument of the wrapped request.
 pub(super) const REQUEST_AT: u8 = 3;
-/// Maximum number of denials recorded for one client's scripts at a time.
-const MAX_DENIED: usize = 16;
 /// Maximum number of parsed rule sets that a thread caches.
 const MAX_KEPT: usize = 64;
 
@@ -41,64 +41,32 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
 }];
 
 /// The permissions of a restricted user.
-pub(super) struct Limits {
+pub struct Limits {
     name: String,
     rules: Rules,
 }
 
 impl Limits {
     /// Checks whether the user may run this command; the error names what is denied.
-    pub(super) fn check(&self, command: CommandRef, args: Args<'_>, level: Level) -> Outcome {
-        let Some(denied) = self.rules.denies_at(level, command, args) else {
+    pub(super) fn check(
+        &self,
+        running: &Running<'_, '_>,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Outcome {
+        let Some(denied) = self.rules.denies_at(running.level, command, args) else {
             return Ok(());
         };
-        DENIED.with_borrow_mut(|noted| {
-            if let Some(noted) = noted
-                && noted.len() < MAX_DENIED
-            {
-                noted.push(denied.describe(command, args));
-            }
-        });
+        if let Some(counters) = running.access.counters() {
+            counters.calls.deny(|| denied.describe(command, args));
+        }
         Err(acl::refusal(&self.name, denied, command))
     }
 }
 
-/// Commands, keys and channels that were denied to scripts.
-pub type DeniedCalls = Vec<(Reason, Vec<u8>)>;
-
-/// Starts recording denials on this thread.
-pub fn note_denied() {
-    DENIED.set(Some(Vec::new()));
-}
-
-/// Stops recording, and returns the denials.
-#[must_use]
-pub fn take_denied() -> DeniedCalls {
-    DENIED.take().unwrap_or_default()
-}
-
-/// Number of denials that have been recorded.
-pub(crate) fn denied_len() -> usize {
-    DENIED.with_borrow(|noted| noted.as_ref().map_or(0, Vec::len))
-}
-
-/// Drops all denials but the first `len`, because their script will run again.
-pub(crate) fn forget_denied(len: usize) {
-    DENIED.with_borrow_mut(|noted| noted.iter_mut().for_each(|noted| noted.truncate(len)));
-}
-
 thread_local! {
-    /// `None` unless recording, which only the client's node does.
-    static DENIED: RefCell<Option<DeniedCalls>> = const { RefCell::new(None) };
-    /// Permissions of the next script on this thread.
-    static LIMITS: RefCell<Option<Arc<Limits>>> = const { RefCell::new(None) };
     /// By name and rules, with a space between them.
     static KEPT: RefCell<HashMap<Vec<u8>, Arc<Limits>>> = RefCell::default();
-}
-
-/// Permissions of the script that is about to run on this thread, if they are restricted.
-pub(super) fn present() -> Option<Arc<Limits>> {
-    LIMITS.with_borrow(Clone::clone)
 }
 
 fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -107,16 +75,27 @@ fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         return Err(MALFORMED);
     }
     let limits = limits_of(args.arg(1), args.arg(2))?;
-    let request = args.from(REQUEST_AT.into());
+    let script = ScriptInput {
+        limits: Some(&limits),
+        ..*ctx.script
+    };
+    let (counters, request) = (ctx.counters, args.from(REQUEST_AT.into()));
+    (counters.calls).unless_repeated(|| run_wrapped(ctx, &script, request, out))
+}
+
+/// Runs the request inside `_AS` or `_GIVEN`, with other inputs for its script.
+pub(super) fn run_wrapped(
+    ctx: &mut WriteContext<'_>,
+    script: &ScriptInput<'_>,
+    request: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     let command = lookup_logged(request)?;
-    LIMITS.set(Some(limits));
-    let outcome = match command.handler {
+    ctx.with_script(script, |ctx| match command.handler {
         Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
-    };
-    LIMITS.set(None);
-    outcome
+    })
 }
 
 fn names_new_command(rules: &[u8], level: Level) -> bool {

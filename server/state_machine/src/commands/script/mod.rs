@@ -11,7 +11,8 @@
 //!   writes.
 //! * `limited`: scripts of restricted users. `answers`: what only the client's node
 //!   knows.
-//! * `run`: a run with its undo. `current`: the script that runs. `observe_scripts`: observers.
+//! * `run`: a run with its undo. `current`: the script that runs. `input`: what its caller
+//!   gives it. `observer`: observers.
 //!   `engine`: Lua. `prelude.lua`: the globals. `raw`, `stock`, `hidden`: functions that stand in
 //!   for Lua's own. `counted`: those whose work is counted, of which `matching` has the functions
 //!   with patterns; `patterns`, `repeats`, `classes` match, `sorting` sorts.
@@ -52,6 +53,7 @@ mod flags;
 pub(super) mod functions;
 mod hidden;
 mod hook;
+mod input;
 mod json;
 mod library;
 pub(super) mod limited;
@@ -59,7 +61,7 @@ mod listing;
 mod matching;
 mod memory;
 mod node_calls;
-mod observe_scripts;
+mod observer;
 mod pack;
 mod patterns;
 mod payload;
@@ -79,16 +81,11 @@ mod texts;
 mod trial;
 mod value;
 
-pub use answers::{Answers, Listening, Question, give, is_question};
-pub(super) use current::runs_script_here;
+pub use answers::{Answers, GivenAnswers, Listening, Question, is_question};
 pub use functions::{RunningFunction, dump_libraries, write_stats};
-pub use limited::{DeniedCalls, note_denied, take_denied};
-pub(crate) use limited::{denied_len, forget_denied};
-pub(crate) use observe_scripts::{LOOK_STEPS, spent_steps};
-pub use observe_scripts::{
-    QUICK_STEPS, ScriptObserver, ScriptView, observe_scripts, outside_log, testing_script_view,
-    within,
-};
+pub use input::{QUICK_STEPS, ScriptInput, StepBudget};
+pub(crate) use observer::LOOK_STEPS;
+pub use observer::{ScriptObserver, ScriptView, testing_script_view};
 pub use store::Scripts;
 pub use texts::text_may_ask;
 pub use trial::{is_worth_trying, trial_of};

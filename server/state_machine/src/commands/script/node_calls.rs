@@ -62,7 +62,7 @@ pub(super) fn end_by_question(
     let Some(question) = question_of(running, command, args) else {
         return Ok(None);
     };
-    match &running.given {
+    match &running.input.answers {
         Some(given) if given.reply(&question).is_some() => Ok(None),
         Some(given) if given.may_ask() => Ok(Some(Ended::Asks(question))),
         // Publish even if the number of receivers is unknown.
@@ -90,11 +90,16 @@ pub(super) fn answer_to(
     command: CommandRef,
     args: Args<'_>,
 ) -> Option<Vec<u8>> {
-    if is_publishing(command) || running.given.is_none() {
+    if is_publishing(command) || running.input.answers.is_none() {
         return None;
     }
     let question = question_of(running, command, args)?;
-    running.given.as_ref()?.reply(&question).map(<[u8]>::to_vec)
+    running
+        .input
+        .answers
+        .as_ref()?
+        .reply(&question)
+        .map(<[u8]>::to_vec)
 }
 
 /// The few commands about the connection that have a meaning in a script.
@@ -165,7 +170,7 @@ impl Running<'_, '_> {
 
     /// Number of receivers of a message on the client's node; `None` if unknown.
     fn received(&self, is_sharded: bool, channel: &[u8]) -> Option<u64> {
-        let (Some(given), Some(terms)) = (&self.given, self.terms) else {
+        let (Some(given), Some(terms)) = (&self.input.answers, self.terms) else {
             return Some(0);
         };
         given.received(is_sharded, channel, terms.request)
@@ -200,7 +205,11 @@ fn publish(
         Some(received) => Encoder::new(reply, running.protocol).integer(received as i64),
         None => {
             let question = Question::new((running.protocol, running.database), args.iter().take(2));
-            let answer = running.given.as_ref().and_then(|it| it.reply(&question));
+            let answer = running
+                .input
+                .answers
+                .as_ref()
+                .and_then(|it| it.reply(&question));
             reply.extend_from_slice(answer.unwrap_or(b":0\r\n"));
         }
     }

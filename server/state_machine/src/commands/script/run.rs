@@ -18,10 +18,11 @@ use super::current::{self, Access, Ended, MAX_STEPS, Running};
 use super::engine::{Engine, Job};
 use super::finish::{Finish, RaisedError};
 use super::hook::PORTION_STEPS;
-use super::observe_scripts::LOOK_STEPS;
+use super::input::ScriptInput;
+use super::library;
+use super::observer::LOOK_STEPS;
 use super::random::Lrand;
 use super::store::FunctionInfo;
-use super::{answers, library, limited, observe_scripts};
 use crate::authority::NotServed;
 use crate::commands::{Calls, CommandError, Outcome};
 
@@ -109,17 +110,17 @@ pub(super) fn run(
     terms: &RunOptions<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let seed = match &mut access {
-        Access::Write(context) => context.next_random(),
-        Access::Read(context) => context.random(),
-        Access::Nothing => 0,
+    let (seed, input) = match &mut access {
+        Access::Write(context) => (context.next_random(), context.script),
+        Access::Read(context) => (context.random(), context.script),
+        Access::Nothing => (0, &ScriptInput::NONE),
     };
     match attempt(&mut access, job, terms, seed, false, out) {
         Attempt::Done(outcome) => return outcome,
         Attempt::Ended(ended) => return Err(error_of(ended, terms.name)),
         Attempt::OutOfMemory => {}
     }
-    if observe_scripts::budget() < u64::MAX {
+    if input.step_budget.is_some() {
         // Creating a dedicated state is too slow for this thread.
         return Err(error_of(Ended::Budget, terms.name));
     }
@@ -134,8 +135,9 @@ pub(super) fn run(
 pub(super) fn load(
     source: ScriptSource<'_>,
     level: Level,
+    input: &ScriptInput<'_>,
 ) -> Result<BTreeMap<String, FunctionInfo>, String> {
-    let mut running = Running::new(Access::Nothing, None, 0);
+    let mut running = Running::new(Access::Nothing, input, None, 0);
     running.level = level;
     let loaded = running.enter(
         || match engine(true, level)?.run(&Job::Load(source), None) {
@@ -145,9 +147,7 @@ pub(super) fn load(
             Finish::Ended => Err("ERR FUNCTION LOAD timeout".to_owned()),
         },
     );
-    if running.was_seen {
-        observe_scripts::left();
-    }
+    running.leave_observer();
     loaded.map(|()| library::described(&running))
 }
 
@@ -182,12 +182,12 @@ fn attempt(
     let looked_up = counted(access);
     let calls = calls_of(access);
     let called_before = calls.map(Calls::begin_script);
-    let again = match access {
-        Access::Write(context) => Access::Write(context),
-        Access::Read(context) => Access::Read(context),
-        Access::Nothing => Access::Nothing,
+    let (input, again) = match access {
+        Access::Write(context) => (context.script, Access::Write(context)),
+        Access::Read(context) => (context.script, Access::Read(context)),
+        Access::Nothing => (&ScriptInput::NONE, Access::Nothing),
     };
-    let mut running = Running::new(again, Some(terms), seed);
+    let mut running = Running::new(again, input, Some(terms), seed);
     // Where garbage is collected, a weak table would show that it is kept.
     running.has_spare_ok = !is_own;
     let level = running.level;
@@ -206,10 +206,11 @@ fn attempt(
             Finish::OutOfMemory | Finish::Ended => Attempt::OutOfMemory,
         }
     });
-    if running.was_seen {
-        observe_scripts::left();
+    running.leave_observer();
+    if let Some(budget) = input.step_budget {
+        let steps = running.steps.saturating_add(PORTION_STEPS.into());
+        budget.spent.set(steps);
     }
-    observe_scripts::spend(running.steps.saturating_add(PORTION_STEPS.into()));
     // Whatever a script does after its budget has ended it, it would not have done without one.
     let is_exceeded = running.steps > running.budget;
     let ended = if is_exceeded {
@@ -262,22 +263,13 @@ fn attempt(
 
 /// Keyspace hits and misses so far.
 fn counted(access: &Access<'_, '_>) -> (u64, u64) {
-    let counters = match access {
-        Access::Write(context) => context.counters,
-        Access::Read(context) => context.counters,
-        Access::Nothing => return (0, 0),
-    };
-    (counters.hits.get(), counters.misses.get())
+    let counters = access.counters();
+    counters.map_or((0, 0), |it| (it.hits.get(), it.misses.get()))
 }
 
 /// The recorder of the script's commands, if recording is on.
 pub(super) fn calls_of<'b>(access: &Access<'_, 'b>) -> Option<&'b Calls> {
-    let counters = match access {
-        Access::Write(context) => context.counters,
-        Access::Read(context) => context.counters,
-        Access::Nothing => return None,
-    };
-    Some(&counters.calls).filter(|calls| calls.are_on())
+    Some(&access.counters()?.calls).filter(|calls| calls.are_on())
 }
 
 /// A returned error reply counts as an error, like a raised one.
@@ -311,10 +303,7 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
         Ended::Steps => CommandError::composed(format!(
             "ERR the script was ended after {MAX_STEPS} steps, and nothing that it did stays"
         )),
-        Ended::Budget => {
-            observe_scripts::note_exceeded();
-            CommandError::text("ERR the script takes too long for this thread")
-        }
+        Ended::Budget => CommandError::StepBudget,
         Ended::Killed(place) => {
             let order = match name {
                 Name::Script(_) => "SCRIPT",
@@ -328,14 +317,21 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
 
 impl<'a, 'b> Running<'a, 'b> {
     /// `terms` is `None` while a library is loaded.
-    fn new(access: Access<'a, 'b>, terms: Option<&'a RunOptions<'a>>, seed: u64) -> Self {
+    fn new(
+        access: Access<'a, 'b>,
+        input: &'b ScriptInput<'b>,
+        terms: Option<&'a RunOptions<'a>>,
+        seed: u64,
+    ) -> Self {
+        let budget = input.step_budget.map_or(u64::MAX, |budget| budget.steps);
         let (database, level, budget) = match &access {
-            Access::Write(context) => (context.database, context.level, observe_scripts::budget()),
-            Access::Read(context) => (context.database, context.level, observe_scripts::budget()),
+            Access::Write(context) => (context.database, context.level, budget),
+            Access::Read(context) => (context.database, context.level, budget),
             Access::Nothing => (0, Level::CURRENT, u64::MAX),
         };
         Self {
             access,
+            input,
             level,
             may_write: terms.is_some_and(|terms| terms.may_write),
             may_grow: terms.is_none_or(|terms| terms.may_grow),
@@ -354,9 +350,7 @@ impl<'a, 'b> Running<'a, 'b> {
             is_out_of_memory: false,
             is_collecting: false,
             is_at_home: terms.is_none_or(|terms| terms.is_at_home),
-            given: answers::given(),
             told_us: None,
-            limits: limited::present(),
             is_loading: false,
             has_logged: false,
             has_names: false,

@@ -6,17 +6,15 @@ mod crashes;
 mod dialects;
 mod fuzz;
 mod matching;
-mod observe_scripts;
+mod observer;
 mod released;
 mod replica;
 mod reuse;
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
-use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::Level;
 
 use crate::commands::testing::{Fixture, check, execute, run, show};
-use crate::commands::{CommandError, Handler, WriteContext, lookup_logged};
+use crate::commands::{CommandError, lookup_logged};
 
 /// Runs a command of these words, and gives the error or the reply.
 pub(super) fn call(fixture: &mut Fixture, words: &[&str]) -> Result<String, CommandError> {
@@ -407,35 +405,10 @@ fn libraries_are_replaced_restored_and_removed() {
     let restore = |fixture: &mut Fixture, policy: &str| {
         let words = [&b"FUNCTION"[..], b"RESTORE", &payload, policy.as_bytes()];
         let words = RequestBuf::of(words);
-        let clock = AccessClock::default();
-        let mut context = WriteContext {
-            keyspace: &mut fixture.keyspace,
-            authority: &mut fixture.authority,
-            upstream: &mut fixture.upstream,
-            scripts: &mut fixture.scripts,
-            users: &mut fixture.users,
-            nodes: &mut fixture.nodes,
-            database: 0,
-            now_ms: 0,
-            level: Level::CURRENT,
-            random: 0,
-            clock: &clock,
-            counters: &fixture.counters,
-            waiters: &mut fixture.waiters,
-            may_wait: false,
-            is_proxied: false,
-            lacks_memory: false,
-        };
         let mut reply = Vec::new();
         let command = lookup_logged(words.get(0)).expect("a command");
-        let Handler::Write(handler) = command.handler else {
-            panic!("a write")
-        };
-        let outcome = handler(
-            &mut context,
-            words.get(0),
-            &mut Encoder::new(&mut reply, Protocol::Resp2),
-        );
+        let out = &mut Encoder::new(&mut reply, Protocol::Resp2);
+        let outcome = execute(fixture, &command, words.get(0), out);
         outcome.map_err(|error| error.to_string())
     };
     assert_eq!(

@@ -20,7 +20,6 @@ use super::engine::Job;
 use super::eval::{Call, NO_SCRIPT, compiled, parse_digest};
 use super::flags::{ALLOW_OOM, NO_WRITES};
 use super::functions::{find, parse_call, source};
-use super::observe_scripts;
 use super::run::{self, Name, RunOptions};
 use super::texts::script_digest;
 use crate::commands::{Command, CommandError, Outcome, ReadContext, ReadHandler};
@@ -165,7 +164,10 @@ fn try_job<const BOUNDED: bool>(
         is_at_home: !call.keys.is_empty(),
     };
     let outcome = run::run(Access::Read(ctx), job, &terms, out);
-    if matches!(outcome, Err(CommandError::Logged)) || observe_scripts::is_exceeded() {
+    if matches!(
+        outcome,
+        Err(CommandError::Logged | CommandError::StepBudget)
+    ) {
         note_writer(call.request);
     }
     outcome

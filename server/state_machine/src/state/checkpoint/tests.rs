@@ -11,7 +11,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::state::{ConfigurationId, Origin, PROXIED};
+use crate::state::{Origin, PROXIED};
+use bailiwick_replication::ConfigurationId;
 
 fn hash(fields: u32) -> Hash {
     let mut hash = Hash::default();

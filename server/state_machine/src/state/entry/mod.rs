@@ -55,15 +55,17 @@
 //! multiple of its size. Damaged bytes are detected by the log and by the links, which carry
 //! checksums.
 
+mod heads;
 mod read;
 #[cfg(test)]
 mod tests;
 mod write;
 
-pub use read::{
-    EntryVisitor, ProposalHead, Proposals, decode, decode_head, decode_proposal,
-    decode_proposal_head, is_seal, may_bind_groups, proposals_of, split_proposals,
+pub use heads::{
+    ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_bind_groups,
+    proposals_of, split_proposals,
 };
+pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTransaction};
 pub use write::{EntryWriter, ProposalWriter};
 
 use bailiwick_frame::Args;

@@ -8,81 +8,61 @@ use proptest::prelude::*;
 use super::super::Member;
 use super::*;
 
-/// Records what a visitor has seen as text; skips the proposals of one node.
-#[derive(Default, Debug, PartialEq)]
-struct Seen {
-    items: Vec<String>,
-    skipped: Option<u32>,
-}
-
-impl Seen {
-    fn push(&mut self, item: String) {
-        self.items.push(item);
-    }
-}
-
 fn text(args: Args<'_>) -> String {
     format!("{:?}", args.iter().collect::<Vec<_>>())
 }
 
-fn step_text(step: &ProxiedStep<'_>) -> String {
-    match step {
-        ProxiedStep::Command(database, args) => format!("{database} {}", text(*args)),
-        ProxiedStep::Answered(reply) => format!("answered {reply:?}"),
+fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
+    let call_text = |call: LoggedCall| format!("{} {}", call.database, text(reader.args(call)));
+    let watched = item.watched();
+    match item {
+        LoggedItem::Command(call, None) => format!("command {}", call_text(*call)),
+        LoggedItem::Command(call, Some(protocol)) => {
+            format!("proxied {protocol:?} {}", call_text(*call))
+        }
+        LoggedItem::Transaction(_, None) => {
+            let commands = item.calls().map(|it| (it.database, text(reader.args(it))));
+            format!("transaction {watched:?} {:?}", commands.collect::<Vec<_>>())
+        }
+        LoggedItem::Transaction(transaction, Some(protocol)) => {
+            let steps = transaction.steps.iter().map(|step| match step {
+                LoggedStep::Command(call) => call_text(*call),
+                LoggedStep::Answered(reply) => format!("answered {reply:?}"),
+            });
+            let steps: Vec<_> = steps.collect();
+            format!("proxied {protocol:?} {watched:?} {steps:?}")
+        }
+        LoggedItem::RefuseGrowth => "refuse growth".to_owned(),
+        LoggedItem::Author(number) => format!("author {number}"),
+        LoggedItem::Expire(limit) => format!("expire {limit}"),
+        LoggedItem::Evict(database, key) => format!("evict {database} {key:?}"),
+        LoggedItem::Genesis {
+            databases,
+            hash_seed,
+            group,
+        } => format!("genesis {databases} {hash_seed} {group}"),
+        LoggedItem::Seal(next) => format!("seal {} {:?}", next.0, next.1),
+        LoggedItem::Digest(index, digest) => format!("digest {index} {digest}"),
     }
 }
 
-impl EntryVisitor for Seen {
-    fn proposal(&mut self, origin: Origin, sequence: u64, floor: u64) -> bool {
-        self.push(format!("proposal {origin:?} {sequence} {floor}"));
-        self.skipped != Some(origin.node)
+/// Returns the proposals and items of an entry as text, without the items of one node.
+fn decode(entry: &[u8], skipped: Option<u32>) -> Result<Vec<String>, DecodeError> {
+    let ((_, mut reader), mut seen) = (ItemReader::of_entry(entry)?, Vec::new());
+    while let Some(head) = reader.next_proposal()? {
+        let (origin, sequence, floor) = (head.origin, head.sequence, head.floor);
+        seen.push(format!("proposal {origin:?} {sequence} {floor}"));
+        while skipped != Some(origin.node)
+            && let Some(item) = reader.next_item()?
+        {
+            seen.push(item_text(&reader, &item));
+        }
     }
-    fn command(&mut self, database: usize, args: Args<'_>) {
-        self.push(format!("command {database} {}", text(args)));
-    }
-    fn transaction(&mut self, watched: &[Watched], commands: &[(usize, Args<'_>)]) {
-        let commands: Vec<_> = commands.iter().map(|(d, args)| (d, text(*args))).collect();
-        self.push(format!("transaction {watched:?} {commands:?}"));
-    }
-    fn proxied(&mut self, protocol: Protocol, database: usize, args: Args<'_>) {
-        self.push(format!("proxied {protocol:?} {database} {}", text(args)));
-    }
-    fn proxied_transaction(
-        &mut self,
-        protocol: Protocol,
-        watched: &[Watched],
-        steps: &[ProxiedStep<'_>],
-    ) {
-        let steps: Vec<_> = steps.iter().map(step_text).collect();
-        self.push(format!("proxied {protocol:?} {watched:?} {steps:?}"));
-    }
-    fn refuse_growth(&mut self) {
-        self.push("refuse growth".to_owned());
-    }
-    fn author(&mut self, number: u64) {
-        self.push(format!("author {number}"));
-    }
-    fn expire(&mut self, limit: u64) {
-        self.push(format!("expire {limit}"));
-    }
-    fn evict(&mut self, database: usize, key: &[u8]) {
-        self.push(format!("evict {database} {key:?}"));
-    }
-    fn genesis(&mut self, databases: usize, hash_seed: u64, group: GroupId) {
-        self.push(format!("genesis {databases} {hash_seed} {group}"));
-    }
-    fn seal(&mut self, configuration: ConfigurationId, members: &[Member]) {
-        self.push(format!("seal {configuration} {members:?}"));
-    }
-    fn digest(&mut self, index: LogIndex, digest: u64) {
-        self.push(format!("digest {index} {digest}"));
-    }
+    Ok(seen)
 }
 
 fn seen(entry: &[u8]) -> Vec<String> {
-    let mut seen = Seen::default();
-    decode(entry, &mut seen).expect("decodes");
-    seen.items
+    decode(entry, None).expect("decodes")
 }
 
 /// Output of the version 1 writer for the items that [`items`] lists.
@@ -102,7 +82,7 @@ fn unhex(text: &str) -> Vec<u8> {
         .collect()
 }
 
-/// The items of version 1 in the format of [`Seen`].
+/// The items of version 1 in the format of [`decode`].
 fn items() -> Vec<String> {
     vec![
         format!("genesis 16 {} 0", u64::MAX),
@@ -271,12 +251,7 @@ fn a_skipped_proposal_shows_none_of_its_items() {
     for entry in [unhex(VERSION_1), sample()] {
         let mut all = seen(&entry);
         all.drain(1..=items().len());
-        let mut visitor = Seen {
-            skipped: Some(3),
-            ..Seen::default()
-        };
-        decode(&entry, &mut visitor).expect("decodes");
-        assert_eq!(visitor.items, all);
+        assert_eq!(decode(&entry, Some(3)), Ok(all));
     }
 }
 
@@ -290,12 +265,12 @@ fn every_truncation_is_refused() {
         ends.push(ends[ends.len() - 1] + bytes.len());
     }
     for len in 0..=entry.len() {
-        let result = decode(&entry[..len], &mut Seen::default());
+        let result = decode(&entry[..len], None);
         assert_eq!(result.is_ok(), ends.contains(&len), "{len} bytes");
     }
     let entry = unhex(VERSION_1);
     for len in (0..entry.len()).filter(|&len| len != 17) {
-        let result = decode(&entry[..len], &mut Seen::default());
+        let result = decode(&entry[..len], None);
         assert!(result.is_err(), "{len} bytes of version 1");
     }
 }
@@ -306,7 +281,7 @@ fn no_flipped_bit_panics() {
         for at in 0..entry.len() * 8 {
             let mut flipped = entry.clone();
             flipped[at / 8] ^= 1 << (at % 8);
-            let _ = decode(&flipped, &mut Seen::default());
+            let _ = decode(&flipped, None);
             let _ = split_proposals(&flipped[17..]).count();
         }
     }
@@ -410,7 +385,7 @@ proptest! {
             if let Some(first) = bytes.first_mut() {
                 *first = version;
             }
-            let _ = decode(&bytes, &mut Seen::default());
+            let _ = decode(&bytes, None);
         }
     }
 }

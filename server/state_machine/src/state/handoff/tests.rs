@@ -15,7 +15,7 @@ use proptest::prelude::*;
 use super::super::digest::digest;
 use super::super::testing::restored;
 use super::super::{
-    EntryHead, EntryWriter, Level, Origin, PROXIED, ProxiedReply, Replay, decode_replies,
+    EntryHead, EntryWriter, Executor, Level, Origin, PROXIED, ProxiedReply, decode_replies,
 };
 use super::*;
 use crate::authority::{NotServed, Owned, Phase, Place};
@@ -83,9 +83,9 @@ impl TestGroup {
     fn apply(&mut self, entry: &[u8]) {
         for state in &mut self.replicas {
             let (index, counters) = (state.applied.next(), Counters::default());
-            let mut replay = Replay::default();
+            let mut replay = Executor::default();
             replay
-                .apply(state, index, entry, AccessPolicy::default(), &counters)
+                .replay(state, index, entry, AccessPolicy::default(), &counters)
                 .expect("applies");
             drop(state.keyspace.take_garbage());
         }

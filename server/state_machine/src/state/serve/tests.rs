@@ -7,7 +7,7 @@ use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
 
 use super::super::testing::restored;
 use super::super::{
-    EntryHead, EntryWriter, Level, Member, Origin, PROXIED, ProposalWriter, Replay, State,
+    EntryHead, EntryWriter, Executor, Level, Member, Origin, PROXIED, ProposalWriter, State,
     decode_replies,
 };
 use crate::commands::Counters;
@@ -73,8 +73,8 @@ impl Replicas {
         for state in [&mut self.state, &mut self.restored] {
             let counters = Counters::default();
             counters.key_changes.switch_on();
-            Replay::default()
-                .apply(state, index, &entry, policy, &counters)
+            Executor::default()
+                .replay(state, index, &entry, policy, &counters)
                 .expect("applies");
             state.check_invariants();
             self.key_changes = counters.key_changes.take();

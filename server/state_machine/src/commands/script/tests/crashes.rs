@@ -4,7 +4,7 @@
 use bailiwick_replication::Level;
 
 use super::{call, eval};
-use crate::commands::script::{STACK_BYTES, within};
+use crate::commands::script::STACK_BYTES;
 use crate::commands::testing::Fixture;
 
 /// Runs `test` for each level, on a thread with the stack of a node's.
@@ -25,7 +25,7 @@ fn at_all_levels(test: impl Fn(&mut Fixture) + Send) {
 
 /// The reply to a script's first attempt; `None` if that has too few steps or too little memory.
 fn first_attempt(fixture: &mut Fixture, steps: u64, script: &str) -> Option<String> {
-    within(steps, || eval(fixture, script))
+    fixture.within(steps, |it| eval(it, script))
 }
 
 /// Leaves about 300 KB of the memory of a first attempt.

@@ -8,7 +8,6 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::{call, eval, eval_new};
-use crate::commands::script::observe_scripts::within;
 use crate::commands::testing::Fixture;
 
 const ENDED: &str = "the script was ended after 600000000 steps";
@@ -231,8 +230,8 @@ const FEW_STEPS: u64 = 300_000;
 
 /// Runs a script that may make few steps; false if it would make more.
 fn makes_few_steps(mut fixture: Fixture, script: &str) -> bool {
-    let run = || call(&mut fixture, &["EVAL_RO", script, "0"]);
-    within(FEW_STEPS, run).is_some_and(|reply| {
+    let run = |it: &mut Fixture| call(it, &["EVAL_RO", script, "0"]);
+    fixture.within(FEW_STEPS, run).is_some_and(|reply| {
         assert_eq!(reply, Ok("\"done\"".to_owned()), "{script}");
         true
     })

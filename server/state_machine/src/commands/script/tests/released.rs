@@ -1,13 +1,11 @@
 //! Tests of features of the current level, and that logs of the released level replay unchanged.
 
-use std::sync::Arc;
-
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_replication::Level;
 
 use super::{call, eval, eval_new};
 use crate::authority::NotServed;
-use crate::commands::script::answers::{Answers, Listening, Question, give};
+use crate::commands::script::answers::{Answers, Listening, Question};
 use crate::commands::testing::{Fixture, check, run, show};
 use crate::commands::{CommandError, Published};
 
@@ -101,9 +99,9 @@ fn the_memory_of_a_key_follows_from_its_content() {
 
 /// Runs a script with these answers.
 fn given(answers: &Answers, fixture: &mut Fixture, script: &str) -> Result<String, CommandError> {
-    give(Some((Arc::new(answers.clone()), true)));
+    fixture.answers = Some(answers.clone());
     let outcome = call(fixture, &["EVAL", script, "0", "named"]);
-    give(None);
+    fixture.answers = None;
     outcome
 }
 

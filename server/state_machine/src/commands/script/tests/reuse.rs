@@ -3,7 +3,7 @@
 use bailiwick_replication::Level;
 
 use super::{call, eval, eval_new};
-use crate::commands::script::{STACK_BYTES, spent_steps, within};
+use crate::commands::script::STACK_BYTES;
 use crate::commands::testing::Fixture;
 
 const LUA_DEPTH: &str = "local d = 0 local function f() d = d + 1 f() end pcall(f) return d";
@@ -45,13 +45,16 @@ fn a_script_has_the_same_reply_and_steps_after_any_other() {
     ];
     fresh(|| {
         for script in scripts {
-            let observe = || (eval_new(script), spent_steps());
+            let observe = || Fixture::default().counting(u64::MAX, |it| eval(it, script));
             let expected = fresh(observe);
             for before in scripts {
                 eval_new(before);
                 assert_eq!(observe(), expected, "{script} after {before}");
             }
-            assert_eq!(within(5000, || eval_new("while true do end")), None);
+            assert_eq!(
+                Fixture::default().within(5000, |it| eval(it, "while true do end")),
+                None
+            );
             assert_eq!(observe(), expected, "{script} after one that was ended");
         }
     });
@@ -59,8 +62,11 @@ fn a_script_has_the_same_reply_and_steps_after_any_other() {
 
 #[test]
 fn a_script_is_ended_at_the_same_instruction_every_time() {
-    let fits =
-        |loops: &u32| within(999, || eval_new(&format!("for i = 1, {loops} do end"))).is_some();
+    let fits = |loops: &u32| {
+        Fixture::default()
+            .within(999, |it| eval(it, &format!("for i = 1, {loops} do end")))
+            .is_some()
+    };
     for _ in 0..2 {
         // Five instructions are ours, and six are around the loop.
         assert_eq!((980..1000).take_while(fits).last(), Some(999 - 11));
@@ -143,11 +149,11 @@ fn a_function_finds_its_library_as_it_was_loaded() {
     ] {
         let fixture = &mut Fixture::default();
         load(fixture, head, body);
-        let first = (fcall(fixture), spent_steps());
+        let first = fixture.counting(u64::MAX, fcall);
         assert_eq!(first.0, expected, "{body}");
         for between in ["return 1", "return #string.rep('x', 2e6)"] {
             eval(fixture, between);
-            assert_eq!((fcall(fixture), spent_steps()), first, "{body}");
+            assert_eq!(fixture.counting(u64::MAX, fcall), first, "{body}");
         }
     }
 }
@@ -158,7 +164,7 @@ fn a_library_that_logs_while_it_is_loaded_does_so_for_each_call() {
     load(fixture, "redis.log(0, 'loaded')", "return 1");
     assert_eq!(fcall(fixture), "1");
     // A log line ends an attempt that has a budget.
-    assert_eq!(within(10_000, || fcall(fixture)), None);
+    assert_eq!(fixture.within(10_000, fcall), None);
 }
 
 #[test]

@@ -1,0 +1,25 @@
+//! Tells clients whether their writes are on this node's disk.
+
+use std::sync::atomic::Ordering;
+
+use crate::group::{Fsync, Group};
+
+impl Group {
+    /// Number of bytes written to the log so far, as a mark for [`Group::is_synced`].
+    #[must_use]
+    pub fn written_bytes(&self) -> u64 {
+        self.shared.totals.log_bytes.load(Ordering::Acquire)
+    }
+
+    /// Whether the log up to a mark is on disk, and not only in the system's cache; `None` if that
+    /// is never known.
+    #[must_use]
+    pub fn is_synced(&self, written_bytes: u64) -> Option<bool> {
+        let synced = &self.shared.totals.synced_log_bytes;
+        match self.tuning().fsync {
+            Fsync::Always => Some(true),
+            Fsync::Interval => Some(synced.load(Ordering::Acquire) >= written_bytes),
+            Fsync::Never => None,
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The path of clients' requests to the leader: waiting requests become proposal batches, which are
+//! sent and resent. The leader, or a node that is about to lead, keeps what others have sent.
+
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::link::Class;
+use bailiwick_replication::{ConfigurationId, NodeId};
+use bailiwick_state_machine::state::{
+    PROPOSAL_HEAD_BYTES, PROXIED, ProposalHead, decode_proposal_head,
+};
+use bytes::Bytes;
+
+use super::Member;
+use super::message::Message;
+use super::proposal_batches::{LeaderTerm, ProposalBatch};
+use crate::proposal::{Item, Proposal};
+use crate::trace::TraceNotice;
+
+/// Size of the requests in all open proposal batches, beyond which further ones wait. It bounds what
+/// this node adds to an entry, and to the leader's inbox.
+const OPEN_BYTES: usize = 8 << 20;
+/// Maximum number of proposal batches under way at once.
+const MAX_PROPOSAL_BATCHES: usize = 4;
+
+/// An encoded proposal of another node.
+pub(super) struct Forwarded {
+    /// The configuration in which it was sent.
+    pub(super) configuration: ConfigurationId,
+    pub(super) head: ProposalHead,
+    pub(super) proposal: Bytes,
+    /// True if it was examined, and every replica can run it.
+    pub(super) is_fit: bool,
+}
+
+impl Member {
+    /// Takes forwarded proposals. Only a leader, or a node that is about to lead, keeps them; any
+    /// other drops them, as they will be sent again.
+    pub(super) fn take_forwarded(
+        &mut self,
+        from: NodeId,
+        configuration: ConfigurationId,
+        proposal: Bytes,
+    ) -> Result<(), String> {
+        let head = decode_proposal_head(&proposal).map_err(|error| error.to_string())?;
+        let bytes = PROPOSAL_HEAD_BYTES + head.items_bytes as usize;
+        let is_own = u64::from(head.origin.node) == from.0;
+        if !is_own && head.origin.node & PROXIED == 0 || proposal.len() != bytes {
+            return Err(format!(
+                "node {from} forwarded something other than its own proposal"
+            ));
+        }
+        let leads = self.replica.leader() == Some(self.replica.member().node);
+        let is_known = |known: &Forwarded| {
+            (known.head.origin, known.head.sequence) == (head.origin, head.sequence)
+        };
+        if leads && !self.forwarded.iter().any(is_known) {
+            self.forwarded.push(Forwarded {
+                configuration,
+                head,
+                proposal,
+                is_fit: false,
+            });
+            // The sender's clients are answered when it learns that this is decided.
+            self.replica.hurry(from);
+        }
+        Ok(())
+    }
+
+    /// Sends proposal batches to the leader.
+    pub(super) fn forward(&mut self, now: u64) {
+        let own = self.replica.member().node;
+        let leader = self.replica.leader();
+        let is_linked = leader.is_some_and(|leader| self.peers.contains_key(&leader));
+        self.refuse_as_follower(is_linked && !self.replica.is_idle(), now);
+        if leader == Some(own) {
+            return;
+        }
+        self.turn_away_forwarded(leader);
+        let Some(leader) = leader else {
+            return;
+        };
+        if !self.peers.contains_key(&leader) || !self.replica.is_member() {
+            return;
+        }
+        self.form_batches(now);
+        let post = self.post(leader, self.replica.ballot());
+        for sequence in self.proposal_batches.due(post, now) {
+            let proposal = self.proposal_batches.encoded(sequence);
+            self.send(leader, Class::Ordered, &Message::Forward { proposal });
+            self.proposal_batches.note_sent(sequence, post, now);
+            if injected_bug::is_on(InjectedBug::AnsweredBeforeApplied) {
+                self.answer_early(sequence);
+            }
+        }
+    }
+
+    /// Identifies a leadership in the present configuration.
+    pub(super) fn post(&self, leader: NodeId, ballot: u32) -> LeaderTerm {
+        LeaderTerm {
+            leader,
+            configuration: self.replica.configuration_id(),
+            ballot,
+        }
+    }
+
+    /// The effect of a bug that a test injects.
+    fn answer_early(&mut self, sequence: u64) {
+        let is_meant = |of, proposal_batch: &ProposalBatch| {
+            of == sequence && is_plain(&proposal_batch.proposals)
+        };
+        for mut proposal_batch in self.proposal_batches.take_if(is_meant) {
+            say_done(&mut proposal_batch.proposals);
+            self.answered.append(&mut proposal_batch.proposals);
+        }
+    }
+
+    /// Packs waiting requests into proposal batches, and sets reads apart.
+    pub(super) fn form_batches(&mut self, now: u64) {
+        self.set_reads_apart(now);
+        while !self.waiting.is_empty() && self.proposal_batches.len() < MAX_PROPOSAL_BATCHES {
+            let mut bytes = self.proposal_batches.bytes();
+            if bytes >= OPEN_BYTES {
+                return;
+            }
+            let mut proposals = Vec::new();
+            let mut deadline = u64::MAX;
+            while bytes < OPEN_BYTES
+                && let Some((until, proposal)) = self.waiting.pop_front()
+            {
+                bytes += proposal.request.bytes();
+                deadline = deadline.min(until);
+                proposals.push(proposal);
+            }
+            let mut refusals = self.refusals();
+            self.add_disk_refusals(&mut refusals);
+            let traces: Vec<_> = proposals.iter().filter_map(|it| it.request.trace).collect();
+            let sequence = self.proposal_batches.open(proposals, refusals, deadline);
+            self.traced
+                .extend(traces.into_iter().map(|parent| TraceNotice {
+                    group: self.options.group,
+                    reads: false,
+                    origin: self.options.origin,
+                    sequence,
+                    parent,
+                }));
+        }
+    }
+}
+
+/// Whether the proposals hold nothing but writes that are answered with OK.
+fn is_plain(proposals: &[Box<Proposal>]) -> bool {
+    let is_plain = |proposal: &Proposal, item: &Item| match item {
+        Item::Command {
+            request, command, ..
+        } => {
+            let args = proposal.request.args(*request);
+            command.name.eq_ignore_ascii_case("set") && args.len() == 3
+        }
+        _ => false,
+    };
+    let mut proposals = proposals.iter();
+    proposals.all(|proposal| {
+        proposal
+            .request
+            .items
+            .iter()
+            .all(|item| is_plain(proposal, item))
+    })
+}
+
+/// Answers all of them with OK.
+fn say_done(proposals: &mut [Box<Proposal>]) {
+    for proposal in proposals {
+        for _ in &proposal.request.items {
+            proposal.outcome.replies.extend_from_slice(b"+OK\r\n");
+        }
+        proposal.outcome.answered = proposal.request.items.len();
+    }
+}

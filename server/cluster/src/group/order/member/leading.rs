@@ -1,0 +1,370 @@
+//! The leader's work: deciding when the next entry is built, and what goes into it.
+//!
+//! Behind the housekeeping come the proposal batches of the leader's own clients, and then those that
+//! others forwarded. An entry's time is the group's, which the leader keeps (`timekeeping`).
+
+mod unserved;
+
+use bailiwick_replication::consensus::Member as MemberId;
+use bailiwick_replication::link::Class;
+use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
+use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::state::{MAX_DATABASES, ProposalHead, examine_proposal};
+
+use super::Member;
+use super::contacts::ExpiredNode;
+use super::message::Message;
+use super::proposal_batches::{LeaderTerm, ProposalBatch};
+use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
+use crate::group::write::refusal::Refusals;
+
+/// After an entry is decided, its clients are given time to come back with their next commands and
+/// share the next entry with those already waiting. Otherwise clients fall into groups that take
+/// turns, and each group pays for an entry of its own. The wait ends when most are back, or when no
+/// proposal has come for this long: the more clients there are, the longer a thread is busy with
+/// others before it submits.
+const LINGER_NS: u64 = 200_000;
+/// The part of the wait that grows with each client, in nanoseconds.
+const LINGER_NS_PER_CLIENT: u64 = 4_000;
+/// The longest such wait, in nanoseconds.
+const MAX_LINGER_NS: u64 = 4_000_000;
+
+/// A member's state as leader.
+pub(super) struct Leading {
+    builder: EntryBuilder,
+    /// The ballot in which this node leads, and the end of the log when it began to lead.
+    since: Option<(u32, LogIndex)>,
+    /// Index of the last logged digest.
+    digest: LogIndex,
+    /// The last entry, which is not decided yet, and the number of proposals in it.
+    proposed: Option<(LogIndex, usize)>,
+    linger: Option<Linger>,
+    /// Number of active proposals, waiting or in the last entry.
+    population: usize,
+}
+
+/// A wait for more proposals.
+#[derive(Clone, Copy)]
+struct Linger {
+    /// Maximum time without a new proposal.
+    timeout: u64,
+    until: u64,
+    /// Time at which the wait ends in any case.
+    end: u64,
+    /// Number of proposals that ends the wait.
+    enough: usize,
+    /// Number of proposals when `until` was set.
+    seen: usize,
+}
+
+impl Leading {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            builder: EntryBuilder::new(seed),
+            since: None,
+            digest: LogIndex::ZERO,
+            proposed: None,
+            linger: None,
+            population: 0,
+        }
+    }
+
+    /// Whether this node led at the last check.
+    pub(super) fn leads(&self) -> bool {
+        self.since.is_some()
+    }
+
+    /// The wait under way, unless this many proposals are enough to end it.
+    pub(super) fn lingers(&self, waiting: usize) -> Option<(u64, usize)> {
+        let linger = self.linger.filter(|linger| waiting < linger.enough)?;
+        Some((linger.until, linger.enough))
+    }
+
+    /// Continues the wait, or ends it.
+    fn linger_on(&mut self, waiting: usize, now: u64) {
+        let Some(linger) = &mut self.linger else {
+            return;
+        };
+        if waiting >= linger.enough || now >= linger.end {
+            self.linger = None;
+        } else if now >= linger.until {
+            if waiting == linger.seen {
+                self.linger = None;
+            } else {
+                linger.seen = waiting;
+                linger.until = (now + linger.timeout).min(linger.end);
+            }
+        }
+    }
+
+    /// After an entry was decided, begins the wait for the clients that it answers.
+    fn note_decided(&mut self, decided: LogIndex, waiting: usize, now: u64) {
+        if let Some((index, count)) = self.proposed
+            && index <= decided
+        {
+            self.proposed = None;
+            // Clients whose answer is still on its way are not counted, so use the recent maximum.
+            self.population = (waiting + count).max(self.population * 15 / 16);
+            let timeout = LINGER_NS + self.population as u64 * LINGER_NS_PER_CLIENT;
+            self.linger = Some(Linger {
+                timeout,
+                until: now + timeout,
+                end: now + MAX_LINGER_NS,
+                enough: self.population * 4 / 5,
+                seen: waiting,
+            });
+        }
+    }
+}
+
+impl Member {
+    /// Detects the beginning and the end of a leadership.
+    pub(super) fn note_leadership(&mut self) {
+        let ballot = self.replica.ballot();
+        if !self.replica.is_leader() {
+            if self.leading.since.take().is_some() {
+                self.reports.is_chosen = false;
+            }
+            self.leading.linger = None;
+        } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
+            self.leading.since = Some((ballot, self.replica.end()));
+            self.leading.proposed = None;
+            self.leading.linger = None;
+            tracing::info!(
+                group = self.shared.name(),
+                node = self.replica.member().node.0,
+                ballot,
+                "this node leads the group"
+            );
+            // The previous leader may have died before it could notify them.
+            self.call_served(|_| true);
+        }
+    }
+
+    /// Proposes an entry if there is something to propose and the replica has room for it.
+    pub(super) fn lead(&mut self, now: u64) {
+        let Some((ballot, end)) = self.leading.since else {
+            return;
+        };
+        let waiting = self.waiting.len() + self.forwarded.len();
+        let decided = self.replica.decided();
+        self.leading.linger_on(waiting, now);
+        self.leading.note_decided(decided, waiting, now);
+        // This comes first: an entry that cannot be decided because a disk is full blocks all
+        // others.
+        if self.refuse_if_full(now) || self.leading.proposed.is_some() || !self.replica.has_room() {
+            return;
+        }
+        // The time of the last entry is unknown until the old end of the log is applied.
+        if self.replica.applied() < end {
+            return;
+        }
+        // A log begins with the shape of the group.
+        if end == LogIndex::ZERO && self.options.databases == 0 {
+            return;
+        }
+        if self.leading.lingers(waiting).is_some() {
+            return;
+        }
+        self.form_batches(now);
+        self.forget_forwarded_before_the_seal();
+        self.examine_forwarded();
+        let own = self.replica.member().node;
+        let post = self.post(own, ballot);
+        let level = self.next_level();
+        let mut due = self.due(post, level, now).into_iter();
+        let commands: Vec<_> = self.expired(now).iter().map(ExpiredNode::command).collect();
+        let (last_ms, digest) = {
+            let state = self.shared.state.read();
+            (state.time_ms, state.last_digest())
+        };
+        let last_ms = last_ms.max(self.leading.builder.time_ms());
+        self.shared.clock.raise(last_ms, now);
+        let genesis = Genesis {
+            databases: self.options.databases,
+            hash_seed: self.options.hash_seed,
+            group: self.options.group,
+        };
+        let has_requests = !self.forwarded.is_empty() || self.proposal_batches.len() > 0;
+        let draft = Draft {
+            level,
+            now_ms: self.shared.clock.now_ms(now),
+            own: self.proposal_batches.next_own(),
+            housekeeping: Housekeeping {
+                genesis: (self.replica.end() == LogIndex::ZERO).then_some(genesis),
+                commands: &commands,
+                digest: digest.filter(|(index, _)| *index > self.leading.digest),
+                seal: None,
+            },
+            request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
+        };
+        let (batches, mut count, mut taken) = (&mut self.proposal_batches, 0, 0);
+        let built = self
+            .leading
+            .builder
+            .build(&self.shared, &draft, |entry, _| {
+                if let Some(sequence) = due.next() {
+                    count += batches.get(sequence).map_or(0, ProposalBatch::len);
+                    let floor = batches.floor_below(sequence);
+                    let mut proposal = entry.proposal(self.options.origin, sequence, floor);
+                    batches.fill(sequence, &mut proposal);
+                    proposal.finish();
+                    batches.note_sent(sequence, post, now);
+                } else if let Some(forwarded) = self.forwarded.get(taken) {
+                    let substitute = unserved::substitute(&self.shared, forwarded, level);
+                    entry.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
+                    taken += 1;
+                } else {
+                    return false;
+                }
+                true
+            });
+        let Some(built) = built else {
+            return;
+        };
+        self.forwarded.drain(..taken);
+        self.proposal_batches.last += u64::from(built.has_housekeeping);
+        if let Some((index, _)) = draft.housekeeping.digest {
+            self.leading.digest = index;
+        }
+        let proposed = self.replica.propose(built.bytes);
+        debug_assert!(proposed.is_some(), "there was room");
+        self.leading.proposed = proposed.map(|index| (index, count + taken));
+    }
+
+    /// Ends the configuration with an entry that names the next members.
+    pub(super) fn seal(&mut self, next: ConfigurationId, members: &[MemberId]) {
+        let Some((_, end)) = self.leading.since else {
+            return;
+        };
+        // There is no digest in between, and none of this node's proposals, which would have to be
+        // proposed again.
+        if self.replica.applied() < end || !self.replica.has_room() {
+            return;
+        }
+        let draft = Draft {
+            level: self.next_level(),
+            now_ms: 0,
+            own: self.proposal_batches.next_own(),
+            housekeeping: Housekeeping {
+                seal: Some((next, members)),
+                ..Housekeeping::default()
+            },
+            request_bytes: None,
+        };
+        if let Some(built) = (self.leading.builder).build(&self.shared, &draft, |_, _| false) {
+            self.proposal_batches.last += 1;
+            self.replica.propose_seal(built.bytes);
+        }
+    }
+
+    /// The writes that are refused before they are logged. The leader decides whether memory is
+    /// short, by its own setting: for its own clients here, for all others in the entry
+    /// (`refuse_growth`). Logs of older builds do not support the latter; there each member goes by
+    /// its own setting.
+    pub(super) fn refusals(&mut self) -> Refusals {
+        let state = self.shared.state.read();
+        let judges = self.replica.is_leader() || state.level < Level::V6;
+        let builder = &mut self.leading.builder;
+        Refusals {
+            growth: judges && builder.make_room(&self.shared, &state, state.time_ms).short,
+            ..Refusals::default()
+        }
+    }
+
+    /// Handles a proposal that the leader did not log. It is certain that it was never logged only
+    /// if it was sent once.
+    pub(super) fn note_refused(&mut self, sequence: u64, reason: String) {
+        let is_certain = self
+            .proposal_batches
+            .get(sequence)
+            .is_some_and(|proposal_batch| proposal_batch.times_sent == 1);
+        if is_certain && let Some(proposal_batch) = self.proposal_batches.take(sequence) {
+            self.fail_all(proposal_batch.proposals, &CommandError::composed(reason));
+        }
+    }
+
+    /// The highest level that all members can read, or that the group already has.
+    pub(super) fn next_level(&self) -> Level {
+        let lowest = self.replica.lowest_level();
+        self.shared.state.read().next_level(lowest)
+    }
+
+    /// The proposal batches that go into the next entry. While a member has an older build,
+    /// proposals that it could not run are refused.
+    fn due(&mut self, post: LeaderTerm, level: Level, now: u64) -> Vec<u64> {
+        let mut due = self.proposal_batches.due(post, now);
+        if level == Level::CURRENT {
+            return due;
+        }
+        let databases = self.databases();
+        due.retain(|&sequence| {
+            let examined =
+                examine_proposal(&self.proposal_batches.encoded(sequence), databases, level);
+            let Err(reason) = examined else {
+                return true;
+            };
+            // A proposal that was sent to another leader may be in the log; it is answered when
+            // that is known.
+            let is_certain = self
+                .proposal_batches
+                .get(sequence)
+                .is_some_and(|it| it.times_sent == 0);
+            if is_certain && let Some(proposal_batch) = self.proposal_batches.take(sequence) {
+                self.fail_all(proposal_batch.proposals, &CommandError::composed(reason));
+            }
+            false
+        });
+        due
+    }
+
+    /// Number of databases of the group.
+    fn databases(&self) -> usize {
+        match self.shared.state.read().keyspace.databases() {
+            // The entry that creates them is not applied yet.
+            0 => self.options.databases.min(MAX_DATABASES),
+            present => present,
+        }
+    }
+
+    /// Refuses proposals that replicas could not run: each of them must be able to run the whole
+    /// log. Waits until the log's old end is applied, because a restarted node may not know before
+    /// how many databases the group has.
+    fn examine_forwarded(&mut self) {
+        if self.forwarded.iter().all(|forwarded| forwarded.is_fit) {
+            return;
+        }
+        let (databases, level) = (self.databases(), self.next_level());
+        let mut unfit: Vec<(ProposalHead, String)> = Vec::new();
+        self.forwarded.retain_mut(|forwarded| {
+            if !forwarded.is_fit {
+                match examine_proposal(&forwarded.proposal, databases, level) {
+                    Ok(()) => forwarded.is_fit = true,
+                    Err(reason) => unfit.push((forwarded.head, reason)),
+                }
+            }
+            forwarded.is_fit
+        });
+        for (head, reason) in unfit {
+            self.refuse_forwarded(&head, &reason);
+        }
+    }
+
+    /// Turns away all forwarded proposals, because another node leads, or none: this one will not
+    /// log them.
+    pub(super) fn turn_away_forwarded(&mut self, leader: Option<NodeId>) {
+        for forwarded in std::mem::take(&mut self.forwarded) {
+            self.turn_away_proxied(&forwarded.head, leader);
+        }
+    }
+
+    /// Tells the sender of a forwarded proposal that it will not be logged.
+    pub(super) fn refuse_forwarded(&mut self, head: &ProposalHead, reason: &str) {
+        let sequence = head.sequence;
+        if !self.refuse_proxied(head.origin, sequence, reason) {
+            let to = NodeId(u64::from(head.origin.node));
+            let reason = reason.to_owned();
+            self.send(to, Class::Ordered, &Message::Refused { sequence, reason });
+        }
+    }
+}

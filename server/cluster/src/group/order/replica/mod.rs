@@ -1,0 +1,8 @@
+//! The I/O around a [`member`](super::member): its thread, its inbox, and the handle of its node.
+
+pub(crate) mod handle;
+pub(crate) mod inbox;
+pub(crate) mod inbox_quota;
+pub(crate) mod pace;
+pub(crate) mod parked;
+pub(crate) mod runtime;

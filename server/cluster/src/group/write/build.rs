@@ -1,0 +1,168 @@
+//! Builds log entries, for a leader and for a node that runs alone.
+//!
+//! An entry holds the group's own [`Housekeeping`], as a proposal that is sent once and gets no
+//! answer, and then the proposals of clients.
+//!
+//! Invariant: the times of the entries never decrease.
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_keyspace::AccessClock;
+use bailiwick_replication::consensus::Member;
+use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_state_machine::state::{
+    EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
+};
+use bytes::Bytes;
+
+use super::eviction::{EvictionPlan, make_room};
+use crate::group::Shared;
+
+/// Proposals beyond this many bytes go into the next entry.
+pub(crate) const ENTRY_TARGET_BYTES: usize = 8 << 20;
+/// Room for the heads of an entry and of its first proposals.
+const HEADS_BYTES: usize = 256;
+
+/// Builds the entries of one group on this node.
+pub(crate) struct EntryBuilder {
+    /// Generator of the entries' seeds.
+    random: fastrand::Rng,
+    /// The time of the last entry.
+    time_ms: i64,
+}
+
+/// What the orderer of the log knows about the next entry.
+pub(crate) struct Draft<'a> {
+    pub(crate) level: Level,
+    /// The group's time.
+    pub(crate) now_ms: i64,
+    /// Origin, sequence and floor of the proposal for the housekeeping.
+    pub(crate) own: (Origin, u64, u64),
+    pub(crate) housekeeping: Housekeeping<'a>,
+    /// Size of the requests that wait; `None` if there are none, or none that may need memory.
+    pub(crate) request_bytes: Option<usize>,
+}
+
+/// The items that the orderer of the log adds by itself.
+#[derive(Default)]
+pub(crate) struct Housekeeping<'a> {
+    pub(crate) genesis: Option<Genesis>,
+    /// Internal commands, for database 0.
+    pub(crate) commands: &'a [RequestBuf],
+    /// A digest of the state after this entry.
+    pub(crate) digest: Option<(LogIndex, u64)>,
+    /// The next configuration. It must be the only item of its entry.
+    pub(crate) seal: Option<(ConfigurationId, &'a [Member])>,
+}
+
+/// The first item of a log.
+#[derive(Clone, Copy)]
+pub struct Genesis {
+    pub databases: usize,
+    /// Seed of the tables' hash function.
+    pub hash_seed: u64,
+    /// The group that owns the log.
+    pub group: GroupId,
+}
+
+/// A new entry.
+pub(crate) struct BuiltEntry {
+    pub(crate) bytes: Bytes,
+    /// True if it uses the sequence of [`Draft::own`].
+    pub(crate) has_housekeeping: bool,
+}
+
+impl EntryBuilder {
+    pub(crate) fn new(seed: u64) -> Self {
+        let random = fastrand::Rng::with_seed(seed);
+        Self { random, time_ms: 0 }
+    }
+
+    /// Builds an entry; `None` if it would do nothing. `add` appends the next proposal of clients, or
+    /// returns false. It is told whether memory is short.
+    pub(crate) fn build(
+        &mut self,
+        shared: &Shared,
+        draft: &Draft<'_>,
+        mut add: impl FnMut(&mut EntryWriter<'_>, bool) -> bool,
+    ) -> Option<BuiltEntry> {
+        let state = shared.state.read();
+        let head = EntryHead {
+            level: draft.level,
+            time_ms: draft.now_ms.max(self.time_ms).max(state.time_ms),
+            seed: self.random.u64(..),
+        };
+        let room = match draft.request_bytes {
+            Some(_) => self.make_room(shared, &state, head.time_ms),
+            None => EvictionPlan::default(),
+        };
+        drop(state);
+        let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);
+        let mut entry = Vec::with_capacity(request_bytes + HEADS_BYTES);
+        let mut writer = EntryWriter::new(&mut entry, head);
+        let (origin, sequence, floor) = draft.own;
+        let mut own = writer.proposal(origin, sequence, floor);
+        draft.housekeeping.write(&mut own);
+        for victim in &room.victims {
+            own.evict(victim.database, &victim.key);
+        }
+        let has_work = own.items() > 0;
+        if room.short {
+            own.refuse_growth();
+        }
+        let has_housekeeping = own.items() > 0;
+        match has_housekeeping {
+            true => own.finish(),
+            false => own.discard(),
+        }
+        let own_bytes = writer.bytes();
+        while writer.bytes() - own_bytes < ENTRY_TARGET_BYTES && add(&mut writer, room.short) {}
+        if !has_work && writer.bytes() == own_bytes {
+            return None;
+        }
+        self.time_ms = head.time_ms;
+        // A log may keep it in memory and counts only its length. Reads took no room in it.
+        entry.shrink_to(2 * entry.len() + HEADS_BYTES);
+        Some(BuiltEntry {
+            bytes: entry.into(),
+            has_housekeeping,
+        })
+    }
+
+    /// The time of the last entry that was built.
+    pub(crate) fn time_ms(&self) -> i64 {
+        self.time_ms
+    }
+
+    /// Finds the keys to evict before new data is written, and whether that is enough.
+    pub(crate) fn make_room(
+        &mut self,
+        shared: &Shared,
+        state: &State,
+        now_ms: i64,
+    ) -> EvictionPlan {
+        let tuning = shared.tuning();
+        if tuning.max_memory_bytes == 0 || state.upstream.is_following() {
+            return EvictionPlan::default();
+        }
+        let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
+        let (allowance, random) = (shared.memory.allowance(&tuning), || self.random.u64(..));
+        make_room(&state.keyspace, allowance, &tuning, &clock, random)
+    }
+}
+
+impl Housekeeping<'_> {
+    fn write(&self, writer: &mut ProposalWriter<'_>) {
+        if let Some((configuration, members)) = self.seal {
+            writer.seal(configuration, members);
+        }
+        if let Some(it) = self.genesis {
+            writer.genesis(it.databases.min(MAX_DATABASES), it.hash_seed, it.group);
+        }
+        for command in self.commands {
+            writer.command(0, command.get(0));
+        }
+        if let Some((index, digest)) = self.digest {
+            writer.digest(index, digest);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Chooses the keys to evict when memory is short.
+//!
+//! As in Redis, this is an approximation: of a few random keys the best candidate is evicted, again
+//! and again until there is room. The choice is made once, by the leading node, and is written to
+//! the log as removals by name, so replicas need not agree on access times or random numbers.
+
+use bailiwick_keyspace::{AccessClock, Entry, Keyspace, Sampler};
+
+use crate::group::memory::Allowance;
+use crate::group::tuning::{Eviction, Tuning};
+
+/// Maximum number of keys that one log entry evicts; writes that still lack memory are refused for
+/// the moment.
+const MAX_VICTIMS: usize = 4096;
+
+/// Number of failed attempts to find a key in a database before the next one is tried.
+const MAX_MISSES: usize = 64;
+
+/// Number of would-be victims by which a group's coldness is judged.
+const COLDNESS_VICTIMS: u64 = 8;
+
+/// A key to be removed.
+pub struct Victim {
+    pub database: usize,
+    pub key: Vec<u8>,
+}
+
+/// The evictions that are needed to get the keyspace within its allowance.
+#[derive(Default)]
+pub struct EvictionPlan {
+    /// Keys to remove first.
+    pub victims: Vec<Victim>,
+    /// True if the keyspace will still be too large afterwards.
+    pub short: bool,
+}
+
+/// Finds victims until the keyspace is within its allowance.
+pub fn make_room(
+    keyspace: &Keyspace,
+    allowance: Allowance,
+    tuning: &Tuning,
+    clock: &AccessClock,
+    mut random: impl FnMut() -> u64,
+) -> EvictionPlan {
+    let mut bytes = keyspace.memory_bytes() as u64;
+    let mut room = EvictionPlan {
+        victims: Vec::new(),
+        short: bytes > allowance.ceiling_bytes,
+    };
+    if tuning.eviction == Eviction::None || bytes <= allowance.target_bytes {
+        return room;
+    }
+    let samplers = samplers(keyspace);
+    while bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
+        let Some((database, entry)) = choose(&samplers, tuning, clock, &room, &mut random) else {
+            break;
+        };
+        bytes = bytes.saturating_sub(entry.memory_bytes() as u64);
+        room.victims.push(Victim {
+            database,
+            key: entry.key().to_vec(),
+        });
+    }
+    room.short = bytes > allowance.ceiling_bytes;
+    room
+}
+
+/// Returns the mean priority of the keys that would be evicted next, for comparing groups under the
+/// same policy; `None` if no key can be evicted.
+pub fn coldness(keyspace: &Keyspace, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
+    let (samplers, none) = (samplers(keyspace), EvictionPlan::default());
+    let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
+        let (_, entry) = choose(&samplers, tuning, clock, &none, &mut || clock.random())?;
+        score(entry, tuning.eviction, clock)
+    });
+    let (sum, count) = scores.fold((0, 0), |(sum, count), it| (sum + u128::from(it), count + 1));
+    sum.checked_div(count).map(|mean| mean as u64)
+}
+
+fn samplers(keyspace: &Keyspace) -> Vec<Sampler<'_>> {
+    let databases = 0..keyspace.databases();
+    databases.map(|it| keyspace.sampler(it)).collect()
+}
+
+fn choose<'a>(
+    samplers: &[Sampler<'a>],
+    tuning: &Tuning,
+    clock: &AccessClock,
+    room: &EvictionPlan,
+    random: &mut impl FnMut() -> u64,
+) -> Option<(usize, &'a Entry)> {
+    let mut best: Option<(u64, usize, &Entry)> = None;
+    for (database, sampler) in samplers.iter().enumerate() {
+        let mut wanted = tuning.eviction_samples.max(1);
+        for _ in 0..MAX_MISSES {
+            if wanted == 0 {
+                break;
+            }
+            let Some(entry) = sampler.random(random()) else {
+                break;
+            };
+            let Some(score) = score(entry, tuning.eviction, clock) else {
+                continue;
+            };
+            wanted -= 1;
+            let taken = |victim: &Victim| victim.database == database && victim.key == entry.key();
+            // In a small table, repetitions are likely to be among the recent victims; a longer
+            // look back would make a large eviction quadratic.
+            if room.victims.iter().rev().take(64).any(taken) {
+                continue;
+            }
+            if best.is_none_or(|(highest, ..)| score > highest) {
+                best = Some((score, database, entry));
+            }
+        }
+    }
+    best.map(|(_, database, entry)| (database, entry))
+}
+
+/// The eviction priority of the entry; `None` if the policy protects it.
+fn score(entry: &Entry, eviction: Eviction, clock: &AccessClock) -> Option<u64> {
+    let expires_at_ms = entry.expires_at_ms();
+    let only_volatile = match eviction {
+        Eviction::None => return None,
+        Eviction::LeastRecent { volatile }
+        | Eviction::LeastFrequent { volatile }
+        | Eviction::Random { volatile } => volatile,
+        Eviction::NearestExpiry => true,
+    };
+    if only_volatile && expires_at_ms.is_none() {
+        return None;
+    }
+    Some(match eviction {
+        Eviction::LeastRecent { .. } => u64::from(clock.idle_s(entry)),
+        Eviction::LeastFrequent { .. } => 255 - u64::from(clock.frequency(entry)),
+        Eviction::NearestExpiry => u64::MAX - expires_at_ms.unwrap_or(i64::MAX).max(0) as u64,
+        Eviction::None | Eviction::Random { .. } => 0,
+    })
+}

@@ -1,0 +1,59 @@
+//! Decides which commands of a commit are refused, and why.
+
+use bailiwick_replication::WalError;
+use bailiwick_state_machine::commands::{CommandError, CommandRef};
+use bailiwick_state_machine::state::is_removal;
+
+use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
+
+/// The error for commands that need memory when there is none.
+pub(crate) static OUT_OF_MEMORY: CommandError = CommandError::OUT_OF_MEMORY;
+
+/// A short description of why the log takes no writes for now.
+pub(crate) fn hindrance(error: &WalError) -> &'static str {
+    match error {
+        WalError::Full { .. } => "the disk is full",
+        _ => "the log cannot be written",
+    }
+}
+
+/// Whether a proposal has a command or transaction that only removes data.
+pub(crate) fn has_removal(proposal: &Proposal) -> bool {
+    proposal.request.items.iter().any(|item| match item {
+        Item::Command { command, .. } => is_removal(*command),
+        Item::Transaction(transaction) => {
+            let mut commands = transaction.commands();
+            transaction.has_write()
+                && commands.all(|(command, ..)| !command.is_write() || is_removal(command))
+        }
+        Item::Expire(_) => false,
+    })
+}
+
+/// Reasons for refusing writes of a commit.
+#[derive(Clone, Default)]
+pub(crate) struct Refusals {
+    /// Error for all writes: they could not be logged.
+    pub(crate) writes: Option<CommandError>,
+    /// True if that error is not for removals, which may use the disk's reserve.
+    pub(crate) spares_removals: bool,
+    /// True if writes that need memory are refused.
+    pub(crate) growth: bool,
+}
+
+impl Refusals {
+    pub(crate) fn of(&self, command: CommandRef) -> Option<&CommandError> {
+        if !command.is_write() || self.spares_removals && is_removal(command) {
+            return None;
+        }
+        let grows = self.growth && command.may_grow();
+        self.writes.as_ref().or(grows.then_some(&OUT_OF_MEMORY))
+    }
+
+    pub(crate) fn of_transaction(&self, transaction: &Transaction) -> Option<&CommandError> {
+        transaction.steps.iter().find_map(|step| match step {
+            TransactionStep::Command { command, .. } => self.of(*command),
+            TransactionStep::Answered(_) => None,
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! What a script gets from its caller, beside its request and the state.
+//!
+//! *Invariant: what a logged script does to the state depends only on those inputs that come from
+//! its log entry:* `answers` and `limits`. The others decide who watches it, and on which thread it
+//! runs.
+
+use std::cell::Cell;
+
+use super::answers::GivenAnswers;
+use super::limited::Limits;
+use super::observer::ScriptObserver;
+
+/// Step budget of a read-only script on a thread that serves other clients: at most a few
+/// milliseconds. A script that exceeds it is restarted on a thread of its group, so this work is
+/// wasted.
+pub const QUICK_STEPS: u64 = 200_000;
+
+/// The inputs of the scripts that a command runs.
+#[derive(Clone, Copy)]
+pub struct ScriptInput<'a> {
+    /// Without an observer, nobody notices that a script takes long.
+    pub observer: Option<&'a dyn ScriptObserver>,
+    /// True if the observer may kill a read-only script, because no other node waits for its reply.
+    pub may_be_killed: bool,
+    /// Set on threads that must not block.
+    pub step_budget: Option<&'a StepBudget>,
+    /// What the client's node has said; `None` if no node can be asked.
+    pub answers: Option<GivenAnswers<'a>>,
+    /// Permissions of the script's user, if they are restricted.
+    pub limits: Option<&'a Limits>,
+}
+
+impl<'a> ScriptInput<'a> {
+    /// A script runs to its end, unobserved.
+    pub const NONE: Self = Self {
+        observer: None,
+        may_be_killed: false,
+        step_budget: None,
+        answers: None,
+        limits: None,
+    };
+
+    /// Returns these inputs for a thread that must not block, and so needs no observer.
+    #[must_use]
+    pub fn within(self, budget: &'a StepBudget) -> Self {
+        Self {
+            observer: None,
+            step_budget: Some(budget),
+            ..self
+        }
+    }
+}
+
+/// A script that takes more steps than this is undone, and fails with
+/// [`CommandError::StepBudget`](crate::commands::CommandError::StepBudget). It has to be run again
+/// on another thread.
+pub struct StepBudget {
+    pub(super) steps: u64,
+    pub(super) spent: Cell<u64>,
+}
+
+impl StepBudget {
+    /// Creates a budget of this many steps for each script.
+    #[must_use]
+    pub fn new(steps: u64) -> Self {
+        let spent = Cell::new(0);
+        Self { steps, spent }
+    }
+
+    /// Returns an upper bound of the steps of the last script.
+    #[must_use]
+    pub fn spent_steps(&self) -> u64 {
+        self.spent.get()
+    }
+}

@@ -1,0 +1,268 @@
+//! What each item of an entry does to the state. `execute` decides which items run.
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::AccessClock;
+use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+
+use super::{
+    ASK_FOR_DIGEST, Admission, DIGEST_EVERY, EntryHead, Member, PROXIED, ProposalHead, ReadView,
+    State, digest, empty_keyspace, end_reply,
+};
+use crate::author::Author;
+use crate::authority::{Authority, Place};
+use crate::commands::key_change::ChangeKind;
+use crate::commands::{
+    Command, CommandError, Counters, Flag, Group, Handler, Outcome, ScriptInput, WriteContext,
+    check_writable, effects, events,
+};
+use crate::configuration::Configuration;
+
+/// Applies the items of one entry in order.
+pub(super) struct Applier<'a> {
+    pub(super) state: &'a mut State,
+    pub(super) head: EntryHead,
+    pub(super) progress: EntryProgress,
+    /// True if a command has run that may have changed which keys are served here.
+    pub(super) authority_changed: bool,
+    /// True if the current item was proposed by a node that need not be a member.
+    pub(super) is_proxied: bool,
+    pub(super) clock: &'a AccessClock,
+    pub(super) counters: &'a Counters,
+}
+
+/// What the items of an entry leave to the following ones.
+#[derive(Clone, Copy, Default)]
+pub(super) struct EntryProgress {
+    /// Number of writing commands so far, which gives each its own random sequence.
+    pub(super) ordinal: u64,
+    /// True if the leader was short of memory when it made the entry. It logs this decision, because
+    /// only its settings count.
+    pub(super) refuses_growth: bool,
+}
+
+impl<'a> Applier<'a> {
+    /// Prepares to apply items of the entry with this head.
+    pub(super) fn new(
+        state: &'a mut State,
+        head: EntryHead,
+        clock: &'a AccessClock,
+        counters: &'a Counters,
+    ) -> Self {
+        Self {
+            state,
+            head,
+            progress: EntryProgress::default(),
+            authority_changed: false,
+            is_proxied: false,
+            clock,
+            counters,
+        }
+    }
+
+    /// Begins the entry, whose index must follow that of the last one. Must be ended with
+    /// [`Applier::finish`].
+    pub(super) fn begin(&mut self, index: LogIndex) {
+        let (state, head) = (&mut *self.state, self.head);
+        let applied = std::mem::replace(&mut state.applied, index);
+        assert!(
+            index == applied.next(),
+            "entry {index} applied after entry {applied}"
+        );
+        let previous_ms = std::mem::replace(&mut state.time_ms, head.time_ms);
+        let is_upgrade = state.level < head.level;
+        state.level = state.level.max(head.level);
+        (state.outlet).begin_entry(&state.authority, &self.counters.effects);
+        if is_upgrade {
+            // Until now, replicas may have differed in these keys; see `digest`.
+            self.expire_keys(previous_ms, usize::MAX);
+        }
+    }
+
+    /// Begins a proposal and returns whether its items are to be applied or have been already. From
+    /// here on the proposal counts as applied.
+    #[must_use]
+    pub(super) fn admit(&mut self, proposal: &ProposalHead) -> Admission {
+        let (origin, state) = (proposal.origin, &mut *self.state);
+        let node = origin.node & !PROXIED;
+        self.counters.key_changes.set_author(Author {
+            node,
+            incarnation: origin.incarnation,
+            number: 0,
+        });
+        if !state.waiters.is_empty()
+            && let Some(before) = origin.incarnation.checked_sub(1)
+        {
+            // Clients of earlier incarnations of the origin have gone, so their waiters are
+            // removed.
+            let awaited = &mut state.keyspace.awaited;
+            state.waiters.expire_node(node, before, true, awaited);
+        }
+        (state.origins).admit(origin, proposal.sequence, proposal.floor)
+    }
+
+    /// Returns the state at this point of the entry, for reads.
+    #[inline]
+    pub(super) fn view(&self) -> ReadView<'_> {
+        ReadView {
+            state: self.state,
+            now_ms: self.head.time_ms,
+            clock: self.clock,
+            counters: self.counters,
+            entry_level: Some(self.head.level),
+        }
+    }
+
+    /// Runs a command and writes its reply, which may be an error. The error is also returned, for
+    /// statistics. A command whose keys are not served is not run. What a command does to the state
+    /// does not depend on the quota of `out`.
+    #[inline(always)]
+    pub(super) fn answer(
+        &mut self,
+        command: &Command,
+        database: usize,
+        args: Args<'_>,
+        script: &ScriptInput<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let Handler::Write(handler) = command.handler else {
+            return self.view().answer(command, database, args, script, out);
+        };
+        let (start, key_changes) = (out.position(), &self.counters.key_changes);
+        let first_change = key_changes.is_on().then(|| key_changes.len());
+        let outcome = match self.state.not_served_by(self.head.level, command, args) {
+            Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
+            None => check_writable(self.state.upstream.mode, command),
+        };
+        let outcome = outcome.and_then(|()| {
+            // All steps of a handoff are such commands.
+            if command.has(Flag::Internal) && command.group == Group::Cluster {
+                self.authority_changed |= !self.state.waiters.is_empty();
+            }
+            let context = &mut self.next_write(database, script);
+            effects::run(context, command, handler, args, out)
+        });
+        if let Some(first_change) = first_change {
+            events::name(command, args, key_changes, first_change);
+        }
+        end_reply(command, outcome, out, start)
+    }
+
+    /// Whether a command is refused for lack of memory. Below [`Level::V6`] only proxied ones are.
+    #[inline]
+    pub(super) fn lacks_memory_for(&self, command: &Command) -> bool {
+        self.progress.refuses_growth
+            && command.may_grow()
+            && (self.is_proxied || self.head.level >= Level::V6)
+    }
+
+    /// Creates the context of the entry's next writing command.
+    #[inline(always)]
+    pub(super) fn next_write<'c>(
+        &'c mut self,
+        database: usize,
+        script: &'c ScriptInput<'c>,
+    ) -> WriteContext<'c> {
+        self.progress.ordinal += 1;
+        let spread = self.progress.ordinal.wrapping_mul(0xa076_1d64_78bd_642f);
+        WriteContext {
+            keyspace: &mut self.state.keyspace,
+            authority: &mut self.state.authority,
+            upstream: &mut self.state.upstream,
+            scripts: &mut self.state.scripts,
+            users: &mut self.state.users,
+            nodes: &mut self.state.nodes,
+            database,
+            now_ms: self.head.time_ms,
+            level: self.head.level,
+            random: self.head.seed ^ spread,
+            clock: self.clock,
+            counters: self.counters,
+            waiters: &mut self.state.waiters,
+            may_wait: false,
+            is_scripted: false,
+            script,
+            is_proxied: self.is_proxied,
+            lacks_memory: self.progress.refuses_growth,
+        }
+    }
+
+    /// Removes up to `limit` keys that have expired, and a similar amount of hash fields.
+    pub(super) fn expire(&mut self, limit: u64) {
+        self.state.digests.is_wanted |= limit == ASK_FOR_DIGEST;
+        if self.state.upstream.is_following() {
+            return;
+        }
+        let limit = usize::try_from(limit).unwrap_or(usize::MAX);
+        self.expire_keys(self.head.time_ms, limit);
+        let keyspace = &mut self.state.keyspace;
+        crate::commands::expired::remove_fields(keyspace, self.counters, self.head.time_ms, limit);
+    }
+
+    fn expire_keys(&mut self, before_ms: i64, limit: usize) {
+        let key_changes = &self.counters.key_changes;
+        let gone = |database: usize, key: &[u8]| {
+            key_changes.note(database, key, ChangeKind::Expired);
+            self.counters.effects.delete(database, key);
+        };
+        let keyspace = &mut self.state.keyspace;
+        let removed = keyspace.remove_expired(before_ms, limit, gone);
+        let expired = &self.counters.expired;
+        expired.set(expired.get() + removed as u64);
+    }
+
+    /// Removes a key to make room, unless it has been frozen since it was chosen.
+    pub(super) fn evict(&mut self, database: usize, key: &[u8]) {
+        if self.state.authority.place(key) == Place::Here
+            && !self.state.upstream.is_following()
+            && self.state.keyspace.remove(database, key).is_some()
+        {
+            self.counters.effects.delete(database, key);
+            let evicted = &self.counters.evicted;
+            evicted.set(evicted.get() + 1);
+            self.counters
+                .key_changes
+                .note(database, key, ChangeKind::Evicted);
+        }
+    }
+
+    /// Creates the databases of a new log, which belongs to `group`.
+    pub(super) fn genesis(&mut self, databases: usize, hash_seed: u64, group: GroupId) {
+        let authority = Authority::new(group);
+        self.state.keyspace = empty_keyspace(databases, hash_seed, &authority);
+        self.state.authority = authority;
+    }
+
+    /// Records the next membership of the group, unless the group has a later one. The rest of the
+    /// entry still applies.
+    pub(super) fn seal(&mut self, configuration: ConfigurationId, members: &[Member]) {
+        let present = self.state.configuration.as_ref();
+        if present.is_some_and(|present| present.id >= configuration) {
+            return;
+        }
+        self.state.configuration = Some(Configuration {
+            id: configuration,
+            members: members.to_vec(),
+            sealed_at: self.state.applied,
+        });
+        let is_member = |node| {
+            let mut nodes = members.iter().map(|member| member.node.0);
+            nodes.any(|member| member == u64::from(node))
+        };
+        self.state.waiters.keep_for_all_but(is_member);
+    }
+
+    /// Ends the entry and takes a digest of the state if one is due.
+    pub(super) fn finish(self) {
+        if self.counters.effects.is_on() {
+            let effects = self.counters.effects.take();
+            self.state.outlet.end_entry(&self.state.authority, &effects);
+        }
+        let index = self.state.applied;
+        let is_wanted = std::mem::take(&mut self.state.digests.is_wanted);
+        let is_due = is_wanted || index.0.is_multiple_of(DIGEST_EVERY);
+        if is_due && self.state.level > Level::V5 {
+            let digest = digest::digest(self.state);
+            self.state.digests.remember(index, digest);
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Decoding of the heads of entries and proposals, for those who need not look at the items.
+
+use bailiwick_keyspace::codec::{DecodeError, Reader};
+use bailiwick_replication::Level;
+
+use super::{ENTRY_VERSION, EntryHead, MAX_OPEN_PROPOSALS, Origin, PROPOSAL_HEAD_BYTES, SEAL};
+
+/// The last version without floors and lengths.
+pub(super) const VERSION_1: u8 = 1;
+
+/// The head of a proposal, which precedes its items.
+///
+/// Invariants: `floor < sequence <= floor + MAX_OPEN_PROPOSALS`, `items <= items_bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProposalHead {
+    /// The node that proposes.
+    pub origin: Origin,
+    /// Number of this proposal, counted from 1 by its origin.
+    pub sequence: u64,
+    /// All proposals of the origin up to this one are finished.
+    pub floor: u64,
+    pub items: u32,
+    /// Size of the items in bytes.
+    pub items_bytes: u32,
+}
+
+/// Decodes the head of an entry.
+pub fn decode_head(entry: &[u8]) -> Result<EntryHead, DecodeError> {
+    Ok(entry_head(&mut Reader::new(entry))?.1)
+}
+
+/// Decodes the head of the proposal at the start of `bytes`. The items may be missing.
+pub fn decode_proposal_head(bytes: &[u8]) -> Result<ProposalHead, DecodeError> {
+    proposal_head(&mut Reader::new(bytes))
+}
+
+/// Splits encoded proposals without decoding their items. Ends after the first error.
+#[must_use]
+pub fn split_proposals(bytes: &[u8]) -> Proposals<'_> {
+    Proposals {
+        reader: Reader::new(bytes),
+    }
+}
+
+/// Returns the heads of an entry's proposals, as far as they can be read.
+pub fn proposals_of(entry: &[u8]) -> impl Iterator<Item = ProposalHead> {
+    let mut reader = Reader::new(entry);
+    let has_heads = entry_head(&mut reader).is_ok_and(|(version, _)| version > VERSION_1);
+    let proposals = has_heads
+        .then_some(Proposals { reader })
+        .into_iter()
+        .flatten();
+    proposals.map_while(|proposal| Some(proposal.ok()?.0))
+}
+
+/// Iterator over encoded proposals, each with its head and all of its bytes.
+pub struct Proposals<'a> {
+    reader: Reader<'a>,
+}
+
+impl<'a> Proposals<'a> {
+    fn take(&mut self) -> Result<(ProposalHead, &'a [u8]), DecodeError> {
+        let start = self.reader.at();
+        let head = proposal_head(&mut self.reader)?;
+        let items = self.reader.range(head.items_bytes as usize)?;
+        Ok((head, &self.reader.bytes()[start..items.end]))
+    }
+}
+
+impl<'a> Iterator for Proposals<'a> {
+    type Item = Result<(ProposalHead, &'a [u8]), DecodeError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.reader.is_done() {
+            return None;
+        }
+        let taken = self.take();
+        if taken.is_err() {
+            self.reader = Reader::new(&[]);
+        }
+        Some(taken)
+    }
+}
+
+/// Whether an entry ends a configuration. A SEAL is the only item of its entry, so only the first
+/// one is checked.
+#[must_use]
+pub fn is_seal(entry: &[u8]) -> bool {
+    const ENTRY_HEAD_BYTES: usize = 1 + 8 + 8;
+    let first_item = entry.get(ENTRY_HEAD_BYTES + PROPOSAL_HEAD_BYTES);
+    entry.first() > Some(&VERSION_1) && first_item == Some(&SEAL)
+}
+
+/// Commands by which groups transfer prefixes to each other.
+const ORDERS: [&[u8]; 16] = [
+    b"_ABORT",
+    b"_COMMIT",
+    b"_DELEGATE",
+    b"_DEPART",
+    b"_DROP",
+    b"_FOUNDED",
+    b"_FREEZE",
+    b"_GROUP",
+    b"_LEAVE",
+    b"_MEMBERS",
+    b"_MOVE",
+    b"_NODEFORGET",
+    b"_NODEJOIN",
+    b"_RECLAIM",
+    b"_SETTLE",
+    b"_THAW",
+];
+
+/// Whether other groups may rely on this entry, as on one by which a prefix is taken over: the old
+/// owner removes the keys afterwards. May be true for other entries as well.
+#[must_use]
+pub fn may_bind_groups(entry: &[u8]) -> bool {
+    let names = memchr::memchr_iter(b'_', entry);
+    names
+        .map(|at| &entry[at..])
+        .any(|rest| ORDERS.iter().any(|order| rest.starts_with(order)))
+}
+
+pub(super) fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), DecodeError> {
+    let [version] = reader.array()?;
+    if !(VERSION_1..=ENTRY_VERSION).contains(&version) {
+        return Err(DecodeError::Version(version));
+    }
+    let time_ms = i64::from_le_bytes(reader.array()?);
+    let seed = u64::from_le_bytes(reader.array()?);
+    let head = EntryHead {
+        level: Level(version).max(Level::V5),
+        time_ms,
+        seed,
+    };
+    Ok((version, head))
+}
+
+pub(super) fn proposal_head(reader: &mut Reader<'_>) -> Result<ProposalHead, DecodeError> {
+    let malformed = DecodeError::Malformed(reader.at());
+    let head = ProposalHead {
+        origin: origin(reader)?,
+        sequence: u64::from_le_bytes(reader.array()?),
+        floor: u64::from_le_bytes(reader.array()?),
+        items: u32::from_le_bytes(reader.array()?),
+        items_bytes: u32::from_le_bytes(reader.array()?),
+    };
+    let open = head.sequence.checked_sub(head.floor);
+    let is_open = open.is_some_and(|open| (1..=MAX_OPEN_PROPOSALS).contains(&open));
+    if !is_open || head.items > head.items_bytes {
+        return Err(malformed);
+    }
+    Ok(head)
+}
+
+pub(super) fn origin(reader: &mut Reader<'_>) -> Result<Origin, DecodeError> {
+    Ok(Origin {
+        node: u32::from_le_bytes(reader.array()?),
+        incarnation: u64::from_le_bytes(reader.array()?),
+    })
+}

@@ -1,0 +1,239 @@
+//! The execution of log entries: the only interpreter of the log, for every node and for recovery.
+//!
+//! *Invariant: replicas differ only in where the replies go.* Every item is decoded from the entry
+//! and run by `item`. Its reply is written to a [`ReplySink`], which sees the state only through a
+//! [`ReadView`](super::ReadView):
+//!
+//! | proposal of | replies |
+//! |---|---|
+//! | this node's clients | go to them ([`LocalClients`]) |
+//! | a node outside the group | are kept in the state (`proxied`) |
+//! | any other node, or an earlier run | are discarded |
+//!
+//! Duplicate proposals in the log are skipped.
+//!
+//! An entry that the operator has named is *skipped*: its commands, expiries and evictions have no
+//! effect, and nodes that wait for a reply get an error. Its proposals count as applied, so they do
+//! not run if they are sent again. Changes of members and comparisons of digests still apply.
+//!
+//! An entry is *suspended* at a script that takes too long for this thread, so that another thread
+//! can execute the rest. State, replies and counters are then the same as if it had been executed
+//! at once; the log does not record it.
+//!
+//! Every error is a fault: the entry is partly applied, and the node must stop.
+
+mod error;
+mod item;
+mod proxied;
+mod single;
+mod sink;
+#[cfg(test)]
+mod tests;
+
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::{AccessClock, AccessPolicy};
+use bailiwick_replication::LogIndex;
+
+pub use error::ExecuteError;
+pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
+pub use single::execute_single;
+pub use sink::{LocalClients, ReplySink};
+
+use super::applier::EntryProgress;
+use super::{Admission, Applier, EntryName, ItemReader, Origin, State, commands_of};
+use crate::commands::{Counters, ScriptInput};
+use error::EntryFault;
+use item::Execution;
+use proxied::KeptReplies;
+use sink::{DiscardedReplies, NoClients};
+
+/// Applies entries to a state.
+#[derive(Default)]
+pub struct Executor {
+    /// Limits on the replies that are kept for other nodes.
+    pub limits: ReplyLimits,
+    discarded: Vec<u8>,
+    proxied: Vec<(Origin, u64)>,
+    skipped: Vec<EntryName>,
+    /// The last entry that was skipped, unless a later digest has matched the leader's.
+    unconfirmed: Option<LogIndex>,
+}
+
+/// What an execution uses of its node. Nothing in it changes the resulting state.
+#[derive(Clone, Copy)]
+pub struct Environment<'a> {
+    /// How accesses to keys are recorded.
+    pub policy: AccessPolicy,
+    pub counters: &'a Counters,
+    pub script: ScriptInput<'a>,
+    /// Steps of all scripts after which the entry is suspended, as it is at a single long script.
+    /// Only for entries whose scripts are single commands of this node's clients.
+    pub suspends_after: Option<u64>,
+}
+
+impl<'a> Environment<'a> {
+    /// Creates an environment in which scripts run to their end, unobserved.
+    #[must_use]
+    pub fn new(policy: AccessPolicy, counters: &'a Counters) -> Self {
+        Self {
+            policy,
+            counters,
+            script: ScriptInput::NONE,
+            suspends_after: None,
+        }
+    }
+}
+
+/// The position of a suspended entry: before an item of a proposal, both counted from 0.
+#[derive(Clone, Copy)]
+pub(super) struct Suspension {
+    proposal: usize,
+    item: usize,
+    progress: EntryProgress,
+}
+
+impl Executor {
+    /// Creates an executor that skips these entries.
+    #[must_use]
+    pub fn skipping(skipped: &[EntryName]) -> Self {
+        Self {
+            skipped: skipped.to_vec(),
+            ..Self::default()
+        }
+    }
+
+    /// The entries that it skips.
+    #[must_use]
+    pub fn skipped(&self) -> &[EntryName] {
+        &self.skipped
+    }
+
+    /// Whether an entry was skipped, and no digest has shown yet that the leader did the same.
+    #[must_use]
+    pub fn has_unconfirmed_skip(&self) -> bool {
+        self.unconfirmed.is_some()
+    }
+
+    /// Returns the proxied proposals that [`Executor::execute`] has applied since the last call,
+    /// including duplicates. Nodes waiting for them can be sent the replies that
+    /// [`Origins::reply`](super::Origins::reply) has kept.
+    pub fn take_proxied(&mut self) -> Vec<(Origin, u64)> {
+        std::mem::take(&mut self.proxied)
+    }
+
+    /// Like [`Executor::execute`], for an entry that nobody waits for.
+    pub fn replay(
+        &mut self,
+        state: &mut State,
+        index: LogIndex,
+        entry: &[u8],
+        policy: AccessPolicy,
+        counters: &Counters,
+    ) -> Result<(), ExecuteError> {
+        let environment = Environment::new(policy, counters);
+        let executed = self.execute(state, index, entry, environment, &mut NoClients);
+        self.proxied.clear();
+        executed
+    }
+
+    /// Applies the entry at `index`, which must follow `state.applied`. If the state
+    /// [is suspended](State::is_suspended) afterwards, another call with the same entry and counters
+    /// applies the rest.
+    pub fn execute(
+        &mut self,
+        state: &mut State,
+        index: LogIndex,
+        entry: &[u8],
+        environment: Environment<'_>,
+        clients: &mut impl LocalClients,
+    ) -> Result<(), ExecuteError> {
+        let mut run = || {
+            let (head, reader) = ItemReader::of_entry(entry)?;
+            if head.time_ms < state.time_ms {
+                return Err(EntryFault::Unfit("its time is earlier"));
+            }
+            let seed = head.seed;
+            let name = EntryName { index, seed };
+            let is_skipped = self.skipped.contains(&name);
+            if is_skipped {
+                self.unconfirmed = Some(index);
+                let commands = commands_of(entry);
+                tracing::warn!(entry = %name, commands, "this log entry is skipped, as the settings say");
+            }
+            let clock = AccessClock::new(environment.policy, head.time_ms, head.seed);
+            let suspension = state.suspension.take();
+            let mut applier = Applier::new(state, head, &clock, environment.counters);
+            match suspension {
+                Some(suspension) => applier.progress = suspension.progress,
+                None => applier.begin(index),
+            }
+            assert!(applier.state.applied == index, "another entry is suspended");
+            let execution = Execution {
+                applier,
+                reader,
+                script: environment.script,
+                steps_left: environment.suspends_after,
+                is_skipped,
+                confirmed: None,
+            };
+            self.run_proposals(execution, suspension, clients)
+        };
+        run().map_err(|fault| fault.at(index))
+    }
+
+    fn run_proposals(
+        &mut self,
+        mut execution: Execution<'_>,
+        mut resumed: Option<Suspension>,
+        clients: &mut impl LocalClients,
+    ) -> Result<(), EntryFault> {
+        let counters = execution.applier.counters;
+        for proposal in 0.. {
+            let Some(head) = execution.reader.next_proposal()? else {
+                break;
+            };
+            let (origin, sequence) = (head.origin, head.sequence);
+            let (admission, first_item) = match resumed.take_if(|it| it.proposal == proposal) {
+                Some(suspension) => (Admission::New, suspension.item),
+                None if resumed.is_some() => continue,
+                None => (execution.applier.admit(&head), 0),
+            };
+            if origin.is_proxied() {
+                self.proxied.push((origin, sequence));
+                if admission == Admission::New
+                    || injected_bug::is_on(InjectedBug::RequestBatchExecutedTwice)
+                {
+                    let mut kept = KeptReplies::new(self.limits, &counters.calls);
+                    execution.run_items(0, &mut kept)?;
+                    let origins = &mut execution.applier.state.origins;
+                    origins.make_room(kept.replies.len(), self.limits.total_bytes);
+                    origins.keep_reply(origin, sequence, kept.replies.into_boxed_slice().into());
+                }
+            } else if admission == Admission::New {
+                let local = (!execution.is_skipped).then(|| clients.sink_for(origin, sequence));
+                let stopped_at = match local.flatten() {
+                    Some(mut sink) => execution.run_items(first_item, &mut sink)?,
+                    None => {
+                        let mut sink = DiscardedReplies::new(&mut self.discarded, counters);
+                        execution.run_items(first_item, &mut sink)?
+                    }
+                };
+                if let Some(item) = stopped_at {
+                    let progress = execution.applier.progress;
+                    execution.applier.state.suspension = Some(Suspension {
+                        proposal,
+                        item,
+                        progress,
+                    });
+                    return Ok(());
+                }
+            }
+        }
+        if self.unconfirmed.is_some() && self.unconfirmed <= execution.confirmed {
+            self.unconfirmed = None;
+            tracing::info!("after the skipped entry, this node's data agrees with the leader's");
+        }
+        execution.applier.finish();
+        Ok(())
+    }
+}

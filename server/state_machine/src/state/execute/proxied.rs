@@ -1,0 +1,250 @@
+//! The replies that a group keeps for clients whose node is not a member of it.
+//!
+//! The replies of one proposal are one byte string:
+//!
+//! ```text
+//! replies = (status u8 | body)*
+//! ```
+//!
+//! with one entry for each item of the proposal; bodies are preceded by their length. The client's
+//! node puts the replies in order, and sends items that were not served to another group.
+//!
+//! **Limits.** Replies are no part of what replicas must agree on, so each node keeps as much as
+//! its own [`ReplyLimits`] allow. Every command runs, whatever the limits. A reply that does not fit
+//! is replaced by an error, which for a write says that it was executed. Short replies always fit,
+//! since the items may come from many clients.
+
+use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
+
+use super::ReplySink;
+use crate::authority::NotServed;
+use crate::commands::{Calls, CommandError, Outcome};
+use crate::state::{ReadView, TransactionRefusal};
+
+/// Size up to which a reply is kept even if there is no room.
+const SHORT_BYTES: usize = 1024;
+/// The longest string, with room for a header and for replies before it.
+const LONGEST_BYTES: usize = 513 << 20;
+
+/// Limits on the replies that a node makes for the clients of other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplyLimits {
+    /// Bytes of one reply; at most `total_bytes`.
+    pub each_bytes: usize,
+    /// Bytes of the replies that are made at a time.
+    pub total_bytes: usize,
+}
+
+impl ReplyLimits {
+    /// Returns these limits, or lower ones that a message between nodes can carry.
+    #[must_use]
+    pub fn new(each_bytes: usize, total_bytes: usize) -> Self {
+        let total_bytes = total_bytes.min(LONGEST_BYTES);
+        Self {
+            each_bytes: each_bytes.min(total_bytes),
+            total_bytes,
+        }
+    }
+
+    /// Returns the room for a reply behind `used` bytes of others.
+    fn room(self, used: usize) -> usize {
+        let left = self.total_bytes.saturating_sub(used);
+        left.min(self.each_bytes).max(SHORT_BYTES)
+    }
+}
+
+impl Default for ReplyLimits {
+    fn default() -> Self {
+        Self::new(usize::MAX, usize::MAX)
+    }
+}
+
+const DONE: u8 = 0;
+const FAILED: u8 = 1;
+const NOT_SERVED: u8 = 2;
+const DISCARDED: u8 = 3;
+
+/// Outcome of one item of a proxied proposal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ProxiedReply<'a> {
+    /// The item ran with this reply.
+    Done(&'a [u8]),
+    /// The item was refused with this error reply.
+    Failed(&'a [u8]),
+    /// The item was not run, because the group does not serve its keys.
+    NotServed(NotServed),
+    /// The transaction was not run, because a watched key had changed; contains the reply.
+    Discarded(&'a [u8]),
+}
+
+impl<'a> ProxiedReply<'a> {
+    /// Returns the outcome of a command with this reply.
+    #[must_use]
+    pub fn of_reply(reply: &'a [u8]) -> Self {
+        if reply.first() == Some(&b'-') {
+            Self::Failed(reply)
+        } else {
+            Self::Done(reply)
+        }
+    }
+
+    /// Appends the outcome to `replies`.
+    pub fn put(&self, replies: &mut Vec<u8>) {
+        match self {
+            Self::Done(body) => put(replies, DONE, body),
+            Self::Failed(body) => put(replies, FAILED, body),
+            Self::Discarded(body) => put(replies, DISCARDED, body),
+            Self::NotServed(not_served) => {
+                let mut body = Vec::new();
+                not_served.put(&mut body);
+                put(replies, NOT_SERVED, &body);
+            }
+        }
+    }
+}
+
+/// Decodes the replies returned by [`Origins::reply`](crate::state::Origins::reply), in the order of the
+/// items.
+pub fn decode_replies(bytes: &[u8]) -> Result<Vec<ProxiedReply<'_>>, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let mut replies = Vec::new();
+    while !reader.is_done() {
+        let malformed = DecodeError::Malformed(reader.at());
+        let [status] = reader.array()?;
+        let body = reader.string()?;
+        replies.push(match status {
+            DONE => ProxiedReply::Done(body),
+            FAILED => ProxiedReply::Failed(body),
+            NOT_SERVED => ProxiedReply::NotServed(NotServed::decode(body).map_err(|_| malformed)?),
+            DISCARDED => ProxiedReply::Discarded(body),
+            _ => return Err(malformed),
+        });
+    }
+    Ok(replies)
+}
+
+/// The sink for a proxied proposal.
+pub(super) struct KeptReplies<'a> {
+    pub(super) replies: Vec<u8>,
+    limits: ReplyLimits,
+    calls: &'a Calls,
+    protocol: Protocol,
+    /// The reply of the current transaction.
+    transaction: Vec<u8>,
+}
+
+impl<'a> KeptReplies<'a> {
+    pub(super) fn new(limits: ReplyLimits, calls: &'a Calls) -> Self {
+        Self {
+            replies: Vec::new(),
+            limits,
+            calls,
+            protocol: Protocol::Resp2,
+            transaction: Vec::new(),
+        }
+    }
+
+    fn reply_of(
+        &self,
+        room: usize,
+        run: impl FnOnce(&mut Encoder<'_>) -> Outcome,
+    ) -> (Outcome, Vec<u8>) {
+        let mut reply = Vec::new();
+        self.calls.begin_for_others();
+        let outcome = run(&mut Encoder::limited(&mut reply, self.protocol, &room));
+        self.calls.end();
+        (outcome, reply)
+    }
+}
+
+impl ReplySink for KeptReplies<'_> {
+    fn begin_request(&mut self, _: &ReadView<'_>, protocol: Option<Protocol>) {
+        self.protocol = protocol.unwrap_or(Protocol::Resp2);
+    }
+
+    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
+        let (outcome, reply) = self.reply_of(self.limits.room(self.replies.len()), run);
+        let kept = match outcome {
+            Ok(()) => ProxiedReply::Done(&reply),
+            Err(CommandError::NotServed(not_served)) => ProxiedReply::NotServed(*not_served),
+            Err(_) => ProxiedReply::Failed(&reply),
+        };
+        kept.put(&mut self.replies);
+    }
+
+    fn refuse_transaction(&mut self, refusal: TransactionRefusal) {
+        let mut reply = Vec::new();
+        refusal.write(&mut Encoder::new(&mut reply, self.protocol));
+        let kept = match refusal {
+            TransactionRefusal::NotServed(not_served) => ProxiedReply::NotServed(not_served),
+            _ => ProxiedReply::Discarded(&reply),
+        };
+        kept.put(&mut self.replies);
+    }
+
+    fn begin_transaction(&mut self, steps: usize) {
+        Encoder::new(&mut self.transaction, self.protocol).array(steps);
+    }
+
+    fn step(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
+        let room = self.limits.room(self.replies.len());
+        let left = room.saturating_sub(self.transaction.len());
+        // The command's error is part of its reply.
+        let (_, reply) = self.reply_of(left.max(SHORT_BYTES), run);
+        self.transaction.extend_from_slice(&reply);
+    }
+
+    fn answered_step(&mut self, reply: &[u8]) {
+        self.transaction.extend_from_slice(reply);
+    }
+
+    fn end_transaction(&mut self) {
+        ProxiedReply::Done(&std::mem::take(&mut self.transaction)).put(&mut self.replies);
+    }
+}
+
+fn put(replies: &mut Vec<u8>, status: u8, body: &[u8]) {
+    replies.push(status);
+    put_bytes(replies, body);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    #[test]
+    fn replies_read_back_in_order() {
+        let not_served = NotServed::Held {
+            prefix: b"eu:".to_vec(),
+        };
+        let mut body = Vec::new();
+        not_served.put(&mut body);
+        let mut bytes = Vec::new();
+        for (status, body) in [
+            (DONE, &b"+OK\r\n"[..]),
+            (FAILED, b"-ERR"),
+            (NOT_SERVED, &body),
+        ] {
+            put(&mut bytes, status, body);
+        }
+        put(&mut bytes, DISCARDED, b"*-1\r\n");
+        let expected = vec![
+            ProxiedReply::Done(b"+OK\r\n"),
+            ProxiedReply::Failed(b"-ERR"),
+            ProxiedReply::NotServed(not_served),
+            ProxiedReply::Discarded(b"*-1\r\n"),
+        ];
+        assert_eq!(decode_replies(&bytes), Ok(expected));
+        bytes.push(9);
+        assert!(decode_replies(&bytes).is_err());
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_replies_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..60)) {
+            let _ = decode_replies(&bytes);
+        }
+    }
+}
