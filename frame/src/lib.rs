@@ -14,6 +14,7 @@
 //! Limit: a buffer is parsed up to 4 GiB, since argument ranges hold 32-bit offsets; a
 //! request that would need more is refused ([`ProtocolError::TooBigRequest`]).
 
+#![forbid(unsafe_code)]
 #![cfg_attr(
     test,
     allow(

@@ -1,11 +1,6 @@
 //! Clients that wait for keys, on one node: the behaviour of Redis, and cases that only Bailiwick
 //! has.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;

@@ -6,11 +6,6 @@
 //! are tested take much time for few steps, because a search is one step however long it takes: a
 //! read-only one runs until it is ended, and a logged one until its node is killed after the test.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};

@@ -4,11 +4,6 @@
 //!
 //! The libraries are installed below Cargo's directory for test files, once per version.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::path::Path;
 use std::process::Command;
 

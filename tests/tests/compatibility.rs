@@ -1,11 +1,6 @@
 //! Behaviour that Redis's users would notice and no other test covers: the distribution of random
 //! choices, the counts in statistics, and actions that no command requests.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::collections::BTreeMap;
 
 use bailiwick_harness::client::{Client, Value};

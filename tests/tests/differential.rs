@@ -1,10 +1,5 @@
 //! Random commands on Bailiwick and Redis side by side; the program `differential` runs more seeds.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_frame::Protocol;
 use bailiwick_tests::differential::{Pair, run_seed};
 

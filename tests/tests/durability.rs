@@ -1,11 +1,6 @@
 //! Acknowledged writes survive any end of the process; damage is reported, and damaged data is
 //! never served.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};

@@ -5,11 +5,6 @@
 //!
 //! The scripts in `clients/` define the tests. Only RQ has key names that cannot be configured.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::path::Path;
 use std::process::Command;
 

@@ -1,11 +1,6 @@
 //! Node commands, asked of a real process: those that concern connections, time, the disk or the
 //! process itself, which no unit test has.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::io::{Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};

@@ -1,11 +1,6 @@
 //! Keyspace notifications and client-side caching, compared with Redis: scripts for several
 //! connections are played to both.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::server::{Launch, Server};

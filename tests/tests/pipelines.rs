@@ -1,11 +1,6 @@
 //! The short cuts of connections change nothing that a client can see: requests behind the first of
 //! a pipeline, and sockets that a thread reads and writes for many connections at once.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::server::{Launch, Server, wait_until};
 

@@ -4,11 +4,6 @@
 //! closed then. They run on Bailiwick, whole and one byte at a time, and on Redis as well, which
 //! verifies the expectations.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::server::{Launch, Server};

@@ -1,10 +1,5 @@
 //! Pub/sub, byte for byte as in Redis: scripts for several connections are played to both.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::time::Instant;
 
 use bailiwick_frame::Protocol;

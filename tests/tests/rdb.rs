@@ -1,11 +1,5 @@
 //! Values and whole files that are transferred from a real Redis to Bailiwick and back.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
-#[path = "rdb/newer.rs"]
 mod newer;
 
 use std::path::Path;

@@ -1,10 +1,5 @@
 //! redis-rs, in RESP2 and RESP3.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use std::collections::HashSet;
 
 use bailiwick_harness::server::{Launch, Server};

@@ -1,11 +1,6 @@
 //! Lua scripts and functions: the same replies as from Redis, in both protocols, and Bailiwick's
 //! own guarantees in clusters: all replicas do the same, and no script is done by half.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};

@@ -3,27 +3,25 @@
 //! `SIMULATION_FIRST_SEED` and `SIMULATION_SEEDS` choose other seeds; `cargo run --release -p
 //! bailiwick-tests --bin simulate` runs any number of them.
 
+mod simulation_of_groups;
+
 use std::time::Instant;
 
+use bailiwick_harness::seeds::seeds;
 use bailiwick_tests::simulation::{InjectedBug, Summary, violation_of};
-
-fn number(name: &str, default: u64) -> u64 {
-    let value = std::env::var(name).ok();
-    value.map_or(default, |value| value.parse().expect("a number"))
-}
 
 #[test]
 fn faults_break_no_promise_to_clients() {
-    let first = number("SIMULATION_FIRST_SEED", 1);
-    let seeds = number("SIMULATION_SEEDS", 700);
+    let seeds = seeds(200, 5000);
     let start = Instant::now();
     let mut total = Summary::default();
-    for seed in first..first + seeds {
+    for seed in seeds.clone() {
         match violation_of(seed, 1, None) {
             Ok(summary) => total.add(&summary),
             Err(violation) => panic!("{violation}"),
         }
     }
+    let seeds = seeds.count();
     let per_second = seeds as f64 / start.elapsed().as_secs_f64();
     println!("{seeds} seeds, {per_second:.1} a second: {total}");
     let has_all = total.answered > 0

@@ -4,9 +4,10 @@
 //! `SIMULATION_FIRST_SEED` and `SIMULATION_SEEDS` choose other seeds; `cargo run --release -p
 //! bailiwick-tests --bin simulate -- --groups 3` runs any number of them.
 
-use std::ops::RangeInclusive;
+use std::ops::Range;
 use std::time::Instant;
 
+use bailiwick_harness::seeds::seeds;
 use bailiwick_tests::simulation::{InjectedBug, Summary, run_joined, violation_of};
 
 /// Number of groups in a cluster.
@@ -17,13 +18,8 @@ const MORE_GROUPS_SEEDS: u64 = 8;
 /// Number of seeds within which each injected bug must be found.
 const FOUND_WITHIN: u64 = 150;
 
-fn number(name: &str, default: u64) -> u64 {
-    let value = std::env::var(name).ok();
-    value.map_or(default, |value| value.parse().expect("a number"))
-}
-
 /// Runs these seeds, which must not break an invariant, and returns their statistics.
-fn run(groups: u32, seeds: RangeInclusive<u64>) -> Summary {
+fn run(groups: u32, seeds: Range<u64>) -> Summary {
     let start = Instant::now();
     let mut total = Summary::default();
     for seed in seeds.clone() {
@@ -40,9 +36,9 @@ fn run(groups: u32, seeds: RangeInclusive<u64>) -> Summary {
 
 #[test]
 fn prefixes_that_move_under_faults_break_no_promise() {
-    let first = number("SIMULATION_FIRST_SEED", 1);
-    let seeds = number("SIMULATION_SEEDS", 60);
-    let total = run(GROUPS, first..=first + seeds - 1);
+    let range = seeds(30, 600);
+    let seeds = range.end - range.start;
+    let total = run(GROUPS, range);
     let has_all = total.handoffs > 0
         && total.not_served > 0
         && total.swaps > 0
@@ -61,14 +57,14 @@ fn prefixes_that_move_under_faults_break_no_promise() {
 
 #[test]
 fn one_group_more_breaks_no_promise_either() {
-    let total = run(GROUPS + 1, 1..=MORE_GROUPS_SEEDS);
+    let total = run(GROUPS + 1, seeds(MORE_GROUPS_SEEDS, 100));
     assert!(total.handoffs > 0 && total.complete_listings > 0, "{total}");
 }
 
 #[test]
 fn a_cluster_that_was_made_by_joining_breaks_no_promise() {
     let mut total = Summary::default();
-    for seed in 1..=number("SIMULATION_SEEDS", 10) {
+    for seed in seeds(10, 100) {
         total.add(&run_joined(seed, GROUPS).unwrap_or_else(|violation| panic!("{violation}")));
     }
     assert!(total.handoffs > 0 && total.changes > 0, "{total}");

@@ -1,10 +1,5 @@
 //! Users and what they may do, asked of a real process.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{Server, start};
 

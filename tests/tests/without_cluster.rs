@@ -1,11 +1,6 @@
 //! Replies of a node without a cluster to commands about groups, prefixes and clusters: it is a
 //! group of one that owns everything.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 use bailiwick_harness::server::start;
 
 #[test]

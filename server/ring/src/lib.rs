@@ -12,6 +12,8 @@
 //! Not here: sockets, clocks, random numbers, and the meaning of questions and news. Nodes are
 //! trusted to follow the protocol.
 
+#![forbid(unsafe_code)]
+
 mod message;
 mod position;
 mod ring;

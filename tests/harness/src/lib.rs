@@ -20,6 +20,7 @@ pub mod lines;
 pub mod ports;
 pub mod regions;
 pub mod relay;
+pub mod seeds;
 pub mod server;
 pub mod slow_disk;
 mod tap;

@@ -4,6 +4,8 @@
 //! to agree, and their content must fit what the clients were told. During the last storm the
 //! prefix is sealed, and then moved out and in again.
 
+#![forbid(unsafe_code)]
+
 mod checks;
 mod clients;
 mod cluster;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::server::wait_until;
 
-use crate::redirecting;
+use super::redirecting;
 
 /// Time after which a leader counts as stable: longer than an election takes.
 const LASTING: Duration = Duration::from_millis(700);

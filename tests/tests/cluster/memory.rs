@@ -5,7 +5,7 @@ use bailiwick_harness::client::{Client, Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-use crate::leader_and_others;
+use super::leader_and_others;
 
 const LIMIT: u64 = 2 << 20;
 const VALUE: [u8; 1000] = [b'v'; 1000];

@@ -7,7 +7,7 @@ use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::wait_until;
 
-use crate::redirecting;
+use super::redirecting;
 
 /// Keys under each of the two prefixes, and beside them.
 const KEYS: usize = 150;

@@ -1,8 +1,8 @@
 //! Users, TLS, and requests that web pages cause.
 
-use crate::certificates::{self, Authority, NOW};
-use crate::client::Http;
-use crate::start;
+use super::client::Http;
+use super::start;
+use crate::tls::node::{self as certificates, Authority, NOW};
 
 #[test]
 fn each_request_has_the_rights_of_its_token() {

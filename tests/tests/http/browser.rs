@@ -7,7 +7,7 @@ use bailiwick_harness::child::die_with_this_thread;
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
 
-use crate::{SCRATCH, script, start};
+use super::{SCRATCH, script, start};
 
 #[test]
 fn the_console_works_and_foreign_pages_change_nothing() {

@@ -3,8 +3,8 @@
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::server::wait_until;
 
-use crate::client::Http;
-use crate::start_cluster;
+use super::client::Http;
+use super::start_cluster;
 
 #[test]
 fn a_leader_without_a_majority_is_alive_but_not_ready() {

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::thread;
 
-use crate::client::Http;
-use crate::{start, start_cluster};
+use super::client::Http;
+use super::{start, start_cluster};
 
 #[test]
 fn a_key_holds_bytes_or_json_and_may_expire() {

@@ -2,8 +2,8 @@
 
 use bailiwick_harness::server::wait_until;
 
-use crate::client::Http;
-use crate::start;
+use super::client::Http;
+use super::start;
 
 #[test]
 fn requests_and_responses_may_be_large_but_are_bounded() {

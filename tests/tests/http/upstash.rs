@@ -3,8 +3,8 @@
 use bailiwick_harness::server::wait_until;
 use bailiwick_tests::libraries::run;
 
-use crate::client::Http;
-use crate::{script, start};
+use super::client::Http;
+use super::{script, start};
 
 #[test]
 fn the_library_of_upstash_works() {

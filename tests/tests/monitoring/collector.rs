@@ -9,7 +9,7 @@ use std::thread;
 use bailiwick_harness::child::die_with_this_thread;
 use bailiwick_harness::server::wait_until;
 
-use crate::python;
+use super::python;
 
 /// The id of the client's span in all traces.
 const CLIENT_SPAN: &str = "00000000000000c1";

@@ -9,8 +9,8 @@ use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, Server, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
 
-use crate::scrape::{Scrape, check_with_parsers};
-use crate::{pipeline, start_with_http};
+use super::scrape::{Scrape, check_with_parsers};
+use super::{pipeline, start_with_http};
 
 const DASHBOARD: &str = include_str!("../../../docs/operate/grafana-dashboard.json");
 

@@ -4,8 +4,8 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::regions::{Layout, World, in_map};
 use bailiwick_harness::server::{Launch, start, wait_until};
 
-use crate::scrape::{Scrape, check_with_parsers, get};
-use crate::{pipeline, start_with_http};
+use super::scrape::{Scrape, check_with_parsers, get};
+use super::{pipeline, start_with_http};
 
 /// Returns `prefix requests bytes-in bytes-out` for each prefix.
 fn stats(client: &mut Client) -> Vec<String> {

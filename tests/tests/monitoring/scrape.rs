@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use bailiwick_harness::server::DEADLINE;
 use bailiwick_tests::libraries::run;
 
-use crate::python;
+use super::python;
 
 /// The page at one moment.
 pub struct Scrape(String);

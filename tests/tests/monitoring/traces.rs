@@ -8,9 +8,9 @@ use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{Launch, start, wait_until};
 use bailiwick_harness::slow_disk::SlowDisk;
 
-use crate::collector::{Collector, traceparent};
-use crate::scrape::{Scrape, get};
-use crate::{pipeline, start_with_http};
+use super::collector::{Collector, traceparent};
+use super::scrape::{Scrape, get};
+use super::{pipeline, start_with_http};
 
 /// Makes a node trace only what clients ask for.
 fn tracing(launch: Launch, url: &str) -> Launch {

@@ -7,8 +7,8 @@ use bailiwick_cluster::cluster_file::Cluster;
 use bailiwick_harness::ports::free_addresses;
 use bailiwick_harness::server::directory;
 
-use crate::health::Pod;
-use crate::{can_check, packaging, run};
+use super::health::Pod;
+use super::{can_check, packaging, run};
 
 fn has_helm(what: &str) -> bool {
     can_check(what, Command::new("helm").arg("version"))

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use bailiwick_harness::server::{bailiwick_program, directory};
 
-use crate::{can_check, packaging, run};
+use super::{can_check, packaging, run};
 
 #[test]
 fn the_package_installs_starts_upgrades_and_leaves_nothing() {

@@ -9,7 +9,7 @@ use bailiwick_harness::server::{
     Directory, Launch, Server, bailiwick_program, directory, wait_until,
 };
 
-use crate::packaging;
+use super::packaging;
 
 const PASSWORD: &str = r#"a "b" \c $d 'é' %s"#;
 

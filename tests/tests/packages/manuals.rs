@@ -5,7 +5,7 @@ use std::process::Command;
 
 use bailiwick_harness::server::{Directory, bailiwick_program, directory};
 
-use crate::{packaging, run};
+use super::{packaging, run};
 
 const BASH: &str = "bash-completion/completions/bailiwick";
 

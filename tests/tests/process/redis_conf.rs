@@ -53,8 +53,8 @@ fn users_and_settings_survive_a_rewrite() {
     ] {
         check(&mut server.connect().unwrap(), line, "OK");
     }
-    crate::run(&server, "ACL DELUSER old");
-    assert_eq!(crate::run(&server, "CONFIG REWRITE"), "OK");
+    super::run(&server, "ACL DELUSER old");
+    assert_eq!(super::run(&server, "CONFIG REWRITE"), "OK");
     let users = server.lines().call("ACL LIST");
     server.kill().unwrap();
     let text = fs::read_to_string(holder.path().join("redis.conf")).unwrap();
@@ -82,7 +82,7 @@ fn renamed_commands_have_only_their_new_names_and_the_log_the_usual_ones() {
     })
     .unwrap();
     client.send(b"\r\nk\r\n").unwrap();
-    crate::run(&server, "RPUSH l x");
+    super::run(&server, "RPUSH l x");
     let replies = [(); 3].map(|()| client.read().unwrap());
     assert_eq!(
         [&replies[0], &replies[1].list()[1], &replies[2]].map(|it| it.text()),
@@ -103,7 +103,7 @@ fn renamed_commands_have_only_their_new_names_and_the_log_the_usual_ones() {
     check(client, "EXEC", "EXECABORT");
     server.kill().unwrap();
     let plain = Launch::bailiwick_in(&holder).data(holder.path());
-    assert_eq!(crate::run(&plain.start().unwrap(), "GET k"), "v");
+    assert_eq!(super::run(&plain.start().unwrap(), "GET k"), "v");
 }
 
 /// Ends the daemon of this file if a test fails.

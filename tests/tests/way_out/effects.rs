@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
+use bailiwick_harness::seeds::seeds;
 use bailiwick_harness::server::{Server, wait_until};
 use bailiwick_tests::differential::{DATABASES, sequence};
 
@@ -81,12 +82,10 @@ fn assert_same(master: &Server, replica: &Server, what: &str) {
     assert_eq!(master.lines().info("stats", "sync_full"), "1", "{what}");
 }
 
-/// `BAILIWICK_SEEDS` sets the number of seeds.
 #[test]
 fn random_commands_have_the_same_result_on_a_replica() {
-    let seeds = std::env::var("BAILIWICK_SEEDS").map_or(25, |seeds| seeds.parse().unwrap());
     let (master, mut replica) = (node(), None);
-    for seed in 1..=seeds {
+    for seed in seeds(12, 200) {
         let mut clients = [(); 2].map(|()| master.connect().unwrap());
         clients[1].hello(Protocol::Resp3).unwrap();
         clients[0].run("FLUSHALL").unwrap();

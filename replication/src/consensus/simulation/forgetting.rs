@@ -258,7 +258,7 @@ const ALL: [Mode; 3] = [Mode::Copies, Mode::PowerCuts, Mode::AnyCopies];
 /// Runs the seeds in one mode and expects no violation.
 fn check_all(mode: Mode) -> Forgotten {
     let (mut total, mut violations) = (Forgotten::default(), Vec::new());
-    for seed in seeds(60) {
+    for seed in seeds(30, 600) {
         println!("{mode:?}, seed {seed}");
         match catch_unwind(AssertUnwindSafe(|| check(mode, seed))) {
             Ok(forgotten) => {

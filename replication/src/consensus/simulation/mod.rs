@@ -28,6 +28,7 @@ mod sending;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use bailiwick_harness::seeds::seeds;
 use bytes::Bytes;
 use disk::{Checkpoint, Disk, SEAL, decode, encode, member};
 use faults::{Mode, Rates};
@@ -190,20 +191,11 @@ fn violation(seed: u64) -> Option<String> {
     })
 }
 
-fn seeds(default: u64) -> std::ops::Range<u64> {
-    let number = |name, default| {
-        let value = std::env::var(name).ok();
-        value.map_or(default, |value: String| value.parse().unwrap())
-    };
-    let first = number("SIMULATION_FIRST_SEED", 1);
-    first..first + number("SIMULATION_SEEDS", default)
-}
-
 #[test]
 fn faults_break_neither_agreement_nor_reads_nor_progress() {
     let (mut reads, mut changes, mut entries) = (0, 0, 0);
     let started = std::time::Instant::now();
-    let seeds = seeds(300);
+    let seeds = seeds(100, 3000);
     for seed in seeds.clone() {
         println!("seed {seed}");
         let mut sim = Sim::new(seed);
@@ -274,7 +266,7 @@ fn survey() {
 fn survey_of(bug: Option<InjectedBug>) {
     let mut found: BTreeMap<String, (u64, u64, String)> = BTreeMap::new();
     inject(bug);
-    for seed in seeds(300) {
+    for seed in seeds(300, 3000) {
         if let Some(text) = violation(seed) {
             let mode = format!("{:?}", Mode::draw(&mut Rng(seed)));
             found.entry(mode).or_insert((seed, 0, text)).1 += 1;

@@ -1,10 +1,11 @@
 //! Random runs.
 
+use bailiwick_harness::seeds::seeds;
 use bailiwick_open_simulator::{Bug, run};
 
 #[test]
 fn no_seed_has_a_violation() {
-    let acknowledged: u64 = (1..=60).map(|seed| run(seed, None).unwrap()).sum();
+    let acknowledged: u64 = seeds(60, 3000).map(|seed| run(seed, None).unwrap()).sum();
     assert!(acknowledged > 10_000, "{acknowledged}");
     assert_eq!(run(1, None), run(1, None));
 }

@@ -10,8 +10,8 @@ use bailiwick_harness::regions::Layout;
 use bailiwick_harness::server::bailiwick_program;
 use bailiwick_tests::libraries::{self, SCRIPTS, run};
 
+use super::super::scan;
 use super::{check, fill, start};
-use crate::scan;
 
 /// Node 3 has no copies, and every read sees every write.
 const STRICT: &str = "REGIONS eu us COPIES 2 READ 1 WRITE 2";

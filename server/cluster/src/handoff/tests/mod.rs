@@ -1,23 +1,18 @@
 //! Simulates groups in memory, with operators, clients, and drivers that are killed between any two
 //! steps.
 //!
-//! Everything follows from a seed, which is printed when a test fails. `HANDOFF_SEEDS` sets the
-//! number of seeds, and `HANDOFF_FIRST_SEED` the first one.
+//! Everything follows from a seed, which is printed when a test fails.
 
 mod chance;
 mod world;
 
-use std::env;
+use bailiwick_harness::seeds::seeds;
 
 use chance::Chance;
 use world::{Faults, World};
 
 /// Number of chaotic steps in a run.
 const STEPS: usize = 400;
-
-fn number(name: &str, otherwise: u64) -> u64 {
-    env::var(name).map_or(otherwise, |text| text.parse().expect("a number"))
-}
 
 fn run(seed: u64, faults: Faults) {
     let mut world = World::new(Chance::new(seed), faults);
@@ -30,12 +25,11 @@ fn run(seed: u64, faults: Faults) {
 }
 
 fn run_seeds(faults: Faults, count: u64) {
-    let first = number("HANDOFF_FIRST_SEED", 1);
-    for seed in first..first + number("HANDOFF_SEEDS", count) {
+    for seed in seeds(count, 20 * count) {
         let result = std::panic::catch_unwind(|| run(seed, faults));
         assert!(
             result.is_ok(),
-            "HANDOFF_FIRST_SEED={seed} HANDOFF_SEEDS=1 {faults:?}"
+            "SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1 {faults:?}"
         );
     }
 }
@@ -47,7 +41,7 @@ fn prefixes_change_hands_while_clients_write() {
 
 #[test]
 fn killed_drivers_and_lost_orders_leave_one_owner_and_every_write() {
-    run_seeds(Faults::ALL, 150);
+    run_seeds(Faults::ALL, 75);
 }
 
 /// Checks the invariant of reclaiming: a group that was lost has a lower epoch than the one that
@@ -77,13 +71,12 @@ fn lose_and_bring_back(seed: u64, faults: Faults) {
 
 #[test]
 fn a_lost_group_that_comes_back_serves_nothing_that_was_reclaimed() {
-    let first = number("HANDOFF_FIRST_SEED", 1);
     for faults in [Faults::NONE, Faults::ALL] {
-        for seed in first..first + number("HANDOFF_SEEDS", 80) {
+        for seed in seeds(40, 1000) {
             let result = std::panic::catch_unwind(|| lose_and_bring_back(seed, faults));
             assert!(
                 result.is_ok(),
-                "HANDOFF_FIRST_SEED={seed} HANDOFF_SEEDS=1 {faults:?}"
+                "SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1 {faults:?}"
             );
         }
     }

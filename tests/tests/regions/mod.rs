@@ -8,11 +8,6 @@
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
 //! separated meanwhile, `scripts` scripts and functions in all groups, `open` open prefixes.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod blocking;
 mod caching;
 mod clients;

@@ -1,15 +1,7 @@
 //! The HTTP port: REST, users, limits, and the console in a browser.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod access;
 mod browser;
-#[allow(dead_code, reason = "only its certificates are needed here")]
-#[path = "../tls/node.rs"]
-mod certificates;
 mod client;
 mod health;
 mod keys;

@@ -1,11 +1,6 @@
 //! Data leaves for a real Redis: `effects` compares a replica with its master, `links` tests the
 //! protocol, `groups` clusters, `saves` the RDB file, and `migrate` single keys.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod effects;
 mod groups;
 mod links;

@@ -2,11 +2,6 @@
 //! `sharded` follows a Redis Cluster, `files` takes over a data directory, and `switch` checks that
 //! none of this loses data.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod files;
 mod homes;
 mod sharded;

@@ -1,10 +1,5 @@
 //! What is in `server/packaging`, and the node's reports to systemd.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod chart;
 mod debian;
 mod health;

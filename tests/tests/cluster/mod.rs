@@ -12,11 +12,6 @@
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
 //! `replies` long replies and their order with pushes.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod blocking;
 mod caching;
 mod chaos;

@@ -2,15 +2,10 @@
 //! certificates that change while clients are connected. `links` tests certificates between nodes,
 //! and `transfer` import and export.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod as_redis;
 mod follow;
 mod links;
-mod node;
+pub(crate) mod node;
 mod transfer;
 
 use std::fs;

@@ -1,10 +1,5 @@
 //! The process from an operator's point of view: signals, its log, and the output for monitoring.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod memory;
 mod redis_conf;
 

@@ -1,10 +1,5 @@
 //! Metrics and traces of real nodes, read by the libraries of Prometheus and OpenTelemetry.
 
-#![allow(
-    clippy::unwrap_used,
-    reason = "a test that fails by panicking fails as it should"
-)]
-
 mod collector;
 mod dashboard;
 mod metrics;

@@ -1,0 +1,36 @@
+//! The system tests, which start real processes.
+//!
+//! They are one program, so that it is linked once and tests that wait do so side by side.
+
+#![allow(
+    clippy::unwrap_used,
+    reason = "a test that fails by panicking fails as it should"
+)]
+
+mod blocking;
+mod busy;
+mod clients;
+mod cluster;
+mod compatibility;
+mod differential;
+mod durability;
+mod follow;
+mod frameworks;
+mod http;
+mod monitoring;
+mod node_commands;
+mod notifications;
+mod packages;
+mod pipelines;
+mod process;
+mod protocol;
+mod pubsub;
+mod rdb;
+mod redis_rs;
+mod regions;
+mod scripts;
+mod tls;
+mod tools;
+mod users;
+mod way_out;
+mod without_cluster;
