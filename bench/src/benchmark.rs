@@ -22,10 +22,6 @@ use crate::rounds::{Contender, ROUNDS, Runs, Versions};
 use crate::servers::{Class, Server};
 use crate::summary::{self, Line};
 
-/// Processor time over that of each peer, at the pipeline that counts.
-const GOAL: f64 = 0.7;
-const GOAL_PIPELINE: u64 = 16;
-
 /// The length of the values that redis-benchmark writes.
 const VALUE_BYTES: usize = 3;
 
@@ -82,7 +78,7 @@ pub(crate) struct BenchmarkArgs {
     #[arg(long, value_name = "PATH", default_value = "redis-benchmark")]
     benchmark: PathBuf,
     /// Requests in flight per connection
-    #[arg(long, default_value_t = GOAL_PIPELINE)]
+    #[arg(long, default_value_t = 16)]
     pipeline: u64,
     /// Connections
     #[arg(long, default_value_t = 50)]
@@ -159,7 +155,7 @@ pub(crate) fn measure(args: &BenchmarkArgs) -> Result<Findings> {
             }
         }
     }
-    let lines: Vec<Line> = rows.iter().map(|row| row.line(args.pipeline)).collect();
+    let lines: Vec<Line> = rows.iter().map(Row::line).collect();
     let mut text = summary::render(&["test"], &lines);
     if args.details {
         text = format!("{text}\n{}", details(&rows).render());
@@ -172,8 +168,7 @@ pub(crate) fn measure(args: &BenchmarkArgs) -> Result<Findings> {
         keyspace: args.keyspace,
         rows,
     };
-    let goals = lines.iter().flat_map(Line::goals).collect();
-    Findings::new(text, goals, &report, args.json.as_deref())
+    Findings::new(text, &report, args.json.as_deref())
 }
 
 fn rows(wanted: &[String]) -> Result<Vec<Row>> {
@@ -257,13 +252,11 @@ fn fill_list(server: &Server) -> Result<()> {
 }
 
 impl Row {
-    fn line(&self, pipeline: u64) -> Line {
+    fn line(&self) -> Line {
         Line {
             names: vec![self.test.to_owned()],
-            title: format!("redis-benchmark {}", self.test),
             cpu_ns: self.runs.by(|run| run.cpu_ns_per_operation),
             kernel_share: self.runs.by(|run| run.kernel_share),
-            at_most: (pipeline == GOAL_PIPELINE).then_some(GOAL),
         }
     }
 }

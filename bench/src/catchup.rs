@@ -24,8 +24,6 @@ use crate::requests::Mix;
 use crate::schedule::Stop;
 use crate::stats::{quantile_us, ratio};
 
-const GOAL: f64 = 0.8;
-
 /// The pipeline with which the follower's absence is filled.
 const FILL_PIPELINE: u64 = 64;
 
@@ -76,8 +74,6 @@ struct Report {
     catch_up_s: f64,
     /// Throughput while catching up over that of the whole group before.
     ratio: f64,
-    ratio_goal: f64,
-    met: bool,
 }
 
 /// What the clients saw meanwhile.
@@ -125,8 +121,6 @@ fn measure(args: &CatchupArgs, cluster: &mut Cluster) -> Result<Report> {
         catching_up,
         catch_up_s: caught_up.as_secs_f64(),
         ratio,
-        ratio_goal: GOAL,
-        met: ratio >= GOAL,
     })
 }
 
@@ -212,7 +206,5 @@ fn table(report: &Report) -> Table {
             times(ratio(phase.operations_per_s, before)),
         ]);
     }
-    let last = head.len() - 1;
-    table.goal(report.met, [(last, format!(">={}", times(GOAL)))]);
     table
 }

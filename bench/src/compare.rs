@@ -120,7 +120,7 @@ pub(crate) fn measure(args: &CompareArgs, peer: Contender) -> Result<Findings> {
         measure_class(args, peer, class, &tests, tls.as_ref(), &mut comparison)?;
     }
     let rows = &comparison.rows;
-    let lines: Vec<Line> = rows.iter().map(|row| row.line(args.tls)).collect();
+    let lines: Vec<Line> = rows.iter().map(Row::line).collect();
     let mut text = summary::render(&["test", "class", "pipe"], &lines);
     if args.details {
         text = format!("{text}\n{}", details(rows).render());
@@ -128,8 +128,7 @@ pub(crate) fn measure(args: &CompareArgs, peer: Contender) -> Result<Findings> {
     if let Some(suite) = &comparison.tls_cipher_suite {
         text = format!("All servers over TLS, with {suite}\n\n{text}");
     }
-    let goals = lines.iter().flat_map(Line::goals).collect();
-    Findings::new(text, goals, &comparison, args.json.as_deref())
+    Findings::new(text, &comparison, args.json.as_deref())
 }
 
 /// Which tests run in which class.
@@ -215,14 +214,11 @@ impl Row {
         names.map(str::to_owned).to_vec()
     }
 
-    fn line(&self, is_tls: bool) -> Line {
-        let has_goal = self.class == Class::Never && !is_tls;
+    fn line(&self) -> Line {
         Line {
             names: self.names(),
-            title: format!("{}, pipeline {}", self.test.name(), self.pipeline),
             cpu_ns: self.runs.by(|run| run.server_cpu_ns_per_operation),
             kernel_share: self.runs.by(|run| run.server_kernel_share),
-            at_most: self.test.goal(self.pipeline).filter(|_| has_goal),
         }
     }
 }
@@ -327,14 +323,6 @@ fn details(rows: &[Row]) -> Table {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn goals_are_for_class_never_without_tls() {
-        let goal = |class, is_tls| Row::new(Test::Set, class, 16).line(is_tls).at_most;
-        assert_eq!(goal(Class::Never, false), Some(0.45));
-        assert_eq!(goal(Class::Never, true), None);
-        assert_eq!(goal(Class::Always, false), None);
-    }
 
     #[test]
     fn reads_are_measured_once_and_writes_in_each_class_asked_for() {

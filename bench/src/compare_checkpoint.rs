@@ -13,7 +13,6 @@ use anyhow::{Result, ensure};
 use serde::Serialize;
 
 use crate::findings::Findings;
-use crate::goal::{self, Goal};
 use crate::load::{Generator, LoadSpec};
 use crate::report::{Machine, Table, figure, times};
 use crate::requests::Mix;
@@ -21,9 +20,6 @@ use crate::rounds::{Contender, ROUNDS, Runs, Versions, in_turn};
 use crate::saves::{self, Window};
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
-
-/// p99.9 over Redis's.
-const GOAL: f64 = 1.0;
 
 const WARM_UP: Duration = Duration::from_millis(300);
 
@@ -98,9 +94,6 @@ pub(crate) fn measure(args: &CompareCheckpointArgs) -> Result<Findings> {
             runs.add(kind.into(), window);
         }
     }
-    let ratio = runs.by(|run| run.p999_us).ours_over(Contender::Redis);
-    let what = "p99.9 during checkpoints over redis".to_owned();
-    let goals = vec![Goal::new(what, ratio, GOAL)];
     let report = Report {
         machine: Machine::this(),
         versions,
@@ -112,10 +105,9 @@ pub(crate) fn measure(args: &CompareCheckpointArgs) -> Result<Findings> {
         offered_per_s: rate,
         runs,
     };
-    let table = table(&report, &goals).render();
-    let text =
-        format!("Both are offered {rate:.0} requests a second; the goal is for p99.9\n{table}");
-    Findings::new(text, goals, &report, args.json.as_deref())
+    let table = table(&report).render();
+    let text = format!("Both are offered {rate:.0} requests a second\n{table}");
+    Findings::new(text, &report, args.json.as_deref())
 }
 
 /// Also returns the maximum of each server.
@@ -145,11 +137,11 @@ fn on_filled<T>(
     outcome.map_err(|error| server.explain(error))
 }
 
-fn table(report: &Report, goals: &[Goal]) -> Table {
+fn table(report: &Report) -> Table {
     let head = [
         "server", "max op/s", "op/s", "saves", "p50 us", "p99 us", "p99.9 us", "max us",
     ];
-    let mut table = Table::new(1, &[&head[..], &goal::HEAD].concat());
+    let mut table = Table::new(1, &head);
     let runs = &report.runs;
     let rate = runs.by(|run| run.operations as f64 / run.seconds);
     let saves = runs.by(|run| run.saves.into());
@@ -164,12 +156,10 @@ fn table(report: &Report, goals: &[Goal]) -> Table {
         let medians = columns.chain(&latencies).map(|column| column.median(who));
         let mut cells = vec![who.name().to_owned()];
         cells.extend(medians.map(|median| figure(median, 0)));
-        cells.extend(goal::cells(&[]));
         table.row(cells);
     }
     let mut cells = ["ratio", "", "", ""].map(str::to_owned).to_vec();
     cells.extend(latencies.map(|column| times(column.ours_over(Contender::Redis))));
-    cells.extend(goal::cells(goals));
     table.row(cells);
     table
 }

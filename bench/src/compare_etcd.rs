@@ -21,7 +21,6 @@ use crate::cluster::Cluster;
 use crate::cpu::{ProcessClock, SETTLE, Ticks};
 use crate::etcd::{EtcdLoad, EtcdProgram, Members};
 use crate::findings::Findings;
-use crate::goal::{self, Goal};
 use crate::load::{Generator, LoadOutcome, LoadSpec};
 use crate::node_program::NodeProgram;
 use crate::report::{Machine, Table, figure, times};
@@ -31,11 +30,6 @@ use crate::schedule::Stop;
 use crate::servers::Server;
 use crate::stats::Figures;
 use crate::timed::figures;
-
-/// The goals for SET, bailiwick over etcd: processor time under load, and p50 of a lone client.
-const CPU_GOAL: f64 = 0.08;
-const CPU_GOAL_CLIENTS: [usize; 2] = [50, 500];
-const LONE_P50_GOAL: f64 = 0.3;
 
 const FILL_CLIENTS: usize = 100;
 
@@ -141,9 +135,8 @@ pub(crate) fn measure(args: &CompareEtcdArgs) -> Result<Findings> {
             outcome.map_err(|error| system.explain(error))?;
         }
     }
-    let goals = comparison.rows.iter().filter_map(Row::goal).collect();
     let text = table(&comparison.rows).render();
-    Findings::new(text, goals, &comparison, args.json.as_deref())
+    Findings::new(text, &comparison, args.json.as_deref())
 }
 
 fn rows(args: &CompareEtcdArgs) -> Vec<Row> {
@@ -349,27 +342,6 @@ impl Row {
         )
     }
 
-    /// The figure that has a goal: its name, its ratio and the limit.
-    fn judged(&self) -> Option<(&'static str, f64, f64)> {
-        let ratio = self.ratio();
-        match (self.test, self.clients) {
-            (Test::Set, 1) => Some(("p50", ratio.p50_us, LONE_P50_GOAL)),
-            (Test::Set, clients) if CPU_GOAL_CLIENTS.contains(&clients) => {
-                Some(("cpu", ratio.server_cpu_ns_per_operation, CPU_GOAL))
-            }
-            _ => None,
-        }
-    }
-
-    fn goal(&self) -> Option<Goal> {
-        let (name, ratio, at_most) = self.judged()?;
-        let what = format!(
-            "set on three nodes, clients {}: {name} over etcd",
-            self.clients
-        );
-        Some(Goal::new(what, ratio, at_most))
-    }
-
     fn names(&self, what: &str) -> Vec<String> {
         let clients = self.clients.to_string();
         [self.test.name(), &clients, what]
@@ -390,7 +362,7 @@ fn table(rows: &[Row]) -> Table {
         "in kernel",
         "load us/op",
     ];
-    let mut table = Table::new(3, &[&head[..], &goal::HEAD].concat());
+    let mut table = Table::new(3, &head);
     for row in rows {
         for who in row.runs.contenders() {
             let figures = Figures::median(row.runs.of(who));
@@ -406,7 +378,6 @@ fn table(rows: &[Row]) -> Table {
                 ),
                 figure(figures.generator_cpu_ns_per_operation / 1e3, 1),
             ]);
-            cells.extend(goal::cells(&[]));
             table.row(cells);
         }
         let (floor, etcd) = (row.runs.of(Contender::Floor), row.runs.of(Contender::Etcd));
@@ -416,7 +387,6 @@ fn table(rows: &[Row]) -> Table {
             cells.extend([ratio.operations_per_s, ratio.p50_us, ratio.p99_us].map(times));
             let cpu = times(ratio.server_cpu_ns_per_operation);
             cells.extend([cpu, String::new(), String::new()]);
-            cells.extend(goal::cells(&[]));
             table.row(cells);
         }
         let ratio = row.ratio();
@@ -429,11 +399,6 @@ fn table(rows: &[Row]) -> Table {
             times(cpu * ours.server_kernel_share),
             String::new(),
         ]);
-        let [mut limit, verdict] = goal::cells(row.goal().as_slice());
-        if let Some((name, ..)) = row.judged() {
-            limit = format!("{name} {limit}");
-        }
-        cells.extend([limit, verdict]);
         table.row(cells);
     }
     table
@@ -456,19 +421,8 @@ mod tests {
     }
 
     #[test]
-    fn a_lone_writer_is_judged_by_latency_and_many_by_processor_time() {
-        let met = |row: Row| row.goal().map(|goal| goal.met);
-        assert_eq!(met(row(Test::Set, 1, 300.0, 999.0)), Some(true));
-        assert_eq!(met(row(Test::Set, 1, 301.0, 1.0)), Some(false));
-        assert_eq!(met(row(Test::Set, 50, 999.0, 80.0)), Some(true));
-        assert_eq!(met(row(Test::Set, 500, 1.0, 81.0)), Some(false));
-        assert_eq!(met(row(Test::Get, 50, 1.0, 1.0)), None);
-    }
-
-    #[test]
-    fn the_table_says_whether_a_goal_is_met() {
+    fn the_table_has_the_ratio_to_etcd() {
         let text = table(&[row(Test::Set, 50, 1.0, 81.0)]).render();
         assert!(text.contains("0.081x"), "{text}");
-        assert!(text.ends_with("cpu <=0.080x  missed\n"), "{text}");
     }
 }

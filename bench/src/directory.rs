@@ -20,9 +20,6 @@ use crate::interrupt;
 use crate::node_program::NodeProgram;
 use crate::report::{self, Machine, Table, figure};
 
-/// The longest time until the node that joins knows all.
-const GOAL_S: f64 = 10.0;
-
 const GROUP: &str = "root";
 
 /// The members of the root group, and the node that joins.
@@ -63,8 +60,6 @@ struct Report {
     create_s: f64,
     /// From the last order until all members knew all.
     spread_s: f64,
-    goal_s: f64,
-    met: bool,
     rounds: Vec<Round>,
 }
 
@@ -124,15 +119,12 @@ fn measure(args: &DirectoryArgs, cluster: &mut Cluster) -> Result<Report> {
         );
         rounds.push(round);
     }
-    let longest = rounds.iter().map(|round| round.join_s).fold(0.0, f64::max);
     Ok(Report {
         machine: Machine::this(),
         bailiwick_version: cluster.version()?,
         prefixes: args.prefixes,
         create_s,
         spread_s,
-        goal_s: GOAL_S,
-        met: longest <= GOAL_S,
         rounds,
     })
 }
@@ -218,7 +210,6 @@ fn table(report: &Report) -> Table {
             figure(round.cpu_s, 2),
         ]);
     }
-    table.goal(report.met, [(1, format!("<={GOAL_S}"))]);
     table
 }
 
@@ -227,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_has_a_row_for_each_time_and_the_goal() {
+    fn the_table_has_a_row_for_each_time() {
         let round = Round {
             join_s: 4.0,
             listening_s: 0.1,
@@ -239,12 +230,9 @@ mod tests {
             prefixes: 5,
             create_s: 1.0,
             spread_s: 0.1,
-            goal_s: GOAL_S,
-            met: true,
             rounds: vec![round, round],
         };
         let text = table(&report).render();
         assert_eq!(text.lines().filter(|line| line.contains("4.00")).count(), 2);
-        assert!(text.contains("goal: met"), "{text}");
     }
 }

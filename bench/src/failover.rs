@@ -27,8 +27,6 @@ use crate::requests::Xorshift;
 use crate::stats::{median, quantile};
 use crate::writer::Writer;
 
-const GOAL_MEDIAN_MS: f64 = 500.0;
-
 /// Without an answer by then there will be none.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(120);
@@ -63,11 +61,9 @@ struct Report {
     median_ms: f64,
     p90_ms: f64,
     max_ms: f64,
-    goal_median_ms: f64,
     writes: u64,
     client_errors: u64,
     wrong_answers: u64,
-    met: bool,
     rounds: Vec<Round>,
 }
 
@@ -179,38 +175,26 @@ impl Report {
             median_ms,
             p90_ms: quantile(times(), 0.9),
             max_ms: quantile(times(), 1.0),
-            goal_median_ms: GOAL_MEDIAN_MS,
             writes: sum(|round| round.writes),
             client_errors,
             wrong_answers,
-            met: median_ms <= GOAL_MEDIAN_MS && client_errors == 0 && wrong_answers == 0,
             rounds,
         }
     }
 }
 
 fn table(report: &Report) -> Table {
-    let mut table = Table::new(1, &["figure", "value", "goal"]);
-    let goal_ms = format!("<={GOAL_MEDIAN_MS}");
-    let rows = [
-        ("rounds", report.rounds.len().to_string(), String::new()),
-        ("median ms", figure(report.median_ms, 0), goal_ms),
-        ("p90 ms", figure(report.p90_ms, 0), String::new()),
-        ("max ms", figure(report.max_ms, 0), String::new()),
-        ("writes", report.writes.to_string(), String::new()),
-        (
-            "client errors",
-            report.client_errors.to_string(),
-            "0".into(),
-        ),
-        (
-            "wrong answers",
-            report.wrong_answers.to_string(),
-            "0".into(),
-        ),
-    ];
-    for (name, value, goal) in rows {
-        table.row(vec![name.to_owned(), value, goal]);
+    let mut table = Table::new(1, &["figure", "value"]);
+    for (name, value) in [
+        ("rounds", report.rounds.len().to_string()),
+        ("median ms", figure(report.median_ms, 0)),
+        ("p90 ms", figure(report.p90_ms, 0)),
+        ("max ms", figure(report.max_ms, 0)),
+        ("writes", report.writes.to_string()),
+        ("client errors", report.client_errors.to_string()),
+        ("wrong answers", report.wrong_answers.to_string()),
+    ] {
+        table.row(vec![name.to_owned(), value]);
     }
     table
 }
@@ -231,14 +215,13 @@ mod tests {
     }
 
     #[test]
-    fn the_goal_is_the_median_and_not_one_error() {
+    fn the_report_has_the_median_and_every_error() {
         let fast = Report::of(
             String::new(),
             vec![round(90.0, 0), round(400.0, 0), round(9e3, 0)],
         );
-        assert!(fast.met);
         assert_eq!((fast.median_ms, fast.max_ms, fast.writes), (400.0, 9e3, 30));
-        assert!(!Report::of(String::new(), vec![round(90.0, 1)]).met);
-        assert!(!Report::of(String::new(), vec![round(501.0, 0)]).met);
+        let failing = Report::of(String::new(), vec![round(90.0, 1), round(90.0, 2)]);
+        assert_eq!(failing.client_errors, 3);
     }
 }

@@ -21,8 +21,6 @@ use crate::memory::settled_resident_bytes;
 use crate::report::{self, Machine, Table, figure};
 use crate::servers::{Binaries, Class, Kind, Server};
 
-/// The longest wait that is wanted.
-const GOAL_MS: f64 = 5.0;
 /// Fields that are sent before their replies are read.
 const AT_ONCE: u64 = 1000;
 /// How long the removal is watched at most.
@@ -49,7 +47,6 @@ pub(crate) struct FieldExpiryArgs {
 struct FieldReport {
     machine: Machine,
     rows: Vec<FieldFigures>,
-    met: bool,
 }
 
 /// One length of hashes on one server.
@@ -70,7 +67,7 @@ struct FieldFigures {
 /// # Errors
 /// See the module.
 pub(crate) fn run(args: &FieldExpiryArgs) -> Result<()> {
-    let (mut rows, mut met) = (Vec::new(), true);
+    let mut rows = Vec::new();
     for length in [args.fields, args.small.min(args.fields)] {
         let measured = |kind, name| {
             let server = Server::start(&args.binaries, kind, Class::Never)?;
@@ -79,13 +76,11 @@ pub(crate) fn run(args: &FieldExpiryArgs) -> Result<()> {
         };
         let redis = measured(Kind::Redis, "redis").context("--redis must be 7.4 or later")?;
         let ours = measured(Kind::Bailiwick, "bailiwick")?;
-        met &= ours.bytes_per_field <= redis.bytes_per_field && ours.longest_wait_ms <= GOAL_MS;
         rows.extend([redis, ours]);
     }
     let report = FieldReport {
         machine: Machine::this(),
         rows,
-        met,
     };
     report::publish(&table(&report), &report, args.json.as_deref())
 }
@@ -196,9 +191,5 @@ fn table(report: &FieldReport) -> Table {
             figure(row.longest_wait_ms, 1),
         ]);
     }
-    table.goal(
-        report.met,
-        [(2, "<=redis".to_owned()), (6, format!("<={GOAL_MS}"))],
-    );
     table
 }

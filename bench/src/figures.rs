@@ -1,10 +1,10 @@
-//! `figures`: runs every comparison that has a goal, and writes the results as Markdown.
+//! `figures`: runs the comparisons with other systems, and writes the results as Markdown.
 //!
 //! A section is a command line of this program, so what the document shows is what has run. Each
 //! is written as soon as it is measured: a run that is cut short leaves what it has.
 //!
 //! How it fails: a command that fails is marked in the document, the others still run, and the
-//! whole is an error at the end. A missed goal is a result, not an error.
+//! whole is an error at the end.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -17,7 +17,6 @@ use clap::builder::PossibleValuesParser;
 
 use crate::etcd::EtcdProgram;
 use crate::findings::Findings;
-use crate::goal::{self, Goal};
 use crate::interrupt;
 use crate::memory::kib_field;
 use crate::node_program::NodeProgram;
@@ -48,13 +47,13 @@ const SECTIONS: [Section; 6] = [
     Section {
         name: "memory",
         heading: "Memory of a key",
-        command: "memory redis --keys 1000000 --goals-only",
+        command: "memory redis --keys 1000000 --values 8",
         programs: &[Program::Redis],
     },
     Section {
         name: "types",
-        heading: "Memory of small hashes and sorted sets",
-        command: "memory types --goals-only",
+        heading: "Memory of small collections",
+        command: "memory types --lengths 10",
         programs: &[Program::Redis],
     },
     Section {
@@ -129,15 +128,12 @@ pub(crate) fn run(args: &FiguresArgs, measure: fn(&[OsString]) -> Result<Finding
         None => Box::new(std::io::stdout()),
     };
     write!(out, "# Figures\n\n{}", setting(args, &sections))?;
-    let (mut goals, mut failed) = (Vec::new(), Vec::new());
+    let mut failed = Vec::new();
     for section in sections {
         let shown = args.shown(section);
         eprintln!("{shown}");
         let text = match measure(&args.words(section)) {
-            Ok(mut findings) => {
-                goals.append(&mut findings.goals);
-                findings.text
-            }
+            Ok(findings) => findings.text,
             Err(error) => {
                 interrupt::check()?;
                 eprintln!("{} failed: {error:#}", section.name);
@@ -151,7 +147,6 @@ pub(crate) fn run(args: &FiguresArgs, measure: fn(&[OsString]) -> Result<Finding
             section.heading
         )?;
     }
-    write!(out, "\n## Goals\n\n{}", verdicts(&goals, &failed))?;
     ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
     Ok(())
 }
@@ -219,15 +214,6 @@ fn setting(args: &FiguresArgs, sections: &[&Section]) -> String {
         text += &format!("- {}: `{version}`\n", flag.trim_start_matches('-'));
     }
     text
-}
-
-fn verdicts(goals: &[Goal], failed: &[&str]) -> String {
-    let met = goals.iter().filter(|goal| goal.met).count();
-    let mut text = format!("Met: {met} of {}.", goals.len());
-    if !failed.is_empty() {
-        text += &format!(" Not measured: {}.", failed.join(", "));
-    }
-    format!("{text}\n\n```\n{}```\n", goal::table(goals).render())
 }
 
 #[cfg(test)]

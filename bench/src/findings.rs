@@ -5,43 +5,29 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 use serde::Serialize;
 
-use crate::goal::Goal;
 use crate::report;
 
 /// The outcome of one command.
 pub(crate) struct Findings {
     /// The tables, each line ended.
     pub(crate) text: String,
-    pub(crate) goals: Vec<Goal>,
     json: String,
     json_file: Option<PathBuf>,
 }
 
 impl Findings {
-    /// The JSON has the fields of `data`, and the goals.
+    /// The tables in `text`, with `data` as their JSON.
     ///
     /// # Errors
-    /// If the data cannot be written as a JSON object.
+    /// If the data cannot be written as JSON.
     pub(crate) fn new(
         text: String,
-        goals: Vec<Goal>,
         data: &impl Serialize,
         json_file: Option<&Path>,
     ) -> Result<Self> {
-        #[derive(Serialize)]
-        struct Json<'a, T> {
-            #[serde(flatten)]
-            data: &'a T,
-            goals: &'a [Goal],
-        }
-        let json = serde_json::to_string_pretty(&Json {
-            data,
-            goals: &goals,
-        })?;
         Ok(Self {
             text,
-            goals,
-            json,
+            json: serde_json::to_string_pretty(data)?,
             json_file: json_file.map(Path::to_owned),
         })
     }

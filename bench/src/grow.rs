@@ -73,7 +73,6 @@ pub(crate) fn run(args: &GrowArgs) -> Result<()> {
         figure(report.longest_wait_ms, 0),
         report.errors.to_string(),
     ]);
-    table.goal(report.errors == 0, [(4, "0".to_owned())]);
     report::publish(&table, &report, args.json.as_deref())
 }
 

@@ -93,7 +93,7 @@ struct GuardReport {
     before: String,
     after: String,
     limit_percent: f64,
-    met: bool,
+    within_limit: bool,
     rows: Vec<rows::Change>,
 }
 
@@ -113,17 +113,18 @@ pub(crate) fn run(args: &GuardArgs) -> Result<()> {
         before,
         after,
         limit_percent: args.limit,
-        met: above.is_empty(),
+        within_limit: above.is_empty(),
         rows,
     };
-    let table = rows::table(&report.rows, args.limit);
+    let table = rows::table(&report.rows);
     report::publish(&table, &report, args.json.as_deref())?;
     ensure!(
-        report.met,
+        report.within_limit,
         "above the limit of {} %: {}",
         args.limit,
         above.join(", ")
     );
+    eprintln!("all rows are within the limit of {} %", args.limit);
     Ok(())
 }
 

@@ -18,9 +18,6 @@ use crate::sampling::{Sampling, Setup};
 use crate::stats::Figures;
 use crate::timed::RunLength;
 
-/// Least throughput with encryption, over that without.
-const GOAL: f64 = 0.9;
-
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Everything measured, as it goes to JSON.
@@ -28,8 +25,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 struct EncryptionReport {
     #[serde(flatten)]
     setup: Setup,
-    throughput_ratio_goal: f64,
-    met: bool,
     rows: Vec<EncryptionRow>,
 }
 
@@ -75,12 +70,7 @@ pub(crate) fn run(args: &Sampling) -> Result<()> {
             }
         }
     }
-    let report = EncryptionReport {
-        setup,
-        throughput_ratio_goal: GOAL,
-        met: rows.iter().all(|row| row.ratio.operations_per_s >= GOAL),
-        rows,
-    };
+    let report = EncryptionReport { setup, rows };
     report::publish(&table(&report), &report, args.json.as_deref())
 }
 
@@ -200,7 +190,6 @@ fn table(report: &EncryptionReport) -> Table {
             costs(row.ratio).map(times),
         );
     }
-    table.goal(report.met, [(2, format!(">={}", times(GOAL)))]);
     table
 }
 

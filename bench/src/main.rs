@@ -30,7 +30,6 @@ mod field_expiry;
 mod figures;
 mod findings;
 mod floor;
-mod goal;
 mod grow;
 mod guard;
 mod interrupt;
@@ -90,7 +89,7 @@ enum Command {
     /// Resident bytes per key beside another server
     #[command(subcommand)]
     Memory(Memory),
-    /// All comparisons that have a goal, as Markdown
+    /// The comparisons with other systems, as Markdown
     Figures(figures::FiguresArgs),
     /// Whether GET and SET take more processor time in one build than in another
     Guard(guard::GuardArgs),

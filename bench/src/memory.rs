@@ -15,7 +15,6 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::findings::Findings;
-use crate::goal::{self, Goal};
 use crate::interrupt;
 use crate::load::{Generator, LoadSpec};
 use crate::report::{Machine, Table, figure, times};
@@ -23,10 +22,6 @@ use crate::requests::{KeyOrder, Mix, Shape};
 use crate::rounds::{Contender, Runs, in_turn};
 use crate::schedule::Stop;
 use crate::servers::{Binaries, Class, Kind, Server};
-
-/// Bytes per key over Redis's, at the length of values that counts.
-const GOAL: f64 = 0.6;
-const GOAL_VALUE_BYTES: usize = 8;
 
 /// A server may use this much per key besides key and value before a size is wrongly let in.
 const OVERHEAD_BYTES: u64 = 160;
@@ -59,9 +54,6 @@ pub(crate) struct MemoryArgs {
     /// Rounds, in each of which either server is filled afresh
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Measure only the rows that have a goal
-    #[arg(long)]
-    goals_only: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -105,9 +97,6 @@ pub(crate) fn measure(args: &MemoryArgs) -> Result<Findings> {
     };
     for &keys in &args.keys {
         for &value_bytes in &args.values {
-            if args.goals_only && value_bytes != GOAL_VALUE_BYTES {
-                continue;
-            }
             if let Some(obstacle) = obstacle(args, keys, value_bytes)? {
                 eprintln!("skipped: {keys} keys of {value_bytes} bytes: {obstacle}");
                 continue;
@@ -115,21 +104,13 @@ pub(crate) fn measure(args: &MemoryArgs) -> Result<Findings> {
             memory.rows.push(measure_row(args, keys, value_bytes)?);
         }
     }
-    let goals = memory.rows.iter().filter_map(Row::goal).collect();
     let text = table(args.key_bytes, &memory.rows).render();
-    Findings::new(text, goals, &memory, args.json.as_deref())
+    Findings::new(text, &memory, args.json.as_deref())
 }
 
 impl Row {
     fn bytes_per_key(&self) -> Runs<f64> {
         self.runs.by(|run| run.bytes_per_key)
-    }
-
-    fn goal(&self) -> Option<Goal> {
-        let (keys, value_bytes) = (self.keys, self.value_bytes);
-        let what = format!("{keys} keys with values of {value_bytes} bytes: memory over redis");
-        let ratio = self.bytes_per_key().ours_over(Contender::Redis);
-        (value_bytes == GOAL_VALUE_BYTES).then(|| Goal::new(what, ratio, GOAL))
     }
 }
 
@@ -278,10 +259,10 @@ fn table(key_bytes: usize, rows: &[Row]) -> Table {
         "bailiwick B/key",
         "ratio",
     ];
-    let mut table = Table::new(0, &[&head[..], &goal::HEAD].concat());
+    let mut table = Table::new(0, &head);
     for row in rows {
         let bytes = row.bytes_per_key();
-        let mut cells = vec![
+        let cells = vec![
             row.keys.to_string(),
             row.value_bytes.to_string(),
             (key_bytes + row.value_bytes).to_string(),
@@ -289,7 +270,6 @@ fn table(key_bytes: usize, rows: &[Row]) -> Table {
             figure(bytes.median(Contender::Bailiwick), 1),
             times(bytes.ours_over(Contender::Redis)),
         ];
-        cells.extend(goal::cells(row.goal().as_slice()));
         table.row(cells);
     }
     table

@@ -13,18 +13,12 @@ use serde::Serialize;
 
 use crate::admin::Admin;
 use crate::findings::Findings;
-use crate::goal::{self, Goal};
 use crate::interrupt;
 use crate::memory::settled_resident_bytes;
 use crate::report::{Machine, Table, figure, times};
 use crate::rounds::{Contender, Runs, in_turn};
 use crate::servers::{Binaries, Class, Kind, Server};
 
-/// The highest ratio that is wanted for small values of these types.
-const GOAL: f64 = 0.85;
-const GOAL_TYPES: [&str; 2] = ["hash", "sorted set"];
-/// A value is small up to the length to which Redis keeps both types in a listpack.
-const SMALL_LENGTH: u64 = 128;
 /// Elements that one request adds at most.
 const AT_ONCE: u64 = 500;
 /// Elements of small values that are filled in one transaction.
@@ -51,9 +45,6 @@ pub(crate) struct MemoryTypesArgs {
     /// Rounds, in each of which either server is filled afresh
     #[arg(long, default_value_t = 1)]
     rounds: usize,
-    /// Measure only the rows that have a goal
-    #[arg(long)]
-    goals_only: bool,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
@@ -89,9 +80,6 @@ pub(crate) fn measure(args: &MemoryTypesArgs) -> Result<Findings> {
     for (kind, command) in TYPES {
         for &length in &args.lengths {
             let mut row = Row::new(kind, length, args.elements);
-            if args.goals_only && row.goal().is_none() {
-                continue;
-            }
             for server in (1..=args.rounds).flat_map(|round| in_turn(Kind::BOTH, round)) {
                 let bytes = measure_server(args, server, command, (row.values, length))?;
                 eprintln!(
@@ -103,15 +91,9 @@ pub(crate) fn measure(args: &MemoryTypesArgs) -> Result<Findings> {
             rows.push(row);
         }
     }
-    let goals = rows.iter().filter_map(Row::goal).collect();
     let machine = Machine::this();
     let report = Report { machine, rows };
-    Findings::new(
-        table(&report).render(),
-        goals,
-        &report,
-        args.json.as_deref(),
-    )
+    Findings::new(table(&report).render(), &report, args.json.as_deref())
 }
 
 impl Row {
@@ -122,13 +104,6 @@ impl Row {
             values: (elements / length).max(1),
             bytes_per_element: Runs::new(),
         }
-    }
-
-    fn goal(&self) -> Option<Goal> {
-        let what = format!("{} of {}: memory over redis", self.kind, self.length);
-        let ratio = self.bytes_per_element.ours_over(Contender::Redis);
-        let has_goal = GOAL_TYPES.contains(&self.kind) && self.length <= SMALL_LENGTH;
-        has_goal.then(|| Goal::new(what, ratio, GOAL))
     }
 }
 
@@ -190,10 +165,10 @@ fn table(report: &Report) -> Table {
         "bailiwick B",
         "ratio",
     ];
-    let mut table = Table::new(1, &[&head[..], &goal::HEAD].concat());
+    let mut table = Table::new(1, &head);
     for row in &report.rows {
         let bytes = &row.bytes_per_element;
-        let mut cells = vec![
+        let cells = vec![
             row.kind.to_owned(),
             row.length.to_string(),
             row.values.to_string(),
@@ -201,23 +176,7 @@ fn table(report: &Report) -> Table {
             figure(bytes.median(Contender::Bailiwick), 1),
             times(bytes.ours_over(Contender::Redis)),
         ];
-        cells.extend(goal::cells(row.goal().as_slice()));
         table.row(cells);
     }
     table
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_small_hashes_and_sorted_sets_have_a_goal() {
-        let has_goal = |kind, length| Row::new(kind, length, 1000).goal().is_some();
-        assert_eq!(
-            TYPES.map(|(kind, _)| has_goal(kind, 10)),
-            [true, false, false, true]
-        );
-        assert!(!has_goal("hash", 100_000));
-    }
 }

@@ -13,14 +13,12 @@ use bailiwick_harness::client::{Address, Client, Value, request};
 
 use crate::admin::Admin;
 use crate::interrupt;
-use crate::report::{Table, figure, times, verdict};
+use crate::report::{Table, figure, times};
 use crate::servers::{Binaries, Class, Kind, Server};
 use workload::Workload;
 
 const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 const TURN: Duration = Duration::from_millis(100);
-const GOAL_RATIO: f64 = 1.2;
-const GOAL_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct MigrationArgs {
@@ -57,33 +55,24 @@ pub(crate) fn run(args: &MigrationArgs) -> Result<()> {
     let lost = load.missing_in(&mut connect(&ours)?)?;
     let (compared, differing) = compare(&master, &ours)?;
 
-    let mut table = Table::new(
-        1,
-        &["processor time", "redis s", "bailiwick s", "ratio", "goal"],
-    );
+    let mut table = Table::new(1, &["processor time", "redis s", "bailiwick s", "ratio"]);
     for (name, from, to) in [
         ("snapshot", at_start, at_sync),
         ("stream", at_sync, at_end),
         ("both", at_start, at_end),
     ] {
         let [theirs, ours] = [0, 1].map(|at| (to[at] - from[at]).as_secs_f64());
-        let met = verdict(ours <= theirs * GOAL_RATIO).to_owned();
         table.row(vec![
             name.to_owned(),
             figure(theirs, 2),
             figure(ours, 2),
             times(ours / theirs),
-            met,
         ]);
     }
     print!("{}", table.render());
     println!("{rate:.0} writes per second; lost: {lost}");
     println!("{compared} keys compared; different: {differing}");
-    println!(
-        "the client's pause: {} ms ({})",
-        pause.as_millis(),
-        verdict(pause < GOAL_PAUSE)
-    );
+    println!("the client's pause: {} ms", pause.as_millis());
     ensure!(lost == 0 && differing == 0, "the data differs");
     Ok(())
 }

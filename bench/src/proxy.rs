@@ -19,10 +19,6 @@ use crate::sampling::{Sampling, Setup};
 use crate::stats::{Figures, median};
 use crate::timed::RunLength;
 
-/// Throughput through the other node over that of the owner, at the pipeline that counts.
-const GOAL: f64 = 0.6;
-const GOAL_PIPELINE: u64 = 16;
-
 /// Where all keys are, and the other node.
 const OWNER: Place = 1;
 const OTHER: Place = 0;
@@ -32,9 +28,6 @@ const OTHER: Place = 0;
 struct Report {
     #[serde(flatten)]
     setup: Setup,
-    throughput_ratio_goal: f64,
-    goal_pipeline: u64,
-    met: bool,
     rows: Vec<Row>,
 }
 
@@ -81,13 +74,7 @@ pub(crate) fn run(args: &Sampling) -> Result<()> {
         outcome.map_err(|error| cluster.explain(error))?;
     }
     rows.iter_mut().for_each(Row::summarise);
-    let report = Report {
-        setup,
-        throughput_ratio_goal: GOAL,
-        goal_pipeline: GOAL_PIPELINE,
-        met: rows.iter().all(|row| row.is_met() != Some(false)),
-        rows,
-    };
+    let report = Report { setup, rows };
     report::publish(&table(&report), &report, args.json.as_deref())
 }
 
@@ -156,12 +143,6 @@ impl Row {
             });
         self.cpu_ratio = median(ratios);
     }
-
-    /// Whether it reaches the goal; none if it has none.
-    fn is_met(&self) -> Option<bool> {
-        let counts = self.pipeline == GOAL_PIPELINE;
-        counts.then_some(self.ratio.operations_per_s >= GOAL)
-    }
 }
 
 fn table(report: &Report) -> Table {
@@ -199,11 +180,7 @@ fn table(report: &Report) -> Table {
             ]);
             table.row(line);
         }
-        let mut line = start(match row.is_met() {
-            Some(true) => "ratio: met",
-            Some(false) => "ratio: missed",
-            None => "ratio",
-        });
+        let mut line = start("ratio");
         line.extend([
             times(row.ratio.operations_per_s),
             times(row.ratio.p50_us),
@@ -213,8 +190,6 @@ fn table(report: &Report) -> Table {
         ]);
         table.row(line);
     }
-    let ratio = format!(">={}", times(GOAL));
-    table.goal(report.met, [(1, GOAL_PIPELINE.to_string()), (3, ratio)]);
     table
 }
 
@@ -231,18 +206,13 @@ mod tests {
     }
 
     #[test]
-    fn the_goal_is_throughput_at_one_pipeline_and_the_cost_is_that_of_both_nodes() {
-        let mut row = Row::new("get", Mix::Get, GOAL_PIPELINE);
+    fn the_cost_is_that_of_both_nodes() {
+        let mut row = Row::new("get", Mix::Get, 16);
         row.direct_runs.push(run(1000.0, 500.0));
         row.proxied_runs.push(run(600.0, 400.0));
         row.other_runs.push(600.0);
         row.summarise();
-        assert_eq!(row.is_met(), Some(true));
+        assert_eq!(row.ratio.operations_per_s, 0.6);
         assert_eq!(row.cpu_ratio, 2.0);
-        row.proxied_runs[0] = run(590.0, 400.0);
-        row.summarise();
-        assert_eq!(row.is_met(), Some(false));
-        row.pipeline = 1;
-        assert_eq!(row.is_met(), None);
     }
 }

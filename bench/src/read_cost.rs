@@ -22,14 +22,11 @@ use crate::servers::{Binaries, Class, Kind, Server};
 use crate::stats::{Figures, median};
 use crate::timed::RunLength;
 
-const GOAL: f64 = 1.15;
-
 /// Everything measured, as it goes to JSON.
 #[derive(Debug, Serialize)]
 struct Report {
     #[serde(flatten)]
     setup: Setup,
-    cpu_ratio_goal: f64,
     rows: Vec<Row>,
 }
 
@@ -43,7 +40,6 @@ struct Row {
     followers_cpu_ns_per_operation: f64,
     /// Leader over single node, the median over rounds.
     ratio: Figures,
-    met: bool,
     single_runs: Vec<Figures>,
     leader_runs: Vec<Figures>,
     followers_runs: Vec<f64>,
@@ -57,7 +53,6 @@ pub(crate) fn run(args: &Sampling) -> Result<()> {
     ensure!(args.rounds > 0, "at least one round is needed");
     let mut report = Report {
         setup: args.setup(),
-        cpu_ratio_goal: GOAL,
         rows: args
             .pipelines
             .iter()
@@ -125,7 +120,6 @@ impl Row {
             leader: none,
             followers_cpu_ns_per_operation: f64::NAN,
             ratio: none,
-            met: false,
             single_runs: Vec::new(),
             leader_runs: Vec::new(),
             followers_runs: Vec::new(),
@@ -137,7 +131,6 @@ impl Row {
         self.leader = Figures::median(&self.leader_runs);
         self.followers_cpu_ns_per_operation = median(self.followers_runs.iter().copied());
         self.ratio = Figures::median_ratio(&self.leader_runs, &self.single_runs);
-        self.met = self.ratio.server_cpu_ns_per_operation <= GOAL;
     }
 
     fn show_progress(&self, round: usize, rounds: usize) {
@@ -181,12 +174,7 @@ fn table(rows: &[Row]) -> Table {
         }
         table.row(vec![
             row.pipeline.to_string(),
-            if row.met {
-                "ratio: met"
-            } else {
-                "ratio: missed"
-            }
-            .to_owned(),
+            "ratio".to_owned(),
             times(row.ratio.operations_per_s),
             times(row.ratio.p50_us),
             times(row.ratio.p99_us),
@@ -202,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_goal_is_processor_time_of_the_leader_over_that_of_the_single_node() {
+    fn the_ratio_is_processor_time_of_the_leader_over_that_of_the_single_node() {
         let run = |cpu_ns| Figures {
             server_cpu_ns_per_operation: cpu_ns,
             ..Figures::median(&[])
@@ -211,9 +199,6 @@ mod tests {
         row.single_runs.push(run(1000.0));
         row.leader_runs.push(run(1150.0));
         row.summarise();
-        assert!(row.met);
-        row.leader_runs[0] = run(1160.0);
-        row.summarise();
-        assert!(!row.met);
+        assert_eq!(row.ratio.server_cpu_ns_per_operation, 1.15);
     }
 }

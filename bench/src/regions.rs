@@ -23,9 +23,6 @@ use crate::requests::{KeyOrder, Mix};
 use crate::schedule::Stop;
 use crate::stats::median;
 
-/// The p99 while other regions are in trouble over that while they are near.
-const GOAL: f64 = 1.2;
-
 const HOME: &str = "eu";
 const OTHERS: [&str; 2] = ["us", "ap"];
 
@@ -85,8 +82,6 @@ struct Report {
     clients: usize,
     rate_per_s: f64,
     delay_ms: u64,
-    p99_ratio_goal: f64,
-    met: bool,
     rows: Vec<Row>,
 }
 
@@ -137,8 +132,6 @@ pub(crate) fn run(args: &RegionsArgs) -> Result<()> {
         clients: args.clients,
         rate_per_s: args.rate,
         delay_ms: args.delay_ms,
-        p99_ratio_goal: GOAL,
-        met: rows.iter().all(|row| row.p99_ratio <= GOAL),
         rows,
     };
     report::publish(&table(&report), &report, args.json.as_deref())
@@ -275,7 +268,6 @@ fn table(report: &Report) -> Table {
             times(row.p99_ratio),
         ]);
     }
-    table.goal(report.met, [(4, format!("<={}", times(GOAL)))]);
     table
 }
 

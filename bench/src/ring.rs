@@ -19,8 +19,6 @@ use crate::node_program::NodeProgram;
 use crate::process::Process;
 use crate::report::{self, Machine, Table, figure};
 
-/// The most seconds to start, links a node, MiB a node, and cores of all nodes.
-const GOALS: [f64; 4] = [60.0, 24.0, 30.0, 0.5];
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// Time in which links that are not needed close.
 const SETTLE: Duration = Duration::from_secs(24);
@@ -80,8 +78,6 @@ pub(crate) fn run(args: &RingArgs) -> Result<()> {
         .zip([1, 0, 1, 2])
         .map(|(it, decimals)| figure(*it, decimals));
     table.row([args.nodes.to_string()].into_iter().chain(cells).collect());
-    let met = figures.iter().zip(GOALS).all(|(it, goal)| *it <= goal);
-    table.goal(met, (1..).zip(GOALS.map(|goal| format!("<= {goal}"))));
     report::publish(&table, &report, args.json.as_deref())
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::stats::{median, ratio};
 
-/// How many rounds the goals are judged by.
+/// How many rounds a comparison has, unless it is told otherwise.
 pub(crate) const ROUNDS: usize = 7;
 
 /// Who takes part in a comparison, in the order of the columns.

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::goal::{self, Goal};
 use crate::report::{Table, figure, times};
 use crate::rounds::{Contender, Runs};
 
@@ -12,25 +11,13 @@ use crate::rounds::{Contender, Runs};
 pub(crate) struct Line {
     /// The cells that name the test.
     pub(crate) names: Vec<String>,
-    /// The same in words, for where its goals stand alone.
-    pub(crate) title: String,
     pub(crate) cpu_ns: Runs<f64>,
     /// The share of it that is spent in the kernel.
     pub(crate) kernel_share: Runs<f64>,
-    /// The highest ratio that is wanted beside each peer.
-    pub(crate) at_most: Option<f64>,
 }
 
 impl Line {
-    pub(crate) fn goals(&self) -> Vec<Goal> {
-        let goal = |peer: Contender| {
-            let what = format!("{}: processor time over {}", self.title, peer.name());
-            Some(Goal::new(what, self.cpu_ns.ours_over(peer), self.at_most?))
-        };
-        self.cpu_ns.peers().filter_map(goal).collect()
-    }
-
-    /// The floor over the peer that is hardest to beat: no server on epoll reaches a lower goal.
+    /// The floor over the peer that is hardest to beat: no server on epoll reaches a lower ratio.
     fn floor_over_peer(&self) -> f64 {
         let over = |peer| self.cpu_ns.ratio(Contender::Floor, peer);
         self.cpu_ns.peers().map(over).fold(f64::NAN, f64::max)
@@ -59,7 +46,6 @@ pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
     head.extend(over.iter().map(String::as_str));
     head.extend(has_floor.then_some("floor/peer"));
     head.push("kernel/peer");
-    head.extend(goal::HEAD);
     let mut table = Table::new(names.len(), &head);
     for line in lines {
         let mut cells = line.names.clone();
@@ -68,7 +54,6 @@ pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
         cells.extend(others.iter().map(|who| times(line.cpu_ns.ours_over(*who))));
         cells.extend(has_floor.then(|| times(line.floor_over_peer())));
         cells.push(times(line.kernel_over_peer()));
-        cells.extend(goal::cells(&line.goals()));
         table.row(cells);
     }
     let caption = "Processor time in ns per operation, and ours over that of the others";
@@ -80,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_faster_peer_decides_the_goal_and_what_the_floor_allows() {
+    fn the_faster_peer_decides_what_the_floor_allows() {
         let mut cpu_ns = Runs::new();
         cpu_ns.add(Contender::Redis, 200.0);
         cpu_ns.add(Contender::Valkey, 100.0);
@@ -90,16 +75,14 @@ mod tests {
         kernel_share.add(Contender::Bailiwick, 0.75);
         let line = Line {
             names: vec!["get".to_owned()],
-            title: "get".to_owned(),
             cpu_ns,
             kernel_share,
-            at_most: Some(0.45),
         };
         let text = render(&["test"], &[line]);
         let cells: Vec<_> = text.lines().last().unwrap().split_whitespace().collect();
         assert_eq!(
             cells.join(" "),
-            "get 200 100 40 80 0.40x 0.80x 2.00x 0.40x 0.60x <=0.45x missed"
+            "get 200 100 40 80 0.40x 0.80x 2.00x 0.40x 0.60x"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The tests of `compare redis`: what each asks of a server, and its goal.
+//! The tests of `compare redis`: what each asks of a server.
 
 use serde::Serialize;
 
@@ -97,17 +97,6 @@ impl Test {
     /// Whether the floor's reply has the size of the real one.
     pub(super) fn suits_floor(self) -> bool {
         matches!(self, Self::Get | Self::Set)
-    }
-
-    /// The most processor time that is wanted, over that of each peer.
-    pub(super) fn goal(self, pipeline: u64) -> Option<f64> {
-        match (self, pipeline) {
-            (Self::Get | Self::Set, 1) => Some(0.93),
-            (Self::Get | Self::Set, 16) => Some(0.45),
-            (Self::Get | Self::Set, 64) => Some(0.38),
-            (Self::Eval | Self::EvalRo, _) => Some(0.9),
-            _ => None,
-        }
     }
 
     pub(super) fn mix(self) -> Mix {

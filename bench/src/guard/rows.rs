@@ -98,7 +98,7 @@ impl Change {
     }
 }
 
-pub(super) fn table(rows: &[Change], limit_percent: f64) -> Table {
+pub(super) fn table(rows: &[Change]) -> Table {
     let head = [
         "test",
         "pipeline",
@@ -121,8 +121,6 @@ pub(super) fn table(rows: &[Change], limit_percent: f64) -> Table {
         cells.extend([row.median.ratio, spread(0.0), spread(1.0), row.total_ratio].map(percent));
         table.row(cells);
     }
-    let met = rows.iter().all(|row| row.is_within(limit_percent));
-    table.goal(met, [(4, format!("<={limit_percent}%"))]);
     table
 }
 
@@ -170,7 +168,7 @@ mod tests {
         let row = summary(&[&[(100.0, 90.0)], &[(100.0, 150.0)], &[(100.0, 104.0)]]);
         assert!(row.is_within(5.0));
         assert!(!row.is_within(3.0));
-        let text = table(&[row], 3.0).render();
+        let text = table(&[row]).render();
         assert!(text.contains("+4.0%  -10.0%  +50.0%"), "{text}");
     }
 

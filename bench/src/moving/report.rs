@@ -9,9 +9,6 @@ use crate::load::LoadOutcome;
 use crate::report::{Machine, Table, figure};
 use crate::stats::quantile_us;
 
-/// The longest wait of any request.
-const GOAL_HOLD_MS: f64 = 250.0;
-
 /// Everything measured, as it goes to JSON.
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -21,12 +18,10 @@ pub(super) struct Report {
     value_bytes: usize,
     members: usize,
     rate: f64,
-    goal_hold_ms: f64,
     hold_ms: f64,
     failed: u64,
     wrong_answers: u64,
     missing_keys: u64,
-    met: bool,
     rounds: Vec<Round>,
 }
 
@@ -102,12 +97,10 @@ impl Report {
             value_bytes: args.value_bytes,
             members: args.members,
             rate: args.rate,
-            goal_hold_ms: GOAL_HOLD_MS,
             hold_ms,
             failed,
             wrong_answers,
             missing_keys,
-            met: hold_ms <= GOAL_HOLD_MS && failed + wrong_answers + missing_keys == 0,
             rounds,
         }
     }
@@ -144,9 +137,6 @@ pub(super) fn table(report: &Report) -> Table {
             eprintln!("the first error of the move to {}: {error}", round.to);
         }
     }
-    let none = [7, 8, 9].map(|column| (column, "0".to_owned()));
-    let hold = (6, format!("<={GOAL_HOLD_MS}"));
-    table.goal(report.met, none.into_iter().chain([hold]));
     table
 }
 
@@ -175,7 +165,7 @@ mod tests {
         }
     }
 
-    fn is_met(rounds: Vec<Round>) -> bool {
+    fn report(rounds: Vec<Round>) -> Report {
         let args = MoveArgs {
             node: NodeProgram::at("bailiwick", &[]),
             keys: 1,
@@ -188,15 +178,16 @@ mod tests {
             limit: 1.0,
             json: None,
         };
-        Report::of(&args, String::new(), rounds).met
+        Report::of(&args, String::new(), rounds)
     }
 
     #[test]
-    fn the_goal_is_the_longest_wait_of_all_and_nothing_lost() {
-        assert!(is_met(vec![round(10.0, 0, 0), round(250.0, 0, 0)]));
-        assert!(!is_met(vec![round(10.0, 0, 0), round(251.0, 0, 0)]));
-        assert!(!is_met(vec![round(10.0, 1, 0)]));
-        assert!(!is_met(vec![round(10.0, 0, 1)]));
+    fn the_report_has_the_longest_wait_of_all_and_what_was_lost() {
+        let report = report(vec![round(10.0, 1, 0), round(250.0, 0, 2)]);
+        assert_eq!(
+            (report.hold_ms, report.failed, report.missing_keys),
+            (250.0, 1, 2)
+        );
     }
 
     #[test]

@@ -10,8 +10,6 @@ use crate::servers::{Binaries, Class, Kind, Server};
 use crate::stats::Figures;
 use crate::timed::RunLength;
 
-const GOAL: f64 = 1.3;
-
 pub(super) fn measure(args: &Sampling) -> Result<Vec<Measured>> {
     let cluster = Cluster::start(&args.node, &["--fsync", "always"])?;
     let single = Server::start(
@@ -40,15 +38,14 @@ pub(super) fn measure(args: &Sampling) -> Result<Vec<Measured>> {
             }
         }
         let [alone, open] = &runs;
-        for (what, figures, goal) in [
-            ("single node, ns", Figures::median(alone), None),
-            ("coordinator, ns", Figures::median(open), None),
-            ("ratio", Figures::median_ratio(open, alone), Some(GOAL)),
+        for (what, figures) in [
+            ("single node, ns", Figures::median(alone)),
+            ("coordinator, ns", Figures::median(open)),
+            ("ratio", Figures::median_ratio(open, alone)),
         ] {
             rows.push(measured(
                 &format!("pipeline {pipeline}: {what}"),
                 figures.server_cpu_ns_per_operation,
-                goal,
             ));
         }
     }

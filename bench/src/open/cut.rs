@@ -53,11 +53,10 @@ pub(super) fn measure(args: &CutArgs) -> Result<Vec<Measured>> {
     world.set_around("us", Rule::CUT);
     let mut rows = Vec::new();
     for ((what, before), (_, during)) in before.into_iter().zip(args.latencies(&nodes)?) {
-        rows.push(measured(&format!("{what}: p99 before, us"), before, None));
+        rows.push(measured(&format!("{what}: p99 before, us"), before));
         rows.push(measured(
             &format!("{what}: cut over before"),
             during / before,
-            Some(1.2),
         ));
     }
     for (address, longer) in [(nodes[0], 0), (nodes[1], 1)] {
@@ -74,14 +73,12 @@ pub(super) fn measure(args: &CutArgs) -> Result<Vec<Measured>> {
     rows.push(measured(
         "seconds until all agree",
         start.elapsed().as_secs_f64(),
-        Some(10.0),
     ));
     wait_until_balanced(nodes[0])?;
     let changed = 2.0 * args.keys as f64 * (KEY_BYTES + args.value_bytes) as f64;
     rows.push(measured(
         "traffic over changed data",
         (total(&nodes, "sent_bytes")? - sent) / changed,
-        Some(3.0),
     ));
     Ok(rows)
 }

@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use crate::admin::{Admin, pair_value};
 use crate::interrupt;
-use crate::report::{self, Machine, Table, figure, verdict};
+use crate::report::{self, Machine, Table, figure};
 use crate::sampling::Sampling;
 
 /// The beginning and the length of the keys that the load generator uses.
@@ -40,7 +40,6 @@ pub(crate) enum OpenCommand {
 struct Measured {
     what: String,
     value: f64,
-    goal: Option<f64>,
 }
 
 /// Measures, prints and writes the figures.
@@ -52,25 +51,17 @@ pub(crate) fn run(command: &OpenCommand) -> Result<()> {
     }
 }
 
-fn measured(what: &str, value: f64, goal: Option<f64>) -> Measured {
+fn measured(what: &str, value: f64) -> Measured {
     Measured {
         what: what.to_owned(),
         value,
-        goal,
     }
 }
 
 fn publish(rows: &[Measured], json: Option<&Path>) -> Result<()> {
-    let mut table = Table::new(1, &["", "measured", "at most"]);
+    let mut table = Table::new(1, &["", "measured"]);
     for row in rows {
-        let goal = row
-            .goal
-            .map(|goal| format!("{goal} {}", verdict(row.value <= goal)));
-        table.row(vec![
-            row.what.clone(),
-            figure(row.value, 2),
-            goal.unwrap_or_default(),
-        ]);
+        table.row(vec![row.what.clone(), figure(row.value, 2)]);
     }
     report::publish(
         &table,

@@ -64,23 +64,17 @@ pub(super) fn measure(args: &RebalanceArgs) -> Result<Vec<Measured>> {
     let moved = total(&nodes[3..], "keys")?;
     let traffic = total(&nodes, "transfer_bytes")? - sent;
     Ok(vec![
-        measured("keys on the new node", moved, None),
-        measured("seconds", seconds, None),
+        measured("keys on the new node", moved),
+        measured("seconds", seconds),
         measured(
             "requests meanwhile, without an error",
             outcome.operations as f64,
-            None,
         ),
-        measured("their p99, us", quantile_us(&outcome.latency, 0.99), None),
-        measured(
-            "reads that missed their key",
-            outcome.misses as f64,
-            Some(0.0),
-        ),
+        measured("their p99, us", quantile_us(&outcome.latency, 0.99)),
+        measured("reads that missed their key", outcome.misses as f64),
         measured(
             "traffic over moved data",
             traffic / (moved * (KEY_BYTES + args.value_bytes) as f64),
-            Some(1.5),
         ),
     ])
 }
