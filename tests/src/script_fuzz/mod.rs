@@ -11,7 +11,7 @@ mod vocabulary;
 use bailiwick_frame::{Protocol, ReplyRef, RequestBuf};
 use bailiwick_replication::{GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands::{
-    CommandError, SCRIPT_STACK_BYTES, ScriptInput, StepBudget,
+    CommandError, MemoryBudget, SCRIPT_STACK_BYTES, ScriptInput, StepBudget,
 };
 use bailiwick_state_machine::state::{EntryHead, State, execute_single};
 use fastrand::Rng;
@@ -138,6 +138,12 @@ impl<'a> FuzzSubject<'a> {
         let (outcome, out) = execute_single(&mut self.state, head, script, protocol, |entry| {
             if index.0 == 1 {
                 entry.genesis(16, 1, GroupId(0));
+            }
+            if self.level >= Level::V7 && index.0 % 2 == 0 {
+                entry.budget(MemoryBudget {
+                    growth_bytes: 1 << 20,
+                    script_bytes: 128 << 20,
+                });
             }
             entry.command(0, request.get(0));
         });

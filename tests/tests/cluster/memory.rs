@@ -166,3 +166,25 @@ fn reads_through_any_node_count_on_every_member() {
         }
     }
 }
+
+#[test]
+fn short_commands_in_one_pipeline_stay_near_the_limit_through_any_node() {
+    let mut options = limited(3, "noeviction");
+    options.group = vec![1, 2];
+    let cluster = Cluster::start(&options).unwrap();
+    for node in 1..=3 {
+        let mut client = cluster.connect(node).unwrap();
+        let grow = |number| request(["SETRANGE", &format!("k{number}"), "20000000", "x"]);
+        client
+            .send(&(0..25).flat_map(grow).collect::<Vec<_>>())
+            .unwrap();
+        let replies: Vec<_> = (0..25).map(|_| client.read().unwrap()).collect();
+        assert_eq!(replies[0].as_integer(), Some(20_000_001));
+        let is_refusal = |reply: &Value| format!("{reply:?}").contains("OOM command not allowed");
+        assert!(replies[1..].iter().all(is_refusal), "{replies:?}");
+        for member in [1, 2] {
+            assert_eq!(cluster.lines(member).call("DBSIZE"), ":1");
+        }
+        assert_eq!(client.run("DEL k0").unwrap().as_integer(), Some(1));
+    }
+}

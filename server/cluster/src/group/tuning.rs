@@ -78,6 +78,17 @@ pub struct Tuning {
     pub reply_limits: ReplyLimits,
 }
 
+impl Tuning {
+    /// The memory that a script may use, as far as `maxmemory` decides that.
+    #[must_use]
+    pub fn script_bytes(&self) -> u64 {
+        match self.max_memory_bytes {
+            0 => u64::MAX,
+            limit => limit / 8,
+        }
+    }
+}
+
 impl Default for Tuning {
     fn default() -> Self {
         Self {

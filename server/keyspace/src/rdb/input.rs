@@ -71,6 +71,11 @@ impl<'a> Input<'a> {
         self.rest.is_empty()
     }
 
+    /// Returns the full size of the compressed strings that were read or skipped.
+    pub(super) fn decompressed_bytes(&self) -> u64 {
+        DECOMPRESSED_MAX_BYTES - self.room
+    }
+
     /// Returns the number of remaining bytes.
     pub(super) fn len(&self) -> usize {
         self.rest.len()
@@ -147,7 +152,7 @@ impl<'a> Input<'a> {
             Length::Special(INT_32) => 4,
             Length::Special(COMPRESSED) => {
                 let len = self.length()?;
-                self.length()?;
+                self.room = self.room.saturating_sub(self.length()?);
                 len
             }
             Length::Special(_) => return Err(Stop::Malformed),

@@ -276,6 +276,19 @@ pub fn restore(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
     Ok(value)
 }
 
+/// Returns the size that the compressed strings in a dump claim to have, as far as it is valid.
+#[must_use]
+pub fn decompressed_bytes(dump: &[u8]) -> usize {
+    let Ok(value @ [code, rest @ ..]) = without_footer(dump) else {
+        return 0;
+    };
+    let mut input = Input::new(rest);
+    if let Some(kind) = kind::of(*code, version_behind(value, dump)) {
+        let _ = skip::skip_value(kind, &mut input);
+    }
+    usize::try_from(input.decompressed_bytes()).unwrap_or(usize::MAX)
+}
+
 /// Returns the version in the footer of a dump that begins with `value`.
 fn version_behind(value: &[u8], dump: &[u8]) -> u16 {
     u16::from_le_bytes([dump[value.len()], dump[value.len() + 1]])

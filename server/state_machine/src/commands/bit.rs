@@ -100,6 +100,7 @@ fn setbit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         _ => return Err(BAD_BIT),
     };
     let (index, shift) = (offset / 8, 7 - offset % 8);
+    ctx.claim_string(args.arg(1), index + 1)?;
     let before = ctx.edit_string(args.arg(1), |bytes| {
         let grows = bytes.len() <= index;
         if grows {

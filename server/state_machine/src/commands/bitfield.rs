@@ -59,6 +59,7 @@ fn bitfield(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
     };
     ctx.peek_string(args.arg(1))?;
     check_string_len(end)?;
+    ctx.claim_string(args.arg(1), end)?;
     ctx.edit_string(args.arg(1), |bytes| {
         let grows = bytes.len() < end;
         if grows {

@@ -108,7 +108,7 @@ fn operation(args: Args<'_>) -> Result<BitOperation, CommandError> {
 /// Combines the strings. The result is as long as the longest; shorter and absent ones are padded
 /// with zeros.
 fn combine(
-    ctx: &WriteContext<'_>,
+    ctx: &mut WriteContext<'_>,
     operation: BitOperation,
     keys: Args<'_>,
 ) -> Result<Vec<u8>, CommandError> {
@@ -117,9 +117,10 @@ fn combine(
     for key in keys.iter() {
         longest = longest.max(ctx.read_string(key)?.map_or(0, StringRef::len));
     }
-    let mut result = Vec::with_capacity(longest);
     // The union of the other strings; for ONE, the bits that were seen more than once.
     let needs_others = operation.sets_first_apart() || operation == BitOperation::One;
+    ctx.claim(longest * (1 + usize::from(needs_others)))?;
+    let mut result = Vec::with_capacity(longest);
     let mut others = vec![0; if needs_others { longest } else { 0 }];
     for (index, key) in keys.iter().enumerate() {
         let found = ctx.peek_string(key)?.unwrap_or(StringRef::Bytes(&[]));

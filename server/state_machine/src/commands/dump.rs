@@ -113,6 +113,9 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         return Err(BUSY_KEY);
     }
     let ttl = u64::try_from(parse::integer(args.arg(2))?).map_err(|_| NEGATIVE_TTL)?;
+    if ctx.is_growth_limited() {
+        ctx.claim(rdb::decompressed_bytes(args.arg(3)))?;
+    }
     // By the rules of the released level, dumps of Redis versions after 7.2 are refused.
     let restored = match ctx.level >= Level::V6 {
         true => rdb::restore(args.arg(3), &ctx.layout()),

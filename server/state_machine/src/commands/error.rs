@@ -49,6 +49,12 @@ pub enum CommandError {
     /// A script that was run as a read must be run through the log. Nothing was done.
     #[error("ERR this script has to be run by the group's log")]
     Logged,
+    /// The [`MemoryBudget`](super::MemoryBudget) of the entry is too small. Nothing was done.
+    #[error(
+        "OOM command not allowed: it would take memory far beyond 'maxmemory', alone or with the \
+         writes just before it. Nothing was done; write less at once, or raise maxmemory"
+    )]
+    NoRoom,
     /// A script has exceeded its [`StepBudget`](super::StepBudget). Nothing was done.
     #[error("ERR the script takes too long for this thread")]
     StepBudget,

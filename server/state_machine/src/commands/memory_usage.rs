@@ -46,7 +46,8 @@ pub(super) fn estimated_usage(
     Ok(())
 }
 
-fn estimate(entry: &Entry, samples: usize) -> usize {
+/// The size of a key by its content, from this many of its elements.
+pub(super) fn estimate(entry: &Entry, samples: usize) -> usize {
     let value = match entry.value() {
         ValueRef::Int(_) => size_of::<i64>(),
         ValueRef::String(bytes) => bytes.len(),

@@ -115,6 +115,7 @@ fn setrange(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
     }
     let end = offset.saturating_add(patch.len());
     check_string_len(end)?;
+    ctx.claim(end.saturating_sub(present))?;
     ctx.edit_string(key, |bytes| {
         if bytes.len() < end {
             bytes.resize(end, 0);

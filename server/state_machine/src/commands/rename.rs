@@ -122,6 +122,10 @@ fn copy(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let entry = ctx.reader().get(source).cloned();
     let copied = entry.filter(|_| replace || !is_there(ctx, database, target));
     if let Some(entry) = &copied {
+        if ctx.is_growth_limited() {
+            // The two share their memory, but only until one is changed.
+            ctx.claim(super::memory_usage::estimate(entry, usize::MAX))?;
+        }
         ctx.put(database, target, entry);
     }
     out.integer(i64::from(copied.is_some()));

@@ -8,6 +8,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Elements, Member, Set};
 
 use super::flags::{DENYOOM, READONLY, WRITE};
+use super::growth::ELEMENT_BYTES;
 use super::parse::integer;
 use super::set::{ROW, write_member};
 use super::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext, is_option};
@@ -192,14 +193,21 @@ fn store(
     operation: SetOperation,
 ) -> Outcome {
     let layout = ctx.layout();
-    let mut result = Set::default();
+    let (mut result, mut tally) = (Set::default(), ctx.tally());
     {
         let reader = ctx.reader();
         let sets = read_sets(&reader, args.iter().skip(2))?;
         operation(&sets, &mut |member| {
-            result.add(member, &layout);
+            let len = match member {
+                Member::Bytes(bytes) => bytes.len(),
+                Member::Int(_) => 0,
+            };
+            if tally.has_room() && result.add(member, &layout) {
+                tally.add(len + ELEMENT_BYTES);
+            }
         });
     }
+    ctx.claim(tally.bytes)?;
     out.integer(result.len() as i64);
     ctx.store(args.arg(1), result);
     Ok(())

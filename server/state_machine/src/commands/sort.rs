@@ -19,6 +19,7 @@ use bailiwick_replication::Level;
 
 use super::double::sort_weight;
 use super::flags::{DENYOOM, READONLY, WRITE};
+use super::growth::ELEMENT_BYTES;
 use super::{
     Category, Command, CommandError, DEFAULT, Handler, Keys, Outcome, ReadContext, StringRef,
     WriteContext, is_option, parse,
@@ -80,12 +81,15 @@ fn sort(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     let Some(target) = options.store else {
         return write(&ctx.reader(), &options, args.arg(1), out);
     };
-    let (mut list, limit) = (List::new(), ctx.pack_limit());
+    let (mut list, limit, mut tally) = (List::new(), ctx.pack_limit(), ctx.tally());
     output(&ctx.reader(), &options, args.arg(1), |shown| {
         let element = shown.unwrap_or_default();
-        list.expect(1, element.len(), limit);
-        list.push(End::Back, &element, limit);
+        if tally.add(element.len() + ELEMENT_BYTES) {
+            list.expect(1, element.len(), limit);
+            list.push(End::Back, &element, limit);
+        }
     })?;
+    ctx.claim(tally.bytes)?;
     out.integer(list.len() as i64);
     ctx.store(target, list);
     Ok(())

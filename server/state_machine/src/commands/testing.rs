@@ -39,6 +39,8 @@ pub(super) struct Fixture {
     pub(super) counters: Counters,
     pub(super) waiters: Waiters,
     pub(super) lacks_memory: bool,
+    pub(super) growth_left: u64,
+    pub(super) script_bytes: u64,
     pub(super) observer: Option<Arc<dyn ScriptObserver>>,
     pub(super) answers: Option<Answers>,
     pub(super) may_be_killed: bool,
@@ -62,6 +64,8 @@ impl Default for Fixture {
             counters: Counters::default(),
             waiters: Waiters::default(),
             lacks_memory: false,
+            growth_left: u64::MAX,
+            script_bytes: u64::MAX,
             observer: None,
             answers: None,
             may_be_killed: false,
@@ -137,6 +141,7 @@ pub(super) fn execute(
     let script = &ScriptInput {
         observer: fixture.observer.as_deref(),
         may_be_killed: fixture.may_be_killed,
+        memory_bytes: fixture.script_bytes,
         step_budget: fixture.step_budget.as_ref(),
         answers: (fixture.answers.as_ref()).map(|answers| GivenAnswers {
             answers,
@@ -184,6 +189,7 @@ pub(super) fn execute(
                 script,
                 is_proxied: false,
                 lacks_memory: fixture.lacks_memory,
+                growth_left: &mut fixture.growth_left,
             };
             let outcome = super::effects::run(&mut context, command, handler, args, out);
             fixture.random = context.random;

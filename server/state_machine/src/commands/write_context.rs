@@ -55,6 +55,8 @@ pub struct WriteContext<'a> {
     pub is_proxied: bool,
     /// True if the leader was short of memory when it made the entry: scripts may not use more.
     pub lacks_memory: bool,
+    /// What is left of the entry's [`MemoryBudget`](super::MemoryBudget) for new data.
+    pub growth_left: &'a mut u64,
 }
 
 impl WriteContext<'_> {
@@ -93,6 +95,7 @@ impl WriteContext<'_> {
             users: self.users,
             nodes: self.nodes,
             waiters: self.waiters,
+            growth_left: self.growth_left,
             script,
             ..*self
         };

@@ -12,8 +12,8 @@ use crate::author::Author;
 use crate::authority::{Authority, Place};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
-    Command, CommandError, Counters, Flag, Group, Handler, Outcome, ScriptInput, WriteContext,
-    check_writable, effects, events,
+    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, Outcome, ScriptInput,
+    WriteContext, check_writable, effects, events,
 };
 use crate::configuration::Configuration;
 
@@ -38,6 +38,8 @@ pub(super) struct EntryProgress {
     /// True if the leader was short of memory when it made the entry. It logs this decision, because
     /// only its settings count.
     pub(super) refuses_growth: bool,
+    /// What is left of the memory that the leader has allowed.
+    pub(super) budget: MemoryBudget,
 }
 
 impl<'a> Applier<'a> {
@@ -183,6 +185,7 @@ impl<'a> Applier<'a> {
             script,
             is_proxied: self.is_proxied,
             lacks_memory: self.progress.refuses_growth,
+            growth_left: &mut self.progress.budget.growth_bytes,
         }
     }
 

@@ -21,6 +21,7 @@ impl Shared {
     pub(crate) fn script_input(&self) -> ScriptInput<'_> {
         ScriptInput {
             observer: Some(self),
+            memory_bytes: self.tuning().script_bytes(),
             ..ScriptInput::NONE
         }
     }

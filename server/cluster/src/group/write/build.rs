@@ -109,6 +109,9 @@ impl EntryBuilder {
         if room.short {
             own.refuse_growth();
         }
+        if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
+            own.budget(budget);
+        }
         let has_housekeeping = own.items() > 0;
         match has_housekeeping {
             true => own.finish(),

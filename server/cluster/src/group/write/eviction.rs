@@ -5,6 +5,7 @@
 //! the log as removals by name, so replicas need not agree on access times or random numbers.
 
 use bailiwick_keyspace::{AccessClock, Entry, Keyspace, Sampler};
+use bailiwick_state_machine::commands::MemoryBudget;
 
 use crate::group::memory::Allowance;
 use crate::group::tuning::{Eviction, Tuning};
@@ -19,6 +20,11 @@ const MAX_MISSES: usize = 64;
 /// Number of would-be victims by which a group's coldness is judged.
 const COLDNESS_VICTIMS: u64 = 8;
 
+/// One entry may exceed the allowance by this much, and by one part in [`EXCESS`] of `maxmemory`.
+/// Without that, a full cache could never store the result of a command.
+const EXCESS_BYTES: u64 = 32 << 20;
+const EXCESS: u64 = 16;
+
 /// A key to be removed.
 pub struct Victim {
     pub database: usize,
@@ -32,6 +38,8 @@ pub struct EvictionPlan {
     pub victims: Vec<Victim>,
     /// True if the keyspace will still be too large afterwards.
     pub short: bool,
+    /// The memory for the next entry, if there is a limit.
+    pub budget: Option<MemoryBudget>,
 }
 
 /// Finds victims until the keyspace is within its allowance.
@@ -43,15 +51,14 @@ pub fn make_room(
     mut random: impl FnMut() -> u64,
 ) -> EvictionPlan {
     let mut bytes = keyspace.memory_bytes() as u64;
-    let mut room = EvictionPlan {
-        victims: Vec::new(),
-        short: bytes > allowance.ceiling_bytes,
+    let mut room = EvictionPlan::default();
+    let evicts = tuning.eviction != Eviction::None && bytes > allowance.target_bytes;
+    let samplers = if evicts {
+        samplers(keyspace)
+    } else {
+        Vec::new()
     };
-    if tuning.eviction == Eviction::None || bytes <= allowance.target_bytes {
-        return room;
-    }
-    let samplers = samplers(keyspace);
-    while bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
+    while evicts && bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
         let Some((database, entry)) = choose(&samplers, tuning, clock, &room, &mut random) else {
             break;
         };
@@ -62,6 +69,12 @@ pub fn make_room(
         });
     }
     room.short = bytes > allowance.ceiling_bytes;
+    let excess_bytes = EXCESS_BYTES + tuning.max_memory_bytes / EXCESS;
+    let peak_bytes = allowance.ceiling_bytes.saturating_add(excess_bytes);
+    room.budget = Some(MemoryBudget {
+        growth_bytes: peak_bytes.saturating_sub(bytes),
+        script_bytes: tuning.script_bytes(),
+    });
     room
 }
 

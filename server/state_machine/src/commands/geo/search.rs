@@ -7,6 +7,7 @@ use super::position::Position;
 use super::search_options::{GeoOrder, GeoRequest, GeoSyntax};
 use super::{ROW, write_distance, write_position};
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
+use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
 use crate::commands::sorted_set::bounds::ScoreRange;
 use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext};
@@ -150,6 +151,10 @@ fn list_or_store(
     };
     let longest = found.iter().map(|found| found.member.len()).max();
     let (len, layout) = (found.len(), ctx.layout());
+    let bytes = found.iter().map(|it| it.member.len() + SCORED_BYTES).sum();
+    if !ctx.tally().add(bytes) {
+        return Err(CommandError::NoRoom);
+    }
     let mut stored = SortedSet::expecting(len, longest.unwrap_or(0), &layout);
     for found in &found {
         let score = if target.distances {
@@ -159,6 +164,7 @@ fn list_or_store(
         };
         stored.set(found.member, score, &layout);
     }
+    ctx.claim(bytes)?;
     ctx.store(target.key, stored);
     out.integer(len as i64);
     Ok(())

@@ -196,6 +196,14 @@ fn pfmerge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     let (values, is_dense) = merge(ctx, args.from(1))?;
     let is_new = find(ctx, key)?.is_none();
     let sparse_max = ctx.layout().most(Threshold::SketchBytes);
+    if is_new {
+        // About the size of a dense sketch, or at most that of a sparse one.
+        ctx.claim(if is_dense {
+            REGISTERS
+        } else {
+            sparse_max.min(REGISTERS)
+        })?;
+    }
     let merged = |bytes: &mut Vec<u8>| {
         if is_new {
             *bytes = sketch::empty();

@@ -19,20 +19,37 @@
 
 use mlua::Lua;
 
-use super::{current, engine, memory};
+use super::{ScriptInput, current, engine, memory};
 
 /// Maximum number of arguments and results of a Rust function together.
 pub(super) const MAX_VALUES: usize = 7_700;
 /// Maximum number of Lua values that Rust can hold at a time.
 const RESERVED_VALUES: usize = 7_900;
-/// Maximum size of a request, reply or packed string that is built outside Lua's memory.
-pub(super) const MAX_TEXT_BYTES: usize = 512 << 20;
+/// The highest limit of Lua's memory.
+pub(super) const MAX_BYTES: usize = 512 << 20;
+/// The lowest one. Below it, scripts could tell in which state they run (`engine.rs`).
+const MIN_BYTES: usize = 128 << 20;
 /// Cost of reading or writing an element.
 const ELEMENT_STEPS: u64 = 50;
 /// Additional cost of a table, which is traversed or probed for special fields.
 const TABLE_STEPS: u64 = 250;
 /// Bytes read or written per step.
 const BYTES_PER_STEP: u64 = 4;
+
+impl ScriptInput<'_> {
+    /// The limit of Lua's memory.
+    pub(super) fn lua_bytes(&self) -> usize {
+        self.memory_bytes.clamp(MIN_BYTES as u64, MAX_BYTES as u64) as usize
+    }
+
+    /// Maximum size of a request, reply or packed string that is built outside Lua's memory.
+    pub(super) fn text_bytes(&self) -> usize {
+        match self.lua_bytes() {
+            MAX_BYTES => MAX_BYTES,
+            limited => limited / 2,
+        }
+    }
+}
 
 /// Makes room for all values that will be held.
 pub(super) fn reserve(lua: &Lua) -> mlua::Result<()> {
@@ -47,7 +64,7 @@ pub(super) fn reserve(lua: &Lua) -> mlua::Result<()> {
 /// # Errors
 /// The text becomes too long, or the script has made its steps; either ends it.
 pub(super) fn element(text_len: usize, len: usize) -> mlua::Result<()> {
-    if text_len.saturating_add(len) > MAX_TEXT_BYTES {
+    if text_len.saturating_add(len) > current::with(|running| running.input.text_bytes()) {
         return Err(no_memory());
     }
     charge(ELEMENT_STEPS + len as u64 / BYTES_PER_STEP)

@@ -23,7 +23,6 @@ use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
 use mlua::{Lua, Table};
 
-use super::bounds::MAX_TEXT_BYTES;
 use super::convert::{push_ok, push_reply, truncated};
 use super::current::{self, Access, Ended, Running};
 use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, run_node_command};
@@ -32,6 +31,7 @@ use super::run::calls_of;
 use super::{engine, listing, released, stock};
 use crate::authority::{Authority, NotServed};
 use crate::commands::block::asks_to_wait;
+use crate::commands::growth::ELEMENT_BYTES;
 use crate::commands::memory_usage::estimated_usage;
 use crate::commands::not_served_of;
 use crate::commands::registry::{find, lookup};
@@ -140,7 +140,7 @@ unsafe fn answer(
     // owned here when Lua is called.
     unsafe {
         let reply = current::with(|running| {
-            let outcome = put_request(state, &mut running.request);
+            let outcome = put_request(state, &mut running.request, running.input.text_bytes());
             match outcome.map_err(Failure::from).and_then(|()| run(running)) {
                 Ok(()) => {}
                 Err(Failure::Error(error)) => running.put_error(&error),
@@ -172,6 +172,7 @@ unsafe fn answer(
 unsafe fn put_request(
     state: *mut lua_State,
     request: &mut current::ScriptRequest,
+    max_bytes: usize,
 ) -> Result<(), CommandError> {
     request.clear();
     // SAFETY: the arguments stay on the stack, and to look at them raises no errors.
@@ -187,7 +188,7 @@ unsafe fn put_request(
                     let text = text_at(state, at);
                     // A string may be passed many times, so the total can exceed Lua's memory
                     // limit.
-                    if start + text.len() > MAX_TEXT_BYTES {
+                    if start + text.len() > max_bytes {
                         return Err(TOO_LONG);
                     }
                     request.bytes.extend_from_slice(text);
@@ -431,7 +432,7 @@ fn run_bounded(
         _ if is_logged && running.level < Level::V7 => (usize::MAX, usize::MAX),
         true if REPEATING_WRITES.contains(&command.name) => (REPEATED_BYTES, REPEATED_BYTES),
         true => (usize::MAX, usize::MAX),
-        false => (MEASURED_FROM_BYTES, MAX_TEXT_BYTES),
+        false => (MEASURED_FROM_BYTES, running.input.text_bytes()),
     };
     let chance = running.chance.get();
     let out = &mut Encoder::limited(reply, running.protocol, &first_bytes);
@@ -468,13 +469,22 @@ fn run_keyspace_command(
         (Access::Write(context), Handler::Write(handler)) => {
             crate::commands::check_writable(context.upstream.mode, command)?;
             running.may_grow = true;
+            // The entry does not carry these words.
+            let words = args.iter().map(|word| word.len() + ELEMENT_BYTES);
+            let claimed = match command.may_grow() && context.is_growth_limited() {
+                true => context.claim(words.sum()),
+                false => Ok(()),
+            };
             let before = (context.database, context.may_wait);
             (context.database, context.may_wait, context.is_scripted) = (database, false, true);
             let outcome = noted(context.counters, command, args, || {
-                effects::run(context, command, handler, args, out)
+                claimed.and_then(|()| effects::run(context, command, handler, args, out))
             });
             (context.database, context.may_wait) = before;
             context.is_scripted = false;
+            if matches!(outcome, Err(CommandError::NoRoom)) {
+                running.ended = Some(Ended::NoRoom);
+            }
             outcome
         }
         (Access::Write(context), Handler::Read(handler)) => {

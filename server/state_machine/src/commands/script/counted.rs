@@ -17,7 +17,7 @@ use std::mem::MaybeUninit;
 use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
 
-use super::bounds::MAX_TEXT_BYTES;
+use super::bounds::MAX_BYTES;
 use super::raw::text_at;
 use super::stock::pass_on;
 use super::{current, hook};
@@ -144,7 +144,7 @@ pub(super) unsafe fn count_repeated(state: *mut lua_State, len: usize) {
     unsafe {
         // Less than 1 becomes 0.
         let times = ffi::lua_tonumber(state, 2) as usize;
-        let bytes = times.saturating_mul(len).min(MAX_TEXT_BYTES);
+        let bytes = times.saturating_mul(len).min(MAX_BYTES);
         count_many(state, bytes + times.min(bytes), MADE_PER_STEP);
     }
 }

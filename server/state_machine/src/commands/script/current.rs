@@ -14,6 +14,7 @@ use super::answers::Question;
 use super::input::ScriptInput;
 use super::library::Registration;
 use super::observer::{LOOK_STEPS, ScriptView};
+use super::operators::Sampler;
 use super::random::Lrand;
 use super::run::{Name, RunOptions};
 use crate::authority::NotServed;
@@ -64,6 +65,8 @@ pub(super) enum Ended {
     Logged,
     /// It exceeded the step budget of this thread.
     Budget,
+    /// Its writes need more memory than its entry may take.
+    NoRoom,
     /// It was killed, at this source location.
     Killed(Option<(String, i64)>),
 }
@@ -87,6 +90,7 @@ pub(super) struct Running<'a, 'b> {
     /// Random numbers for `math.random`.
     pub(super) lrand: Lrand,
     pub(super) steps: u64,
+    pub(super) sampler: Sampler,
     /// Step budget, which may be below the general limit.
     pub(super) budget: u64,
     /// Step count at which the observer is called next.
@@ -147,7 +151,7 @@ impl ScriptRequest {
     }
 
     /// Ends an argument that was written to `bytes` from `start` on, which may be as long as
-    /// [`MAX_TEXT_BYTES`](super::bounds::MAX_TEXT_BYTES) allows.
+    /// [`ScriptInput::text_bytes`] allows.
     pub(super) fn end_argument(&mut self, start: usize) {
         let (start, end) = (start as u32, self.bytes.len() as u32);
         self.ranges.push(ArgRange { start, end });

@@ -7,14 +7,16 @@
 //!
 //! **Memory.** A script first runs in the thread's state, without garbage collection, and may use
 //! [`QUICK_BYTES`]. If that is not enough, it restarts in a dedicated state, where collection
-//! begins at 128 MiB (`hook.rs`) and the limit is [`MAX_BYTES`]. A new state behaves the same on
+//! begins at 64 MiB or more (`hook.rs`) and the limit is the script's own (`bounds.rs`).
+//! A new state behaves the same on
 //! every replica. Whether the first attempt succeeds may differ between replicas, but cannot be
 //! observed: such a script is far below the threshold for collection, and a failed attempt is
 //! undone completely (`keyspace/undo.rs`), even if the script has caught the error. Compiling has
 //! the same two attempts.
 //!
 //! **Steps** are charged in portions of [`PORTION_STEPS`]. Each coroutine starts a new portion, so
-//! the size is the same in every state, and resuming a coroutine costs one portion.
+//! the size is the same in every state, and resuming a coroutine costs one portion. From level 7 on,
+//! only a script's first portion has that size (`operators.rs`).
 //!
 //! **Depth.** Scripts run in a coroutine, which is kept for the next one. All that a coroutine
 //! remembers is an overflow of its stack, after which calls may nest deeper. So it is replaced after
@@ -38,8 +40,6 @@ use super::{api, bounds, hidden, json, memory, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
 const QUICK_BYTES: usize = 32 << 20;
-/// Memory limit of any script.
-const MAX_BYTES: usize = 512 << 20;
 /// Memory limit for checking that a text compiles, below [`Level::V7`]. Such entries may have stored
 /// scripts that are too large to run.
 const MAX_CHECKED_BYTES: usize = 2047 << 20;
@@ -181,18 +181,26 @@ impl Engine {
     }
 
     /// Checks that a source text compiles.
-    pub(super) fn compile(&mut self, source: ScriptSource<'_>) -> mlua::Result<()> {
+    pub(super) fn compile(
+        &mut self,
+        source: ScriptSource<'_>,
+        max_bytes: usize,
+    ) -> mlua::Result<()> {
         let limit = match self.is_own && self.level < Level::V7 {
             true => MAX_CHECKED_BYTES,
-            false => self.limit(),
+            false => self.limit_within(max_bytes),
         };
         self.code_of(source, limit).map(drop)
     }
 
     /// The memory that the state may use until it has settled.
     fn limit(&self) -> usize {
+        self.limit_within(current::with(|running| running.input.lua_bytes()))
+    }
+
+    fn limit_within(&self, max_bytes: usize) -> usize {
         match self.is_own {
-            true => MAX_BYTES,
+            true => max_bytes,
             false => self.used_bytes + QUICK_BYTES,
         }
     }
@@ -310,6 +318,7 @@ impl Engine {
         code: c_int,
         out: Option<&mut Encoder<'_>>,
     ) -> mlua::Result<Finish> {
+        current::with(|running| running.sampler.restart(matches!(job, Job::Load(_))));
         let mut invocation = Invocation {
             job,
             code,

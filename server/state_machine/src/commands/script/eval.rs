@@ -3,6 +3,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
+use super::ScriptInput;
 use super::api::hex;
 use super::compiled::{Digest, ScriptSource, SourceKind};
 use super::current::Access;
@@ -246,18 +247,19 @@ pub(super) fn parse_digest(text: &[u8]) -> Option<Digest> {
 }
 
 /// A script that can be compiled, and whether it may write.
-pub(super) fn compiled(
+pub(super) fn compiled<'a>(
     digest: Digest,
-    text: &[u8],
+    text: &'a [u8],
     level: Level,
-) -> Result<(ScriptSource<'_>, Option<u32>), CommandError> {
+    input: &ScriptInput<'_>,
+) -> Result<(ScriptSource<'a>, Option<u32>), CommandError> {
     let (body, flags) = flags::of_script(text, level)?;
     let source = ScriptSource {
         kind: SourceKind::Script,
         digest,
         body,
     };
-    run::compile(source, level).map_err(|problem| {
+    run::compile(source, level, input).map_err(|problem| {
         let text = format!("ERR Error compiling script (new function): {problem}");
         CommandError::composed(text)
     })?;
@@ -271,7 +273,7 @@ fn run_script(
     call: &Call<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (source, flags) = compiled(digest, text, ctx.level)?;
+    let (source, flags) = compiled(digest, text, ctx.level, ctx.script)?;
     flags::check_memory(flags, ctx.lacks_memory)?;
     let terms = RunOptions {
         request: call.request,
@@ -299,7 +301,7 @@ fn read_script(
     call: &Call<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (source, flags) = compiled(digest, text, ctx.level)?;
+    let (source, flags) = compiled(digest, text, ctx.level, ctx.script)?;
     if flags.is_some_and(|flags| flags & NO_WRITES == 0) {
         return Err(CANNOT_WRITE);
     }
@@ -322,7 +324,7 @@ pub(super) const CANNOT_WRITE: CommandError =
 fn load(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let text = args.arg(2);
     let digest = digest_of(text);
-    compiled(digest, text, ctx.level)?;
+    compiled(digest, text, ctx.level, ctx.script)?;
     ctx.scripts.load(digest, text);
     out.bulk(hex(&digest).as_bytes());
     Ok(())

@@ -248,7 +248,7 @@ fn library_of(ctx: &WriteContext<'_>, code: &[u8]) -> Result<Library, CommandErr
         digest,
         body,
     };
-    run::compile(source, ctx.level).map_err(|problem| {
+    run::compile(source, ctx.level, ctx.script).map_err(|problem| {
         CommandError::composed(format!("ERR Error compiling function: {problem}"))
     })?;
     let functions = run::load(source, ctx.level, ctx.script).map_err(|problem| {

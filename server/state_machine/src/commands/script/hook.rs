@@ -11,6 +11,7 @@
 use std::ffi::{CStr, c_int};
 use std::mem::MaybeUninit;
 
+use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_Debug, lua_State};
 
 use super::compiled::{LIBRARY_NAME, SCRIPT_NAME};
@@ -19,15 +20,20 @@ use super::memory;
 
 /// Instructions between two calls of the hook.
 pub(super) const PORTION_STEPS: u32 = 1000;
-/// Memory use at which a dedicated state starts to collect garbage.
-const COLLECT_FROM_BYTES: usize = 128 << 20;
+/// A dedicated state starts to collect garbage at a quarter of its limit, but not below this.
+const COLLECT_FROM_BYTES: usize = 64 << 20;
 
 /// The hook of a thread's state.
 pub(super) unsafe extern "C-unwind" fn count(state: *mut lua_State, _: *mut lua_Debug) {
-    let is_doomed =
-        current::with(|running| running.charge(PORTION_STEPS.into()) && running.is_doomed);
     // SAFETY: Lua calls a hook with room on the stack, and may be left from it.
     unsafe {
+        let is_doomed = current::with(|running| {
+            let steps = match running.level >= Level::V7 {
+                true => running.sampler.end_portion(state),
+                false => PORTION_STEPS.into(),
+            };
+            running.charge(steps) && running.is_doomed
+        });
         if is_doomed {
             note_killed(state, 0);
         }
@@ -42,7 +48,8 @@ pub(super) unsafe extern "C-unwind" fn count_and_collect(
 ) {
     // SAFETY: as above.
     unsafe {
-        if used_bytes(state) > COLLECT_FROM_BYTES {
+        let limit_bytes = current::with(|running| running.input.lua_bytes());
+        if used_bytes(state) > COLLECT_FROM_BYTES.max(limit_bytes / 4) {
             ffi::lua_gc(state, ffi::LUA_GCRESTART, 0);
             current::with(|running| running.is_collecting = true);
         }

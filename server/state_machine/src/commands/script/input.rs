@@ -1,7 +1,7 @@
 //! What a script gets from its caller, beside its request and the state.
 //!
 //! *Invariant: what a logged script does to the state depends only on those inputs that come from
-//! its log entry:* `answers` and `limits`. The others decide who watches it, and on which thread it
+//! its log entry:* `memory_bytes`, `answers` and `limits`. The others decide who watches it, and on which thread it
 //! runs.
 
 use std::cell::Cell;
@@ -24,6 +24,8 @@ pub struct ScriptInput<'a> {
     pub may_be_killed: bool,
     /// Set on threads that must not block.
     pub step_budget: Option<&'a StepBudget>,
+    /// Limit of Lua's memory, within the range that `bounds` allows.
+    pub memory_bytes: u64,
     /// What the client's node has said; `None` if no node can be asked.
     pub answers: Option<GivenAnswers<'a>>,
     /// Permissions of the script's user, if they are restricted.
@@ -36,6 +38,7 @@ impl<'a> ScriptInput<'a> {
         observer: None,
         may_be_killed: false,
         step_budget: None,
+        memory_bytes: u64::MAX,
         answers: None,
         limits: None,
     };

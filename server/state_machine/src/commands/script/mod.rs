@@ -30,8 +30,8 @@
 //! **Limits.** A script that reaches `MAX_STEPS` is aborted at the same step on all replicas. Until
 //! then it blocks the group. A logged script cannot be killed earlier, since replicas would have to
 //! agree on the step. SCRIPT KILL and FUNCTION KILL apply to reads outside the log. Lua's built-in
-//! functions are charged by the size of their work (`counted`), but its operators on long strings
-//! are not.
+//! functions are charged by the size of their work (`counted`), and so are its operators on long
+//! strings (`operators`).
 //!
 //! **Libraries** are reloaded or restored for each function call, so their local variables last for
 //! one call. Otherwise replicas that started at different times would differ.
@@ -62,6 +62,7 @@ mod matching;
 mod memory;
 mod node_calls;
 mod observer;
+mod operators;
 mod pack;
 mod patterns;
 mod payload;

@@ -7,7 +7,6 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
 use super::answers::Question;
-use super::bounds::MAX_TEXT_BYTES;
 use super::call::{NOT_ALLOWED, READ_ONLY, TOO_LONG};
 use super::current::{Access, Ended, Running};
 use crate::commands::{Command, CommandError, CommandRef, Handler, NodeCommand, Published, parse};
@@ -193,7 +192,7 @@ fn publish(
     }
     let (channel, payload) = (args.arg(1), args.arg(2));
     running.published_bytes += channel.len() + payload.len();
-    if running.published_bytes > MAX_TEXT_BYTES {
+    if running.published_bytes > running.input.text_bytes() {
         return Err(TOO_LONG);
     }
     context.counters.published.borrow_mut().push(Published {

@@ -21,6 +21,7 @@ use super::hook::PORTION_STEPS;
 use super::input::ScriptInput;
 use super::library;
 use super::observer::LOOK_STEPS;
+use super::operators::Sampler;
 use super::random::Lrand;
 use super::store::FunctionInfo;
 use crate::authority::NotServed;
@@ -83,7 +84,11 @@ impl fmt::Display for Name<'_> {
 }
 
 /// Compiles a source text, and returns Lua's message if that fails.
-pub(super) fn compile(source: ScriptSource<'_>, level: Level) -> Result<(), String> {
+pub(super) fn compile(
+    source: ScriptSource<'_>,
+    level: Level,
+    input: &ScriptInput<'_>,
+) -> Result<(), String> {
     let is_kept = ENGINES.with_borrow(|engines| {
         let engine = engines[place_of(level)].as_ref();
         engine.is_some_and(|engine| engine.code.get(source).is_some())
@@ -92,10 +97,10 @@ pub(super) fn compile(source: ScriptSource<'_>, level: Level) -> Result<(), Stri
         return Ok(());
     }
     let mut kept = engine(false, level)?;
-    let mut compiled = kept.compile(source);
+    let mut compiled = kept.compile(source, input.lua_bytes());
     put_back(kept);
     if matches!(compiled, Err(mlua::Error::MemoryError(_))) {
-        compiled = engine(true, level)?.compile(source);
+        compiled = engine(true, level)?.compile(source, input.lua_bytes());
     }
     compiled.map_err(|error| match error {
         mlua::Error::SyntaxError { message, .. } | mlua::Error::MemoryError(message) => message,
@@ -175,8 +180,8 @@ fn attempt(
         Access::Read(context) => (0, context.counters.key_changes.len(), 0, 0),
         Access::Nothing => (0, 0, 0, 0),
     };
-    let effects = match access {
-        Access::Write(context) => context.counters.effects.mark(),
+    let (effects, growth_left) = match access {
+        Access::Write(context) => (context.counters.effects.mark(), *context.growth_left),
         Access::Read(_) | Access::Nothing => Default::default(),
     };
     let looked_up = counted(access);
@@ -253,7 +258,7 @@ fn attempt(
                 noted.with_list(|list| list.truncate(key_changes));
                 let messages = &context.counters.published;
                 messages.borrow_mut().truncate(published);
-                context.random = random;
+                (context.random, *context.growth_left) = (random, growth_left);
                 context.scripts.untell_time(told_us);
             }
         }
@@ -296,6 +301,7 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
     match ended {
         Ended::NotServed(not_served) => CommandError::NotServed(Box::new(not_served)),
         Ended::Several => CommandError::CROSSSLOT,
+        Ended::NoRoom => CommandError::NoRoom,
         Ended::Logged => CommandError::Logged,
         Ended::Asks(question) => CommandError::NotServed(Box::new(NotServed::Asks {
             question: question.bytes().to_vec(),
@@ -340,6 +346,7 @@ impl<'a, 'b> Running<'a, 'b> {
             chance: Cell::new(seed),
             lrand: Lrand::from_bits(injected_bug::chance_of_script(seed) >> 8),
             steps: 0,
+            sampler: Sampler::new(seed),
             budget,
             look_at: LOOK_STEPS,
             was_seen: false,

@@ -20,7 +20,9 @@
 //! call.
 
 use std::ffi::c_int;
+use std::mem::MaybeUninit;
 
+use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
@@ -333,6 +335,15 @@ unsafe fn make_room(state: *mut lua_State) {
             memory::lend(true);
             ffi::lua_checkstack(coroutine, ffi::lua_gettop(state) - 1);
             memory::lend(false);
+            // A new coroutine has the portion of its creator, which it might never finish.
+            let mut frame = MaybeUninit::<ffi::lua_Debug>::zeroed();
+            if ffi::lua_getstack(coroutine, 0, frame.as_mut_ptr()) == 0 {
+                current::with(|running| {
+                    if running.level >= Level::V7 {
+                        running.sampler.begin_portion(coroutine);
+                    }
+                });
+            }
             leave_if_over(state);
         }
     }

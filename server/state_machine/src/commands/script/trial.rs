@@ -125,7 +125,7 @@ fn try_script<const BOUNDED: bool>(
     if !ctx.scripts.is_fresh(&digest) {
         return Err(CommandError::Logged);
     }
-    let (source, flags) = compiled(digest, text, ctx.level)?;
+    let (source, flags) = compiled(digest, text, ctx.level, ctx.script)?;
     let job = Job::Script(source, call);
     let name = Name::Script(&digest);
     try_job::<BOUNDED>(ctx, (&job, name), flags, call, out)

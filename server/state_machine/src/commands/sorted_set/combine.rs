@@ -13,6 +13,7 @@ use bailiwick_keyspace::{Elements, Member, ObjectRef, Set, SortedSet, SortedSetR
 use super::combine_options::{Accepted, CombineOptions, keys};
 use super::{ROW, write_members};
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
+use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
 use crate::commands::{Command, CommandError, Handler, Keys, Outcome, ReadContext, WriteContext};
 
@@ -195,10 +196,15 @@ fn store(
     let result = sorted(combine(sources, operation, &options));
     let longest = result.iter().map(|(member, _)| member.len()).max();
     let (len, layout) = (result.len(), ctx.layout());
+    let bytes = result.iter().map(|(it, _)| it.len() + SCORED_BYTES).sum();
+    if !ctx.tally().add(bytes) {
+        return Err(CommandError::NoRoom);
+    }
     let mut stored = SortedSet::expecting(len, longest.unwrap_or(0), &layout);
     for (member, score) in result {
         stored.set(&member, score, &layout);
     }
+    ctx.claim(bytes)?;
     ctx.store(args.arg(1), stored);
     out.integer(len as i64);
     Ok(())

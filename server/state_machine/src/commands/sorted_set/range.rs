@@ -7,6 +7,7 @@ use super::bounds::{LexRange, ScoreRange};
 use super::range_query::{By, RangeQuery, RangeSyntax};
 use super::{ROW, write_members};
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
+use crate::commands::growth::SCORED_BYTES;
 use crate::commands::key_uses;
 use crate::commands::{Command, Handler, Keys, Outcome, ReadContext, WriteContext};
 
@@ -175,14 +176,16 @@ fn zrangestore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
     };
     let query = RangeQuery::parse(args, form)?;
     let (layout, mut stored, mut len) = (ctx.layout(), SortedSet::default(), 0);
+    let mut tally = ctx.tally();
     if let Some(set) = ctx.object::<SortedSet>(args.arg(2))? {
         let (members, count) = query.members(set);
         len = count;
         stored.expect(len, &layout);
-        for (member, score) in members {
+        for (member, score) in members.take_while(|it| tally.add(it.0.len() + SCORED_BYTES)) {
             stored.set(member, score, &layout);
         }
     }
+    ctx.claim(tally.bytes)?;
     ctx.store(args.arg(1), stored);
     out.integer(len as i64);
     Ok(())

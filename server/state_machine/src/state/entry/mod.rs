@@ -15,6 +15,7 @@
 //!           | PROXIED protocol u8 database argument*       a command whose reply is kept
 //!           | PROXIED_TRANSACTION protocol u8 watched* step*   a transaction whose reply is
 //!           | AUTHOR number                         client that makes the following changes
+//!           | BUDGET growth script                  memory for the following items, in bytes
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -44,7 +45,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Version 5** has the same form as 6. **Version 4** had no AUTHOR. **Version 3** had no
+//! **Versions 5 and 6** had no BUDGET. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
 //! reads out of transactions; it had no fencing. **Version 1**, which single nodes wrote, had
 //! neither floor nor length, counted sequences from 0 and never sent anything twice. Its sequence
@@ -93,6 +94,7 @@ const PROXIED_COMMAND: u8 = 8;
 const PROXIED_TRANSACTION: u8 = 9;
 const REFUSE_GROWTH: u8 = 10;
 const AUTHOR: u8 = 11;
+const BUDGET: u8 = 12;
 
 const STEP_COMMAND: u8 = 0;
 const STEP_ANSWERED: u8 = 1;

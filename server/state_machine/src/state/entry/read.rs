@@ -8,9 +8,11 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
-    AUTHOR, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryHead, GENESIS, PROXIED_COMMAND,
-    PROXIED_TRANSACTION, REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryHead, GENESIS,
+    PROXIED_COMMAND, PROXIED_TRANSACTION, REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND,
+    TRANSACTION, Watched,
 };
+use crate::commands::MemoryBudget;
 use crate::configuration::take_members;
 
 /// The last version without group numbers in the log.
@@ -21,6 +23,7 @@ pub(crate) enum LoggedItem<'a> {
     Command(LoggedCall, Option<Protocol>),
     Transaction(Box<LoggedTransaction<'a>>, Option<Protocol>),
     RefuseGrowth,
+    Budget(MemoryBudget),
     /// The client that makes the following changes; 0 for none.
     Author(u64),
     /// The removal of up to this many expired keys.
@@ -199,6 +202,10 @@ impl<'a> ItemReader<'a> {
                 LoggedItem::Transaction(self.transaction(true)?, Some(protocol))
             }
             REFUSE_GROWTH => LoggedItem::RefuseGrowth,
+            BUDGET => LoggedItem::Budget(MemoryBudget {
+                growth_bytes: reader.varint()?,
+                script_bytes: reader.varint()?,
+            }),
             AUTHOR => LoggedItem::Author(reader.varint()?),
             EXPIRE => LoggedItem::Expire(reader.varint()?),
             EVICT => LoggedItem::Evict(reader.length()?, reader.string()?),

@@ -33,6 +33,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
             format!("proxied {protocol:?} {watched:?} {steps:?}")
         }
         LoggedItem::RefuseGrowth => "refuse growth".to_owned(),
+        LoggedItem::Budget(budget) => format!("{budget:?}"),
         LoggedItem::Author(number) => format!("author {number}"),
         LoggedItem::Expire(limit) => format!("expire {limit}"),
         LoggedItem::Evict(database, key) => format!("evict {database} {key:?}"),

@@ -9,11 +9,11 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
 use super::{
-    AUTHOR, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_OPEN_PROPOSALS, Origin,
+    AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_OPEN_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, ProxiedStep, REFUSE_GROWTH, SEAL,
     STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
-use crate::commands::{Answers, Keys, lookup_logged};
+use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
 
 /// Writes one entry: a head and any number of proposals. The buffer is reused from entry to entry,
@@ -170,6 +170,13 @@ impl<'a> ProposalWriter<'a> {
     /// Adds an item that refuses all later proxied commands of the entry that need memory.
     pub fn refuse_growth(&mut self) {
         self.item(REFUSE_GROWTH);
+    }
+
+    /// Adds the memory that the later commands of the entry may take; from level 7 on.
+    pub fn budget(&mut self, budget: MemoryBudget) {
+        self.item(BUDGET);
+        put_varint(self.out, budget.growth_bytes);
+        put_varint(self.out, budget.script_bytes);
     }
 
     /// Adds the author of the following items; 0 for none, which is the default in each proposal.

@@ -39,6 +39,8 @@ impl Execution<'_> {
         sink: &mut S,
     ) -> Result<Option<usize>, EntryFault> {
         self.script.may_be_killed = S::IS_LOCAL;
+        // Not the limit of this node, which may differ from that of others.
+        self.script.memory_bytes = self.applier.progress.budget.script_bytes;
         for _ in 0..first {
             self.reader.next_item()?;
         }
@@ -147,6 +149,9 @@ impl Execution<'_> {
                 self.applier.serve();
             }
             LoggedItem::RefuseGrowth => applier.progress.refuses_growth = true,
+            LoggedItem::Budget(budget) => {
+                (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
+            }
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
             LoggedItem::Genesis {
                 databases,

@@ -196,3 +196,22 @@ fn what_coroutines_do_counts() {
         coroutine.wrap(function() for i = 1, 20000 do local x = i end end)() end";
     refused(script, "the script was ended after");
 }
+
+#[test]
+fn a_lower_limit_of_memory_holds_for_lua_and_for_the_replies_of_calls() {
+    let mut fixture = Fixture {
+        script_bytes: 128 << 20,
+        ..Fixture::default()
+    };
+    let hold = |megabytes: u32| {
+        format!(
+            "local m, t = ('x'):rep(2^20), {{}} for i = 1, {megabytes} do t[i] = m .. i end return 1"
+        )
+    };
+    assert_eq!(eval(&mut fixture, &hold(100)), "1");
+    assert!(eval(&mut fixture, &hold(140)).contains("not enough memory"));
+    let script =
+        "redis.call('setrange', 'k', 2^23, 'x') local k = {} for i = 1, 9 do k[i] = 'k' end
+        return #redis.call('mget', unpack(k))";
+    assert!(eval(&mut fixture, script).contains("called from script is too long"));
+}

@@ -1,0 +1,256 @@
+//! Charges for Lua's operators on long strings: `..`, `<`, `<=`, and arithmetic, which reads a string
+//! as a number.
+//!
+//! Each is one instruction, but may take a second, so a loop around one would block its group for
+//! years. Looking at every instruction would make all scripts ten times slower. So the hook looks at
+//! the one that it interrupts, after a portion of random length, which no loop can keep in step with.
+//! If that is such an operator, it looks at every instruction for a while.
+//!
+//! *Invariant: only work that is done is charged,* so no script ends early by chance. About a
+//! thousand operations go unnoticed first. The lengths come from the script's seed, so they are the
+//! same on all replicas.
+//!
+//! Lua's interface does not show the current instruction, so this reads the beginnings of Lua's own
+//! structures. Lua 5.1.5 is compiled with us, and is final.
+
+use std::ffi::{c_int, c_void};
+
+use mlua::ffi::{self, lua_State};
+
+use super::hook::PORTION_STEPS;
+use crate::commands::context::next_random;
+
+/// Shorter strings cost nothing extra.
+const LONG_BYTES: usize = 1024;
+/// Bytes per step when they are joined, and when they are compared or read as a number.
+const JOINED_PER_STEP: usize = 32;
+const READ_PER_STEP: usize = 8;
+/// After an operation, an instruction is looked at for each of this many of its steps, so that looking
+/// never takes much longer than the operations do.
+const STEPS_PER_LOOK: u64 = 8;
+
+// Of `lopcodes.h`.
+const OP_ADD: u32 = 12;
+const OP_POW: u32 = 17;
+const OP_UNM: u32 = 18;
+const OP_CONCAT: u32 = 21;
+const OP_LT: u32 = 24;
+const OP_LE: u32 = 25;
+const OP_FORPREP: u32 = 32;
+/// Operands from this number on are constants.
+const FIRST_CONSTANT: usize = 256;
+
+/// Decides which instructions of a script are looked at.
+pub(super) struct Sampler {
+    seed: u64,
+    random: u64,
+    /// Number of following instructions that are all looked at.
+    looks_left: u64,
+}
+
+impl Sampler {
+    pub(super) fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            random: seed,
+            looks_left: 0,
+        }
+    }
+
+    /// Begins a script, a function, or the loading of a library. Loading must not depend on the seed
+    /// or change what follows, since a thread may have kept its result.
+    pub(super) fn restart(&mut self, is_loading: bool) {
+        (self.random, self.looks_left) = (if is_loading { 0 } else { self.seed }, 0);
+    }
+
+    /// Returns the steps of the portion that has ended, and begins the next.
+    ///
+    /// # Safety
+    /// Lua must have called the hook for `state`, because of its count.
+    pub(super) unsafe fn end_portion(&mut self, state: *mut lua_State) -> u64 {
+        // SAFETY: as above.
+        unsafe {
+            let (instructions, extra) = (
+                ffi::lua_gethookcount(state) as u64,
+                extra_steps(state) as u64,
+            );
+            self.looks_left = (self.looks_left.saturating_sub(1)).max(extra / STEPS_PER_LOOK);
+            self.begin_portion(state);
+            instructions + extra
+        }
+    }
+
+    /// Sets the number of instructions after which a coroutine calls its hook.
+    ///
+    /// # Safety
+    /// The coroutine must live.
+    pub(super) unsafe fn begin_portion(&mut self, state: *mut lua_State) {
+        let len = match self.looks_left {
+            0 => 1 + next_random(&mut self.random) % u64::from(2 * PORTION_STEPS),
+            _ => 1,
+        };
+        // SAFETY: this only sets fields of the coroutine.
+        unsafe {
+            ffi::lua_sethook(
+                state,
+                ffi::lua_gethook(state),
+                ffi::LUA_MASKCOUNT,
+                len as c_int,
+            )
+        };
+    }
+}
+
+/// The beginning of `lua_State`.
+#[repr(C)]
+struct CoroutineHeader {
+    _next: *const c_void,
+    _type_and_status: [u8; 3],
+    _top: *const Value,
+    registers: *const Value,
+    _global: *const c_void,
+    call: *const CallHeader,
+    next_instruction: *const u32,
+}
+
+/// The beginning of `CallInfo`.
+#[repr(C)]
+struct CallHeader {
+    _base: *const Value,
+    function: *const Value,
+}
+
+/// The beginning of `LClosure`.
+#[repr(C)]
+struct ClosureHeader {
+    _next: *const c_void,
+    _type_and_kind: [u8; 4],
+    _gray: *const c_void,
+    _environment: *const c_void,
+    prototype: *const PrototypeHeader,
+}
+
+/// The beginning of `Proto`.
+#[repr(C)]
+struct PrototypeHeader {
+    _next: *const c_void,
+    _type: [u8; 2],
+    constants: *const Value,
+}
+
+/// The beginning of `TString`.
+#[repr(C)]
+struct StringHeader {
+    _next: *const c_void,
+    _type_and_flags: [u8; 3],
+    _hash: u32,
+    len: usize,
+}
+
+/// `TValue`.
+#[repr(C)]
+struct Value {
+    content: Content,
+    kind: c_int,
+}
+
+#[repr(C)]
+union Content {
+    object: *const c_void,
+    _number: f64,
+}
+
+/// The steps that the instruction which is about to run takes beyond its own.
+///
+/// # Safety
+/// As for [`Sampler::end_portion`].
+unsafe fn extra_steps(state: *mut lua_State) -> usize {
+    // SAFETY: a function written in Lua runs, and has fetched an instruction. Its compiler has made
+    // sure that the operands exist.
+    unsafe {
+        let coroutine = state.cast::<CoroutineHeader>();
+        let instruction = *(*coroutine).next_instruction.sub(1);
+        let field = |shift: u32, bits: u32| (instruction >> shift & ((1 << bits) - 1)) as usize;
+        let (a, c, b) = (field(6, 8), field(14, 9), field(23, 9));
+        let len = |operand: usize| {
+            let value = match operand.checked_sub(FIRST_CONSTANT) {
+                None => (*coroutine).registers.add(operand),
+                Some(constant) => {
+                    let closure = (*(*(*coroutine).call).function).content.object;
+                    let prototype = (*closure.cast::<ClosureHeader>()).prototype;
+                    (*prototype).constants.add(constant)
+                }
+            };
+            match (*value).kind {
+                ffi::LUA_TSTRING => (*(*value).content.object.cast::<StringHeader>()).len,
+                _ => 0,
+            }
+        };
+        let (bytes, per_step) = match instruction & 0x3f {
+            OP_CONCAT => ((b..=c).map(len).sum(), JOINED_PER_STEP),
+            OP_LT | OP_LE => (len(b).min(len(c)), READ_PER_STEP),
+            OP_ADD..=OP_POW => (len(b) + len(c), READ_PER_STEP),
+            OP_UNM => (len(b), READ_PER_STEP),
+            OP_FORPREP => ((a..a + 3).map(len).sum(), READ_PER_STEP),
+            _ => (0, 1),
+        };
+        if bytes < LONG_BYTES {
+            0
+        } else {
+            bytes / per_step
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::script::tests::eval;
+    use crate::commands::testing::Fixture;
+
+    /// The steps of 20,000 runs of a statement, with strings `a` and `b` of this length.
+    fn steps(statement: &str, len: usize, seed: u64) -> u64 {
+        let statement = statement.replace("LITERAL", &format!("'{}1'", " ".repeat(len - 1)));
+        let script = format!(
+            "local a, b = (' '):rep({len} - 1) .. '1', (' '):rep({len} - 1) .. '2'
+             for i = 1, 20000 do {statement} end return 1"
+        );
+        let mut fixture = Fixture {
+            random: seed,
+            ..Fixture::default()
+        };
+        let (reply, steps) = fixture.counting(u64::MAX, |it| eval(it, &script));
+        assert_eq!(reply, "1");
+        steps
+    }
+
+    #[test]
+    fn operators_cost_by_the_length_of_their_strings_and_the_same_on_every_replica() {
+        for (statement, each) in [
+            ("local c = a .. b", 8192 / 32),
+            ("local c = a < b", 4096 / 8),
+            ("local c = a >= LITERAL", 4096 / 8),
+            ("local c = a * b", 8192 / 8),
+            ("local c = i + LITERAL", 4096 / 8),
+            ("local c = -a", 4096 / 8),
+            ("for j = a, 0 do end", 4096 / 8),
+            ("coroutine.wrap(function() return a < b end)()", 4096 / 8),
+        ] {
+            let long = steps(statement, 4096, 1);
+            assert_eq!(long, steps(statement, 4096, 1), "{statement}");
+            let extra = long - steps(statement, 4, 1);
+            let expected = 20_000 * each;
+            assert!(
+                (expected / 2..expected + 200_000).contains(&extra),
+                "{statement}: {extra}"
+            );
+        }
+    }
+
+    #[test]
+    fn long_strings_that_are_only_held_or_indexed_cost_nothing() {
+        let statement = "local c = a:byte(1) + #b + (a == b and 1 or 2)";
+        for seed in 0..5 {
+            assert!(steps(statement, 4096, seed) < steps(statement, 4, seed) + 10_000);
+        }
+    }
+}
