@@ -1,15 +1,14 @@
 //! A group on this node: its log, its state and the path from a proposal to its replies.
 //!
 //! Connection threads collect the writes of all connections that were ready at once and
-//! [`submit`](Group::submit) them together; answered proposals come back through mailboxes. There
-//! are two engines:
+//! [`submit`](Group::submit) them together; answered proposals come back through mailboxes.
+//! `write` has the way of a write. Only who orders the entries differs (`order`):
 //!
-//! * a node without a cluster commits by itself (`alone`, `commit`): proposals become an entry, the
-//!   entry goes to the log (and to the disk), is applied, and the proposals are answered;
-//! * a node of a cluster has a group replica in a group (`group_replica`): a dedicated thread
-//!   (`runtime`) drives a member (`member`), which agrees with the others on the log.
+//! * a node without a cluster does so by itself (`local`);
+//! * on a node of a cluster, a dedicated thread (`replica`) drives a member (`member`), which agrees
+//!   with the others on the log.
 //!
-//! `conversion` replaces the first with the second.
+//! `local::conversion` replaces the first with the second.
 //!
 //! **Reads** call [`Group::readable`] and use the state that it returns; if it returns none, they
 //! are submitted like writes. The state only ever shows what has been applied, which under `fsync
@@ -17,7 +16,7 @@
 //!
 //! Invariant: an entry is applied after it is decided, and answered after it is applied.
 //!
-//! **Failure.** If the disk is full and no room can be made (`disk_space`), the writes of a commit
+//! **Failure.** If the disk is full and no room can be made (`disk`), the writes of a commit
 //! are refused and nothing changes; reads and removals go on, and writes resume when there is room.
 //! If it is stalled, clients are still answered (`stall`). If the log fails in any other way the
 //! process stops: from then on, acknowledged writes and the content of the disk could differ.

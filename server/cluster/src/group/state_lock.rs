@@ -1,6 +1,6 @@
 //! The lock of a group's state.
 //!
-//! A lock cannot be passed to another thread, but the rest of an entry can (`short_scripts`).
+//! A lock cannot be passed to another thread, but the rest of an entry can (`order::local`).
 //! Invariant: a [suspended](State::is_suspended) state counts as locked for writing, except for the
 //! thread that resumes it. So no read and no checkpoint sees a part of an entry.
 

@@ -6,7 +6,7 @@
 //! that a crash could still undo.
 //!
 //! Started by `SAVE`, `BGSAVE`, `SHUTDOWN`, by the log's growth, and when space is short
-//! (`disk_space`). A failure is logged, shown by `INFO`, and changes nothing: the log still holds
+//! (`disk::space`). A failure is logged, shown by `INFO`, and changes nothing: the log still holds
 //! everything.
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! The groups of a node share the files of one log, so an idle group would keep old files alive for
 //! the few entries it has in them, while others fill new ones. When the log has become large, a
 //! group that trims its part makes such groups take a checkpoint, too. When space is short,
-//! `disk_space` directs all groups.
+//! `disk::space` directs all groups.
 //!
 //! Invariant: the log reaches back to the newest checkpoint, and unless space is short, to the one
 //! before.

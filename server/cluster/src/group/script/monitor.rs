@@ -15,7 +15,7 @@
 //! before it begins, or they fail to get a lock and check for a running script
 //! ([`ScriptMonitor::runs`]).
 //!
-//! Not here: where scripts run (`commit`, `short_scripts`, `runtime`, `read_scripts`), and what
+//! Not here: where scripts run (`scheduling`, `reader`, `order`), and what
 //! connections do.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};

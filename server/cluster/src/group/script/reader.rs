@@ -2,7 +2,7 @@
 //! lock of the state.
 //!
 //! So they block neither a connection's thread nor the replica's, and they can be ended
-//! (`script_monitor`). The caller makes sure that this node's state is new enough. The thread is
+//! (`monitor`). The caller makes sure that this node's state is new enough. The thread is
 //! started when it is first needed.
 //!
 //! **Failures.** Writes wait for the lock as long as such a script runs. If the system has no room

@@ -1,6 +1,6 @@
 //! Writes an entry of a group of one to the log, on a disk that may be full or stalled.
 //!
-//! * Without room, the entry waits while room is being made (`disk_space`), and is refused
+//! * Without room, the entry waits while room is being made (`disk::space`), and is refused
 //!   otherwise. Removals may then use the reserve.
 //! * If the write is stalled (`stall`) for the request timeout, its clients get `UNCERTAIN`: the
 //!   entry is applied if the write ever ends. Requests that wait behind it get `MISCONF`.

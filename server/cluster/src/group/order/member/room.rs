@@ -2,7 +2,7 @@
 //!
 //! Each member tells the others at once when its disk has become full, or has space again. The
 //! leader then logs nothing but removals unless a majority, itself included, has space. Removals may
-//! use the reserve. A disk on which room is being made (`disk_space`) is not full, only slow.
+//! use the reserve. A disk on which room is being made (`disk::space`) is not full, only slow.
 //!
 //! **Replies to clients** while a majority has no space:
 //! * `MISCONF` for a write that is not in the log: it was not executed. Without a leader every
