@@ -11,6 +11,7 @@ use bailiwick_cluster::cluster_file::{Address, Cluster, NodeEntry};
 use bailiwick_replication::NodeId;
 
 use super::error::ConfigError;
+use super::value::enumerate;
 use super::{BindAddress, Settings};
 
 /// Name of the flag and the key for the cluster clients' port.
@@ -160,8 +161,5 @@ fn ids(cluster: &Cluster) -> String {
         .iter()
         .map(|node| node.id.to_string())
         .collect();
-    match ids.as_slice() {
-        [first @ .., last] if !first.is_empty() => format!("{} or {last}", first.join(", ")),
-        _ => ids.concat(),
-    }
+    enumerate(&ids)
 }

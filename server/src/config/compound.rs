@@ -1,7 +1,6 @@
 //! Settings whose text has an inner structure: addresses, buffer limits, percentiles, save points
 //! and event classes. Values are refused with the same reasons as in Redis.
 
-use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
@@ -32,15 +31,23 @@ pub(super) const PERCENTILES: Kind = Kind::Text {
 };
 
 /// Format of `save`.
-pub(super) const SAVE_POINTS: Kind = Kind::Text {
+pub(super) const SAVE_POINTS: Kind = Kind::Checked {
     placeholder: "SECONDS CHANGES ...",
     expected: "pairs of seconds and changes, or nothing",
+    check: save_points,
 };
 
 /// Format of `notify-keyspace-events`.
-pub(super) const EVENT_CLASSES: Kind = Kind::Text {
+pub(super) const EVENT_CLASSES: Kind = Kind::Checked {
     placeholder: "CLASSES",
     expected: "letters out of Ag$lshzxeKEtmdnoc, or nothing",
+    check: event_classes,
+};
+
+/// Format of `skip-entries`.
+pub(super) const ENTRY_NAMES: Kind = Kind::Text {
+    placeholder: "ENTRIES",
+    expected: "log entries as the node's log names them, such as 4711-9f3ac0de12345678",
 };
 
 /// Format of a directory.
@@ -50,9 +57,10 @@ pub(super) const DIRECTORY: Kind = Kind::Text {
 };
 
 /// Format of a file name without its directory.
-pub(super) const FILE_NAME: Kind = Kind::Text {
+pub(super) const FILE_NAME: Kind = Kind::Checked {
     placeholder: "NAME",
     expected: "the name of a file, without a directory",
+    check: file_name,
 };
 
 /// Format of file permissions.
@@ -168,31 +176,20 @@ impl OutputBufferLimits {
     /// Returns the text that `CONFIG GET` shows; as in Redis, it still uses the old name for
     /// replicas.
     pub(super) fn show(&self) -> String {
-        let mut text = String::new();
         let classes = [
             ("normal", self.normal),
             ("slave", self.replica),
             ("pubsub", self.pubsub),
         ];
-        for (
-            name,
-            BufferLimit {
-                hard_bytes,
-                soft_bytes,
-                soft_s,
-            },
-        ) in classes
-        {
-            let space = if text.is_empty() { "" } else { " " };
-            write!(text, "{space}{name} {hard_bytes} {soft_bytes} {soft_s}")
-                .expect("writing to a String does not fail");
-        }
-        text
+        let show = |(name, it): (&str, BufferLimit)| {
+            format!("{name} {} {} {}", it.hard_bytes, it.soft_bytes, it.soft_s)
+        };
+        classes.map(show).join(" ")
     }
 }
 
 /// Checks that a file name has no path.
-pub(super) fn file_name(text: &str) -> Result<String, Invalid> {
+fn file_name(text: &str) -> Result<String, Invalid> {
     if text.is_empty() || text.contains('/') || text == "." || text == ".." {
         let reason = "dbfilename can't be a path, just a filename";
         return Err(Invalid::Fixed(reason));
@@ -201,7 +198,7 @@ pub(super) fn file_name(text: &str) -> Result<String, Invalid> {
 }
 
 /// Returns save points in the form in which they are shown.
-pub(super) fn save_points(text: &str) -> Result<String, Invalid> {
+fn save_points(text: &str) -> Result<String, Invalid> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let pairs = words.as_chunks::<2>();
     let is_pair = |[seconds, changes]: &[&str; 2]| {
@@ -215,7 +212,7 @@ pub(super) fn save_points(text: &str) -> Result<String, Invalid> {
 }
 
 /// Returns classes of keyspace events in the order in which Redis shows them.
-pub(super) fn event_classes(text: &str) -> Result<String, Invalid> {
+fn event_classes(text: &str) -> Result<String, Invalid> {
     /// The classes that `A` stands for.
     const ALL: &str = "g$lshzxetd";
     if !text

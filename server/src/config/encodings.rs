@@ -6,125 +6,52 @@
 
 use bailiwick_keyspace::Thresholds;
 
-use super::inert::COUNT;
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Invalid, Kind};
+use super::parameter::{Parameter, Section, all, find, rows};
+use super::value::{COUNT, INT_MAX, Invalid, Kind, SIZE, range};
 
-const BYTES: Kind = Kind::Memory { min: 0 };
-const PACK: Kind = Kind::Integer {
-    min: i32::MIN as i64,
-    max: i32::MAX as i64,
-};
+const PACK: Kind = range(i32::MIN as i64, INT_MAX);
 
 /// The rows.
-pub(super) static ENCODINGS: &[Parameter] = &[
-    row(
-        "hash-max-listpack-entries",
-        &["hash-max-ziplist-entries"],
-        COUNT,
-        "512",
-        "Fields up to which a hash is kept compact",
-    ),
-    row(
-        "hash-max-listpack-value",
-        &["hash-max-ziplist-value"],
-        BYTES,
-        "64",
-        "Bytes of a field or value up to which a hash is kept compact",
-    ),
-    row(
-        "list-max-listpack-size",
-        &["list-max-ziplist-size"],
-        PACK,
-        "-2",
-        "Elements of one block of a list; -1 to -5 are 4, 8, 16, 32 and 64 kb instead",
-    ),
-    row(
-        "set-max-intset-entries",
-        &[],
-        COUNT,
-        "512",
-        "Members up to which a set of integers is kept as such",
-    ),
-    row(
-        "set-max-listpack-entries",
-        &[],
-        COUNT,
-        "128",
-        "Members up to which a set is kept compact",
-    ),
-    row(
-        "set-max-listpack-value",
-        &[],
-        COUNT,
-        "64",
-        "Bytes of a member up to which a set is kept compact",
-    ),
-    row(
-        "zset-max-listpack-entries",
-        &["zset-max-ziplist-entries"],
-        COUNT,
-        "128",
-        "Members up to which a sorted set is kept compact",
-    ),
-    row(
-        "zset-max-listpack-value",
-        &["zset-max-ziplist-value"],
-        BYTES,
-        "64",
-        "Bytes of a member up to which a sorted set is kept compact",
-    ),
-    row(
-        "stream-node-max-bytes",
-        &[],
-        BYTES,
-        "4096",
-        "Bytes of one block of a stream; 0 is no limit",
-    ),
-    row(
-        "stream-node-max-entries",
-        &[],
-        COUNT,
-        "100",
-        "Entries of one block of a stream; 0 is no limit",
-    ),
-    row(
-        "hll-sparse-max-bytes",
-        &[],
-        BYTES,
-        "3000",
-        "Bytes up to which a HyperLogLog is kept compact",
-    ),
-];
-
-const fn row(
-    name: &'static str,
-    aliases: &'static [&'static str],
-    kind: Kind,
-    default: &'static str,
-    summary: &'static str,
-) -> Parameter {
-    Parameter {
-        name,
-        aliases,
-        view_of: None,
-        section: Section::Encodings,
-        kind,
-        default,
-        changes: Changes::AtRunTime,
-        summary,
-        get: |settings, row| {
-            let mut shown = settings.encodings.thresholds.iter();
-            let shown = shown.find(|(name, _)| *name == row.name);
-            shown.map_or_else(String::new, |(_, value)| value.to_string())
-        },
-        set: |settings, row, text| {
-            settings.encodings.set(row.name, number(&row.kind, text)?);
-            Ok(())
-        },
-        bytes: None,
+pub(super) static ENCODINGS: &[Parameter] = rows! {
+    THRESHOLD => {
+        "hash-max-listpack-entries" or "hash-max-ziplist-entries": COUNT, "512", AtRunTime,
+            "Fields up to which a hash is kept compact";
+        "hash-max-listpack-value" or "hash-max-ziplist-value": SIZE, "64", AtRunTime,
+            "Bytes of a field or value up to which a hash is kept compact";
+        "list-max-listpack-size" or "list-max-ziplist-size": PACK, "-2", AtRunTime,
+            "Elements of one block of a list; -1 to -5 are 4, 8, 16, 32 and 64 kb instead";
+        "set-max-intset-entries": COUNT, "512", AtRunTime,
+            "Members up to which a set of integers is kept as such";
+        "set-max-listpack-entries": COUNT, "128", AtRunTime,
+            "Members up to which a set is kept compact";
+        "set-max-listpack-value": COUNT, "64", AtRunTime,
+            "Bytes of a member up to which a set is kept compact";
+        "zset-max-listpack-entries" or "zset-max-ziplist-entries": COUNT, "128", AtRunTime,
+            "Members up to which a sorted set is kept compact";
+        "zset-max-listpack-value" or "zset-max-ziplist-value": SIZE, "64", AtRunTime,
+            "Bytes of a member up to which a sorted set is kept compact";
+        "stream-node-max-bytes": SIZE, "4096", AtRunTime,
+            "Bytes of one block of a stream; 0 is no limit";
+        "stream-node-max-entries": COUNT, "100", AtRunTime,
+            "Entries of one block of a stream; 0 is no limit";
+        "hll-sparse-max-bytes": SIZE, "3000", AtRunTime,
+            "Bytes up to which a HyperLogLog is kept compact";
     }
-}
+};
+
+/// What the rows have in common.
+const THRESHOLD: Parameter = Parameter {
+    get: |settings, row| {
+        let mut shown = settings.encodings.thresholds.iter();
+        let shown = shown.find(|(name, _)| *name == row.name);
+        shown.map_or_else(String::new, |(_, value)| value.to_string())
+    },
+    set: |settings, row, text| {
+        settings.encodings.set(row.name, number(&row.kind, text)?);
+        Ok(())
+    },
+    ..Section::Encodings.row()
+};
 
 /// Parses a threshold; a number of bytes beyond the counted range is as good as no limit.
 fn number(kind: &Kind, text: &str) -> Result<i64, Invalid> {

@@ -200,7 +200,9 @@ fn natural(parameter: &Parameter, shown: &str) -> Value {
         Kind::Integer { .. } | Kind::Memory { .. } => shown
             .parse::<i64>()
             .map_or_else(|_| shown.into(), Value::from),
-        Kind::Choice(_) | Kind::Text { .. } | Kind::Checked { .. } => shown.into(),
+        Kind::Choice(_) | Kind::Text { .. } | Kind::Optional { .. } | Kind::Checked { .. } => {
+            shown.into()
+        }
     }
 }
 

@@ -2,8 +2,8 @@
 
 use bailiwick_cluster::cluster_file::Address;
 
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Invalid, Kind, Value};
+use super::parameter::{Parameter, Section, rows};
+use super::value::{Invalid, Kind, SWITCH, TEXT, Value};
 
 /// The settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,53 +58,34 @@ const MASTER: Kind = Kind::Text {
     placeholder: "HOST:PORT",
     expected: "a host and a port",
 };
-const TEXT: Kind = Kind::ANY_TEXT;
-
-/// Builds a row from a field, names, a kind, a default, the time of changes, and a summary.
-macro_rules! row {
-    ($field:ident $name:literal $(or $alias:literal)*: $kind:expr, $default:literal, $changes:ident, $summary:literal) => {
-        Parameter {
-            name: $name,
-            aliases: &[$($alias),*],
-            view_of: None,
-            section: Section::Migration,
-            kind: $kind,
-            default: $default,
-            changes: Changes::$changes,
-            summary: $summary,
-            get: |settings, _| Value::show(&settings.follow.$field),
-            set: |settings, row, text| {
-                settings.follow.$field = Value::parse(text, &row.kind)?;
-                Ok(())
-            },
-            bytes: None,
-        }
-    };
-}
 
 /// The rows.
-pub(super) static FOLLOW: &[Parameter] = &[
-    row!(master "replicaof" or "slaveof": MASTER, "", AtStart,
-        "Redis server to follow until REPLICAOF NO ONE; its data replaces all data here"),
-    row!(user "masteruser": TEXT, "", AtRunTime, "User on that server"),
-    Parameter {
-        bytes: Some(|settings| &mut settings.follow.password),
-        ..row!(password "masterauth": TEXT, "", AtRunTime,
-            "Password on that server")
-    },
-    row!(uses_tls "tls-replication": Kind::Switch, "no", AtRunTime,
-        "Whether that server is reached by TLS"),
-    row!(server_name "tls-replication-server-name": TEXT, "", AtRunTime,
-        "Name that the certificate of that server must have; empty for its host"),
-    row!(cert_file "tls-client-cert-file": TEXT, "", AtRunTime,
-        "Certificate that is shown to that server; empty for tls-cert-file"),
-    row!(key_file "tls-client-key-file": TEXT, "", AtRunTime, "Key of that certificate"),
-    row!(key_file_pass "tls-client-key-file-pass": TEXT, "", AtRunTime, "Password of that key"),
-    row!(is_read_only "replica-read-only" or "slave-read-only": Kind::Switch, "yes", AtRunTime,
-        "Whether writes of clients are refused while a Redis server is followed"),
-    row!(aof_directory "appenddirname": TEXT, "appendonlydir", AtStart,
-        "Directory of Redis's append-only files, which the first start takes over"),
-    row!(aof_name "appendfilename": TEXT, "appendonly.aof", AtStart, "Base name of these files"),
-    row!(loads_truncated "aof-load-truncated": Kind::Switch, "yes", AtRunTime,
-        "Whether the last of these files may end in the middle of a command"),
-];
+pub(super) static FOLLOW: &[Parameter] = rows! {
+    Section::Migration.row() => {
+        follow.master "replicaof" or "slaveof": MASTER, "", AtStart,
+            "Redis server to follow until REPLICAOF NO ONE; its data replaces all data here";
+        follow.user "masteruser": TEXT, "", AtRunTime,
+            "User on that server";
+        follow.password "masterauth": TEXT, "", AtRunTime,
+            "Password on that server"
+            { bytes: Some(|settings| &mut settings.follow.password) };
+        follow.uses_tls "tls-replication": SWITCH, "no", AtRunTime,
+            "Whether that server is reached by TLS";
+        follow.server_name "tls-replication-server-name": TEXT, "", AtRunTime,
+            "Name that the certificate of that server must have; empty for its host";
+        follow.cert_file "tls-client-cert-file": TEXT, "", AtRunTime,
+            "Certificate that is shown to that server; empty for tls-cert-file";
+        follow.key_file "tls-client-key-file": TEXT, "", AtRunTime,
+            "Key of that certificate";
+        follow.key_file_pass "tls-client-key-file-pass": TEXT, "", AtRunTime,
+            "Password of that key";
+        follow.is_read_only "replica-read-only" or "slave-read-only": SWITCH, "yes", AtRunTime,
+            "Whether writes of clients are refused while a Redis server is followed";
+        follow.aof_directory "appenddirname": TEXT, "appendonlydir", AtStart,
+            "Directory of Redis's append-only files, which the first start takes over";
+        follow.aof_name "appendfilename": TEXT, "appendonly.aof", AtStart,
+            "Base name of these files";
+        follow.loads_truncated "aof-load-truncated": SWITCH, "yes", AtRunTime,
+            "Whether the last of these files may end in the middle of a command";
+    }
+};

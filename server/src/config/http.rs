@@ -1,9 +1,9 @@
 //! Settings of the HTTP port.
 
 use super::Settings;
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Invalid, Kind, Value};
-use super::words::{Word, Words};
+use super::parameter::{Parameter, Section, rows};
+use super::value::{Invalid, Kind, PORT, Value, range};
+use super::words::{Word, words};
 
 /// The settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,12 +75,7 @@ impl Settings {
     }
 }
 
-impl Word for HttpTls {
-    const WORDS: Words<Self> = Words {
-        words: &["auto", "yes", "no"],
-        values: &[Self::Auto, Self::Yes, Self::No],
-    };
-}
+words!(HttpTls { "auto" => Auto, "yes" => Yes, "no" => No });
 
 impl Value for HostNames {
     fn parse(text: &str, _: &Kind) -> Result<Self, Invalid> {
@@ -124,44 +119,26 @@ const ORIGINS: Kind = Kind::Text {
     placeholder: "ORIGINS",
     expected: "origins such as https://app.example.com, separated by spaces or commas",
 };
-const SIZE: Kind = Kind::Memory { min: 1024 };
-
-/// Builds the rows; each has a field, a name, a kind, a default, the time of changes, and a summary.
-macro_rules! rows {
-    ($($field:ident $name:literal: $kind:expr, $default:literal, $changes:ident, $summary:literal;)*) => {
-        &[$(Parameter {
-            name: $name,
-            aliases: &[],
-            view_of: None,
-            section: Section::Http,
-            kind: $kind,
-            default: $default,
-            changes: Changes::$changes,
-            summary: $summary,
-            get: |settings, _| Value::show(&settings.http.$field),
-            set: |settings, row, text| {
-                settings.http.$field = Value::parse(text, &row.kind)?;
-                Ok(())
-            },
-            bytes: None,
-        },)*]
-    };
-}
+const BODY_SIZE: Kind = Kind::Memory { min: 1024 };
 
 /// The rows.
 pub(super) static HTTP: &[Parameter] = rows! {
-    port "http-port": Kind::Integer { min: 0, max: 65535 }, "0", AtStart,
-        "TCP port for the console, REST and health checks; 0 is none";
-    tls "http-tls": HttpTls::WORDS.kind(), "auto", AtStart,
-        "Whether that port uses TLS; with auto, if there is a TLS port for clients";
-    hosts "http-hosts": HOSTS, "", AtRunTime,
-        "Host names under which users without a password are served, besides localhost; * is any";
-    origins "http-origins": ORIGINS, "", AtRunTime,
-        "Origins of other web pages that may send requests";
-    timeout_s "http-timeout": Kind::Integer { min: 1, max: 86_400 }, "75", AtRunTime,
-        "Seconds for which a client may be idle, take to send a request, or leave a response unread";
-    max_request_bytes "http-max-request": SIZE, "16777216", AtRunTime,
-        "Largest body of a request";
-    max_response_bytes "http-max-response": SIZE, "134217728", AtRunTime,
-        "Largest total of the replies to one request";
+    Section::Http.row() => {
+        http.port "http-port": PORT, "0", AtStart,
+            "TCP port for the console, REST and health checks; 0 is none";
+        http.tls "http-tls": HttpTls::WORDS.kind(), "auto", AtStart,
+            "Whether that port uses TLS; with auto, if there is a TLS port for clients";
+        http.hosts "http-hosts": HOSTS, "", AtRunTime,
+            "Host names under which users without a password are served, besides localhost; * is \
+             any";
+        http.origins "http-origins": ORIGINS, "", AtRunTime,
+            "Origins of other web pages that may send requests";
+        http.timeout_s "http-timeout": range(1, 86_400), "75", AtRunTime,
+            "Seconds for which a client may be idle, take to send a request, or leave a response \
+             unread";
+        http.max_request_bytes "http-max-request": BODY_SIZE, "16777216", AtRunTime,
+            "Largest body of a request";
+        http.max_response_bytes "http-max-response": BODY_SIZE, "134217728", AtRunTime,
+            "Largest total of the replies to one request";
+    }
 };

@@ -8,186 +8,95 @@
 //! This module has the parameters that relate to something the node does; `inert_rows` has those
 //! about features that it lacks.
 
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Invalid, Kind};
+use super::parameter::{Parameter, Section, rows};
+use super::value::{INT, Invalid, SIZE, SWITCH, range};
 use super::{Settings, inert_rows};
 
-pub(super) const INT_MAX: i64 = i32::MAX as i64;
-pub(super) const COUNT: Kind = Kind::Integer {
-    min: 0,
-    max: i64::MAX,
-};
-pub(super) const SECONDS: Kind = Kind::Integer {
-    min: 0,
-    max: INT_MAX,
-};
-
-const LAZY: &str = "What is large is always released on another thread";
-const REPLICAS: &str =
-    "Groups replicate by consensus, and replication with Redis has no such option";
-const NODE_FORM: &str =
-    "A node cannot be part of a Redis Cluster: see --cluster and --cluster-port";
-
 /// The rows.
-static INERT: &[Parameter] = &[
-    // Reported, but without effect.
-    Parameter {
+static INERT: &[Parameter] = rows! {
+    inert("Every write goes to the log; --fsync says how") => {
         // Redis lets it be set at any time, so scripts do.
-        changes: Changes::AtRunTime,
-        ..fixed(
-            "appendonly",
-            Kind::Switch,
-            "yes",
-            "Every write goes to the log; --fsync says how",
-        )
-    },
-    fixed("cluster-enabled", Kind::Switch, "no", NODE_FORM),
-    at_start(
-        "io-threads",
-        Kind::Integer { min: 1, max: 128 },
-        "1",
-        "See --threads",
-    ),
-    // Persistence.
-    inert(
-        "rdbcompression",
-        Kind::Switch,
-        "yes",
-        "Checkpoints are not compressed",
-    ),
-    inert(
-        "stop-writes-on-bgsave-error",
-        Kind::Switch,
-        "yes",
-        "A failed checkpoint loses nothing: the log stays",
-    ),
-    inert(
-        "auto-aof-rewrite-percentage",
-        SECONDS,
-        "100",
-        "See --checkpoint-log-size",
-    ),
-    inert(
-        "auto-aof-rewrite-min-size",
-        Kind::Memory { min: 0 },
-        "67108864",
-        "See --checkpoint-log-size",
-    ),
-    // Background work.
-    inert(
-        "hz",
-        Kind::Integer { min: 1, max: 500 },
-        "10",
-        "Background work has clocks of its own",
-    ),
-    inert("dynamic-hz", Kind::Switch, "yes", "See hz"),
-    inert(
-        "active-expire-effort",
-        Kind::Integer { min: 1, max: 10 },
-        "1",
-        "Expiries are ordered by time, so none is searched for",
-    ),
-    inert(
-        "activerehashing",
-        Kind::Switch,
-        "yes",
-        "Tables grow by segments and never rehash as a whole",
-    ),
-    inert("lazyfree-lazy-eviction", Kind::Switch, "no", LAZY),
-    inert("lazyfree-lazy-expire", Kind::Switch, "no", LAZY),
-    inert("lazyfree-lazy-server-del", Kind::Switch, "no", LAZY),
-    inert("lazyfree-lazy-user-del", Kind::Switch, "no", LAZY),
-    inert("lazyfree-lazy-user-flush", Kind::Switch, "no", LAZY),
-    inert(
-        "list-compress-depth",
-        SECONDS,
-        "0",
-        "Elements of lists are not compressed",
-    ),
-    // Replication.
-    Parameter {
-        aliases: &["slave-serve-stale-data"],
-        ..inert("replica-serve-stale-data", Kind::Switch, "yes", REPLICAS)
-    },
-    Parameter {
-        aliases: &["slave-priority"],
-        ..inert("replica-priority", SECONDS, "100", REPLICAS)
-    },
-    Parameter {
-        aliases: &["min-slaves-to-write"],
-        ..inert("min-replicas-to-write", SECONDS, "0", REPLICAS)
-    },
-    Parameter {
-        aliases: &["min-slaves-max-lag"],
-        ..inert("min-replicas-max-lag", SECONDS, "10", REPLICAS)
-    },
-];
+        "appendonly": SWITCH, "yes", AtRunTime { set: only_default };
+    }
+    inert("A node cannot be part of a Redis Cluster: see --cluster and --cluster-port") => {
+        "cluster-enabled": SWITCH, "no", AtStart { set: only_default };
+    }
+    inert("See --threads") => {
+        "io-threads": range(1, 128), "1", AtStart;
+    }
+    inert("Checkpoints are not compressed") => {
+        "rdbcompression": SWITCH, "yes", AtRunTime;
+    }
+    inert("A failed checkpoint loses nothing: the log stays") => {
+        "stop-writes-on-bgsave-error": SWITCH, "yes", AtRunTime;
+    }
+    inert("See --checkpoint-log-size") => {
+        "auto-aof-rewrite-percentage": INT, "100", AtRunTime;
+        "auto-aof-rewrite-min-size": SIZE, "67108864", AtRunTime;
+    }
+    inert("Background work has clocks of its own") => {
+        "hz": range(1, 500), "10", AtRunTime;
+    }
+    inert("See hz") => {
+        "dynamic-hz": SWITCH, "yes", AtRunTime;
+    }
+    inert("Expiries are ordered by time, so none is searched for") => {
+        "active-expire-effort": range(1, 10), "1", AtRunTime;
+    }
+    inert("Tables grow by segments and never rehash as a whole") => {
+        "activerehashing": SWITCH, "yes", AtRunTime;
+    }
+    inert("What is large is always released on another thread") => {
+        "lazyfree-lazy-eviction": SWITCH, "no", AtRunTime;
+        "lazyfree-lazy-expire": SWITCH, "no", AtRunTime;
+        "lazyfree-lazy-server-del": SWITCH, "no", AtRunTime;
+        "lazyfree-lazy-user-del": SWITCH, "no", AtRunTime;
+        "lazyfree-lazy-user-flush": SWITCH, "no", AtRunTime;
+    }
+    inert("Elements of lists are not compressed") => {
+        "list-compress-depth": INT, "0", AtRunTime;
+    }
+    inert("Groups replicate by consensus, and replication with Redis has no such option") => {
+        "replica-serve-stale-data" or "slave-serve-stale-data": SWITCH, "yes", AtRunTime;
+        "replica-priority" or "slave-priority": INT, "100", AtRunTime;
+        "min-replicas-to-write" or "min-slaves-to-write": INT, "0", AtRunTime;
+        "min-replicas-max-lag" or "min-slaves-max-lag": INT, "10", AtRunTime;
+    }
+};
 
 /// Returns all inert parameters.
-pub(super) fn rows() -> impl Iterator<Item = &'static Parameter> {
+pub(super) fn all_inert() -> impl Iterator<Item = &'static Parameter> {
     INERT.iter().chain(inert_rows::ROWS)
 }
 
 /// Sets every inert parameter to its default.
 pub(super) fn fill(settings: &mut Settings) {
-    let defaults = rows().map(|row| (row.name, row.default.to_owned()));
+    let defaults = all_inert().map(|row| (row.name, row.default.to_owned()));
     settings.inert.extend(defaults);
 }
 
-/// Describes a parameter that can be set only at the start, and has no effect for this reason.
-pub(super) const fn at_start(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    reason: &'static str,
-) -> Parameter {
+/// Returns what the parameters have in common that have no effect for this reason.
+pub(super) const fn inert(reason: &'static str) -> Parameter {
     Parameter {
-        changes: Changes::AtStart,
-        ..inert(name, kind, default, reason)
-    }
-}
-
-/// Describes a parameter that can be set at any time, and has no effect for this reason.
-pub(super) const fn inert(
-    name: &'static str,
-    kind: Kind,
-    default: &'static str,
-    reason: &'static str,
-) -> Parameter {
-    Parameter {
-        name,
-        aliases: &[],
-        view_of: None,
-        section: Section::Inert,
-        kind,
-        default,
-        changes: Changes::AtRunTime,
         summary: reason,
         get: |settings, row| settings.inert[row.name].clone(),
         set: |settings, row, text| keep(settings, row, row.kind.canonical(text)?),
-        bytes: None,
+        ..Section::Inert.row()
     }
 }
 
-/// Describes a fixed property of the node. It accepts only its own value, so that a setting cannot
+/// Sets a fixed property of the node. It accepts only its own value, so that a setting cannot
 /// mislead anyone.
-pub(super) const fn fixed(
-    name: &'static str,
-    kind: Kind,
-    value: &'static str,
-    reason: &'static str,
-) -> Parameter {
-    Parameter {
-        changes: Changes::AtStart,
-        set: |settings, row, text| {
-            let text = row.kind.canonical(text)?;
-            if text != row.default {
-                return Err(Invalid::Only(row.default));
-            }
-            keep(settings, row, text)
-        },
-        ..inert(name, kind, value, reason)
+pub(super) fn only_default(
+    settings: &mut Settings,
+    row: &Parameter,
+    text: &str,
+) -> Result<(), Invalid> {
+    let text = row.kind.canonical(text)?;
+    if text != row.default {
+        return Err(Invalid::Only(row.default));
     }
+    keep(settings, row, text)
 }
 
 fn keep(settings: &mut Settings, row: &Parameter, text: String) -> Result<(), Invalid> {

@@ -11,8 +11,8 @@ use bailiwick_replication::{DataDir, Error};
 
 use super::Settings;
 use super::error::ConfigError;
-use super::parameter::{Changes, Parameter, Section, find};
-use super::value::{Invalid, Kind};
+use super::parameter::{Parameter, Section, find, rows};
+use super::value::Kind;
 
 /// The environment variable that holds the cluster's secret, instead of its file.
 pub const SECRET_VARIABLE: &str = "BAILIWICK_CLUSTER_SECRET";
@@ -156,74 +156,53 @@ fn seeds(text: &str) -> Option<Vec<Address>> {
     words.map(|word| word.parse().ok()).collect()
 }
 
-/// A kind of text: its placeholder, a description, and the check.
-type TextKind = (&'static str, &'static str, fn(&str) -> bool);
-
-const NAME: TextKind = ("NAME", "1 to 64 letters, digits, '-', '_' or '.'", is_name);
-const SEEDS: TextKind = (
-    "HOST:PORT,...",
-    "host:port, or several separated by commas",
-    |text| seeds(text).is_some_and(|seeds| !seeds.is_empty()),
-);
-const LISTENER: TextKind = ("HOST:PORT", "host:port", |text| {
-    Address::to_listen_on(text).is_ok()
-});
-const HOST: TextKind = (
-    "HOST",
-    "a name or IP address that others can reach, without a port",
-    |text| Address::of(text, 1).is_some(),
-);
-const PATH: TextKind = ("FILE", "the path of a file", |text| !text.contains('\n'));
-
-fn checked(text: &str, (_, expected, fits): TextKind) -> Result<String, Invalid> {
-    match text.is_empty() || fits(text) {
-        true => Ok(text.to_owned()),
-        false => Err(Invalid::Other(
-            format!("argument must be {expected}").into(),
-        )),
-    }
-}
-
-/// Builds the rows; each has a field, a name, a kind, the time of changes, and a summary.
-macro_rules! rows {
-    ($($field:ident $name:literal: $kind:ident, $changes:ident, $summary:literal;)*) => {
-        &[$(Parameter {
-            name: $name,
-            aliases: &[],
-            view_of: None,
-            section: Section::Joining,
-            kind: Kind::Text { placeholder: $kind.0, expected: $kind.1 },
-            default: "",
-            changes: Changes::$changes,
-            summary: $summary,
-            get: |settings, _| settings.joining.$field.clone(),
-            set: |settings, _, text| {
-                settings.joining.$field = checked(text, $kind)?;
-                Ok(())
-            },
-            bytes: None,
-        },)*]
-    };
-}
+const NAME: Kind = Kind::Optional {
+    placeholder: "NAME",
+    expected: "1 to 64 letters, digits, '-', '_' or '.'",
+    fits: is_name,
+};
+const SEEDS: Kind = Kind::Optional {
+    placeholder: "HOST:PORT,...",
+    expected: "host:port, or several separated by commas",
+    fits: |text| seeds(text).is_some_and(|seeds| !seeds.is_empty()),
+};
+const LISTENER: Kind = Kind::Optional {
+    placeholder: "HOST:PORT",
+    expected: "host:port",
+    fits: |text| Address::to_listen_on(text).is_ok(),
+};
+const HOST: Kind = Kind::Optional {
+    placeholder: "HOST",
+    expected: "a name or IP address that others can reach, without a port",
+    fits: |text| Address::of(text, 1).is_some(),
+};
+const PATH: Kind = Kind::Optional {
+    placeholder: "FILE",
+    expected: "the path of a file",
+    fits: |text| !text.contains('\n'),
+};
 
 /// The rows. A node that runs alone can change most of them, until it enters a cluster.
 pub(super) static JOINING: &[Parameter] = rows! {
-    found "found": NAME, AtStart,
-        "Makes this node the first one of a new cluster with this name; it keeps its data";
-    join "join": SEEDS, AtStart,
-        "Joins the cluster of any of these nodes, named by their ports for clients or for peers";
-    region "region": NAME, AtRunTime,
-        "Where this node is; nodes of one region are near each other";
-    peer "peer": LISTENER, AtRunTime,
-        "Where to listen for other nodes, instead of the port for clients plus 10000";
-    advertise "advertise": HOST, AtRunTime,
-        "Host by which nodes and clients reach this node, instead of the one it listens on";
-    secret_file "cluster-secret-file": PATH, AtRunTime,
-        "File with the secret that all nodes of the cluster must have";
-    ca_cert_file "peer-tls-ca-cert-file": PATH, AtRunTime,
-        "Authorities that sign the certificates of all nodes, for their links";
-    cert_file "peer-tls-cert-file": PATH, AtRunTime,
-        "This node's certificate for links, valid for the host that it advertises";
-    key_file "peer-tls-key-file": PATH, AtRunTime,
-        "The key of that certificate";
+    Section::Joining.row() => {
+        joining.found "found": NAME, "", AtStart,
+            "Makes this node the first one of a new cluster with this name; it keeps its data";
+        joining.join "join": SEEDS, "", AtStart,
+            "Joins the cluster of any of these nodes, named by their ports for clients or for \
+             peers";
+        joining.region "region": NAME, "", AtRunTime,
+            "Where this node is; nodes of one region are near each other";
+        joining.peer "peer": LISTENER, "", AtRunTime,
+            "Where to listen for other nodes, instead of the port for clients plus 10000";
+        joining.advertise "advertise": HOST, "", AtRunTime,
+            "Host by which nodes and clients reach this node, instead of the one it listens on";
+        joining.secret_file "cluster-secret-file": PATH, "", AtRunTime,
+            "File with the secret that all nodes of the cluster must have";
+        joining.ca_cert_file "peer-tls-ca-cert-file": PATH, "", AtRunTime,
+            "Authorities that sign the certificates of all nodes, for their links";
+        joining.cert_file "peer-tls-cert-file": PATH, "", AtRunTime,
+            "This node's certificate for links, valid for the host that it advertises";
+        joining.key_file "peer-tls-key-file": PATH, "", AtRunTime,
+            "The key of that certificate";
+    }
 };

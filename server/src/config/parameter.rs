@@ -58,6 +58,40 @@ pub struct Parameter {
     pub bytes: Option<Place>,
 }
 
+/// Builds rows of the table, in groups that start from the same [`Parameter`]. A row is
+///
+/// ```text
+/// field "name" or "alias": kind, "default", changes, "summary" { other fields of the row };
+/// ```
+///
+/// where `field` is the path in [`Settings`] of a [`Value`](super::value::Value). A row may leave
+/// out the field and the summary, if its group or the braces provide for them.
+macro_rules! rows {
+    ($($common:expr => {$(
+        $($($field:ident).+)? $name:literal $(or $alias:literal)*:
+        $kind:expr, $default:literal, $changes:ident $(, $summary:literal)?
+        $({ $($key:ident: $value:expr),* $(,)? })?;
+    )*})*) => {
+        &[$($(Parameter { $($($key: $value,)*)? ..Parameter {
+            name: $name,
+            aliases: &[$($alias),*],
+            kind: $kind,
+            default: $default,
+            changes: $crate::config::Changes::$changes,
+            $(summary: $summary,)?
+            $(
+                get: |settings, _| $crate::config::value::Value::show(&settings.$($field).+),
+                set: |settings, row, text| {
+                    settings.$($field).+ = $crate::config::value::Value::parse(text, &row.kind)?;
+                    Ok(())
+                },
+            )?
+            ..$common
+        }},)*)*]
+    };
+}
+pub(super) use rows;
+
 /// When a parameter may be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
@@ -90,6 +124,23 @@ pub enum Section {
 }
 
 impl Section {
+    /// Returns a blank row of this section.
+    pub(super) const fn row(self) -> Parameter {
+        Parameter {
+            name: "",
+            aliases: &[],
+            view_of: None,
+            section: self,
+            kind: Kind::Switch,
+            default: "",
+            changes: Changes::AtRunTime,
+            summary: "",
+            get: |_, _| String::new(),
+            set: |_, _, _| Ok(()),
+            bytes: None,
+        }
+    }
+
     /// The heading in `--help`.
     #[must_use]
     pub fn heading(self) -> &'static str {
@@ -195,7 +246,7 @@ fn declared() -> impl Iterator<Item = &'static Parameter> {
         .chain(joining::JOINING)
         .chain(super::ring::RING)
         .chain(encodings::ENCODINGS)
-        .chain(inert::rows())
+        .chain(inert::all_inert())
 }
 
 /// Finds the parameter with this name or alias, in any case. Also returns the name as the table

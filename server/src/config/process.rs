@@ -1,7 +1,7 @@
 //! Settings for init systems: the background, the file with the process id, the socket's group.
 
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Kind, Value};
+use super::parameter::{Parameter, Section, rows};
+use super::value::{Kind, SWITCH, TEXT};
 
 /// The settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,36 +16,19 @@ pub struct ProcessSettings {
     pub unixsocketgroup: String,
 }
 
-/// Builds the rows; each has a field of the same name, a kind, a default and a summary.
-macro_rules! rows {
-    ($($field:ident: $kind:expr, $default:literal, $summary:literal;)*) => {
-        &[$(Parameter {
-            name: stringify!($field),
-            aliases: &[],
-            view_of: None,
-            section: Section::Process,
-            kind: $kind,
-            default: $default,
-            changes: Changes::AtStart,
-            summary: $summary,
-            get: |settings, _| Value::show(&settings.process.$field),
-            set: |settings, row, text| {
-                settings.process.$field = Value::parse(&row.kind.canonical(text)?, &row.kind)?;
-                Ok(())
-            },
-            bytes: None,
-        },)*]
-    };
-}
-
 /// The rows.
 pub(super) static PROCESS: &[Parameter] = rows! {
-    daemonize: Kind::Switch, "no",
-        "Go into the background as soon as the node listens; the log then needs a logfile";
-    pidfile: Kind::ANY_TEXT, "",
-        "File that holds the process id while the node runs; a daemon without one tries /var/run/redis.pid";
-    supervised: Kind::Choice(&["no", "upstart", "systemd", "auto"]), "no",
-        "Init system under which daemonize does not apply; systemd gets its reports in any case";
-    unixsocketgroup: Kind::ANY_TEXT, "",
-        "Group that owns the Unix socket; empty for that of the process";
+    Section::Process.row() => {
+        process.daemonize "daemonize": SWITCH, "no", AtStart,
+            "Go into the background as soon as the node listens; the log then needs a logfile";
+        process.pidfile "pidfile": TEXT, "", AtStart,
+            "File that holds the process id while the node runs; a daemon without one tries \
+             /var/run/redis.pid";
+        process.supervised "supervised":
+            Kind::Choice(&["no", "upstart", "systemd", "auto"]), "no", AtStart,
+            "Init system under which daemonize does not apply; systemd gets its reports in any \
+             case";
+        process.unixsocketgroup "unixsocketgroup": TEXT, "", AtStart,
+            "Group that owns the Unix socket; empty for that of the process";
+    }
 };

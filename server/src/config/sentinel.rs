@@ -1,7 +1,7 @@
 //! Settings for clients of Redis Sentinel.
 
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Invalid, Kind, Value};
+use super::parameter::{Parameter, Section, rows};
+use super::value::{Invalid, Kind, PORT, TEXT, Value};
 
 /// The settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,36 +39,17 @@ const ADDRESS: Kind = Kind::Text {
     expected: "host:port, or nothing",
 };
 
-/// Builds the rows; each has a field, a name, a kind, a default, the time of changes, and a summary.
-macro_rules! rows {
-    ($($field:ident $name:literal: $kind:expr, $default:literal, $changes:ident, $summary:literal;)*) => {
-        &[$(Parameter {
-            name: $name,
-            aliases: &[],
-            view_of: None,
-            section: Section::Sentinel,
-            kind: $kind,
-            default: $default,
-            changes: Changes::$changes,
-            summary: $summary,
-            get: |settings, _| Value::show(&settings.sentinel.$field),
-            set: |settings, row, text| {
-                settings.sentinel.$field = Value::parse(text, &row.kind)?;
-                Ok(())
-            },
-            bytes: None,
-        },)*]
-    };
-}
-
 /// The rows.
 pub(super) static SENTINEL: &[Parameter] = rows! {
-    port "sentinel-port": Kind::Integer { min: 0, max: 65535 }, "0", AtStart,
-        "TCP port on which the node answers like a Redis Sentinel, usually 26379; 0 is none";
-    password "sentinel-password": Kind::ANY_TEXT, "", AtRunTime,
-        "Password of that port, which only tells the addresses of nodes; empty for none";
-    master_names "sentinel-master-names": Kind::ANY_TEXT, "mymaster", AtRunTime,
-        "Names by which clients ask for the master, separated by spaces";
-    announce "sentinel-announce": ADDRESS, "", AtRunTime,
-        "Host and port that a node without a cluster names as master; by default the address at which it was asked";
+    Section::Sentinel.row() => {
+        sentinel.port "sentinel-port": PORT, "0", AtStart,
+            "TCP port on which the node answers like a Redis Sentinel, usually 26379; 0 is none";
+        sentinel.password "sentinel-password": TEXT, "", AtRunTime,
+            "Password of that port, which only tells the addresses of nodes; empty for none";
+        sentinel.master_names "sentinel-master-names": TEXT, "mymaster", AtRunTime,
+            "Names by which clients ask for the master, separated by spaces";
+        sentinel.announce "sentinel-announce": ADDRESS, "", AtRunTime,
+            "Host and port that a node without a cluster names as master; by default the address \
+             at which it was asked";
+    }
 };

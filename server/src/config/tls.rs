@@ -5,9 +5,9 @@
 
 use super::Settings;
 use super::error::ConfigError;
-use super::parameter::{Changes, Parameter, Section};
-use super::value::{Kind, Value};
-use super::words::{Word, Words};
+use super::parameter::{Parameter, Section, find, rows};
+use super::value::{INT, Kind, PORT, SWITCH, TEXT};
+use super::words::{Word, words};
 
 /// The settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -76,19 +76,9 @@ pub enum CertificateUser {
     CommonName,
 }
 
-impl Word for ClientAuth {
-    const WORDS: Words<Self> = Words {
-        words: &["no", "yes", "optional"],
-        values: &[Self::No, Self::Yes, Self::Optional],
-    };
-}
+words!(ClientAuth { "no" => No, "yes" => Yes, "optional" => Optional });
 
-impl Word for CertificateUser {
-    const WORDS: Words<Self> = Words {
-        words: &["off", "CN"],
-        values: &[Self::Off, Self::CommonName],
-    };
-}
+words!(CertificateUser { "off" => Off, "CN" => CommonName });
 
 const FILE: Kind = Kind::Text {
     placeholder: "FILE",
@@ -98,68 +88,45 @@ const DIRECTORY: Kind = Kind::Text {
     placeholder: "DIR",
     expected: "the path of a directory, or nothing",
 };
-const PORT: Kind = Kind::Integer { min: 0, max: 65535 };
-const COUNT: Kind = Kind::Integer {
-    min: 0,
-    max: i32::MAX as i64,
-};
-
-/// Builds the rows; each has a field, a name, a kind, a default, the time of changes, and a summary.
-macro_rules! rows {
-    ($($field:ident $name:literal: $kind:expr, $default:literal, $changes:ident, $summary:literal;)*) => {
-        &[$(Parameter {
-            name: $name,
-            aliases: &[],
-            view_of: None,
-            section: Section::Tls,
-            kind: $kind,
-            default: $default,
-            changes: Changes::$changes,
-            summary: $summary,
-            get: |settings, _| Value::show(&settings.tls.$field),
-            set: |settings, row, text| {
-                settings.tls.$field = Value::parse(text, &row.kind)?;
-                Ok(())
-            },
-            bytes: None,
-        },)*]
-    };
-}
 
 /// The rows.
 pub(super) static TLS: &[Parameter] = rows! {
-    port "tls-port": PORT, "0", AtStart,
-        "TCP port for clients that use TLS; 0 is none. With it, port 0 means that there is no plain port";
-    cluster_port "cluster-tls-port": PORT, "0", AtStart,
-        "TCP port for clients that know Redis Cluster and use TLS; 0 is none";
-    cert_file "tls-cert-file": FILE, "", AtRunTime,
-        "The node's certificate (PEM), followed by those between it and the authority";
-    key_file "tls-key-file": FILE, "", AtRunTime,
-        "Key of that certificate (PEM)";
-    key_file_pass "tls-key-file-pass": Kind::ANY_TEXT, "", AtRunTime,
-        "Password of the key's file, if it is encrypted";
-    ca_cert_file "tls-ca-cert-file": FILE, "", AtRunTime,
-        "Certificates of the authorities that sign those of clients (PEM)";
-    ca_cert_dir "tls-ca-cert-dir": DIRECTORY, "", AtRunTime,
-        "Directory of such files";
-    auth_clients "tls-auth-clients": ClientAuth::WORDS.kind(), "yes", AtRunTime,
-        "Whether clients need a certificate; with optional, one that is shown must be valid";
-    auth_clients_user "tls-auth-clients-user": CertificateUser::WORDS.kind(), "off", AtRunTime,
-        "CN makes a client the user whom the common name of its certificate names";
-    protocols "tls-protocols": PROTOCOLS, "", AtRunTime,
-        "Versions of TLS to offer, separated by spaces; empty for both";
-    ciphers "tls-ciphers": SUITES, "", AtRunTime,
-        "Cipher suites for TLS 1.2, as OpenSSL writes them; empty for all";
-    ciphersuites "tls-ciphersuites": SUITES, "", AtRunTime,
-        "Cipher suites for TLS 1.3, as OpenSSL writes them; empty for all";
-    prefer_server_ciphers "tls-prefer-server-ciphers": Kind::Switch, "no", AtRunTime,
-        "Choose the cipher suite by this node's order rather than the client's";
-    session_caching "tls-session-caching": Kind::Switch, "yes", AtRunTime,
-        "Let clients resume their last session, which saves most of the cost of connecting";
-    session_cache_size "tls-session-cache-size": COUNT, "20480", AtRunTime,
-        "Sessions that can be resumed; 0 stands for the default";
-    session_cache_timeout_s "tls-session-cache-timeout": COUNT, "300", AtRunTime,
-        "Seconds for which a session can be resumed";
+    Section::Tls.row() => {
+        tls.port "tls-port": PORT, "0", AtStart,
+            "TCP port for clients that use TLS; 0 is none. With it, port 0 means that there is no \
+             plain port";
+        tls.cluster_port "cluster-tls-port": PORT, "0", AtStart,
+            "TCP port for clients that know Redis Cluster and use TLS; 0 is none";
+        tls.cert_file "tls-cert-file": FILE, "", AtRunTime,
+            "The node's certificate (PEM), followed by those between it and the authority";
+        tls.key_file "tls-key-file": FILE, "", AtRunTime,
+            "Key of that certificate (PEM)";
+        tls.key_file_pass "tls-key-file-pass": TEXT, "", AtRunTime,
+            "Password of the key's file, if it is encrypted";
+        tls.ca_cert_file "tls-ca-cert-file": FILE, "", AtRunTime,
+            "Certificates of the authorities that sign those of clients (PEM)";
+        tls.ca_cert_dir "tls-ca-cert-dir": DIRECTORY, "", AtRunTime,
+            "Directory of such files";
+        tls.auth_clients "tls-auth-clients": ClientAuth::WORDS.kind(), "yes", AtRunTime,
+            "Whether clients need a certificate; with optional, one that is shown must be valid";
+        tls.auth_clients_user "tls-auth-clients-user":
+            CertificateUser::WORDS.kind(), "off", AtRunTime,
+            "CN makes a client the user whom the common name of its certificate names";
+        tls.protocols "tls-protocols": PROTOCOLS, "", AtRunTime,
+            "Versions of TLS to offer, separated by spaces; empty for both";
+        tls.ciphers "tls-ciphers": SUITES, "", AtRunTime,
+            "Cipher suites for TLS 1.2, as OpenSSL writes them; empty for all";
+        tls.ciphersuites "tls-ciphersuites": SUITES, "", AtRunTime,
+            "Cipher suites for TLS 1.3, as OpenSSL writes them; empty for all";
+        tls.prefer_server_ciphers "tls-prefer-server-ciphers": SWITCH, "no", AtRunTime,
+            "Choose the cipher suite by this node's order rather than the client's";
+        tls.session_caching "tls-session-caching": SWITCH, "yes", AtRunTime,
+            "Let clients resume their last session, which saves most of the cost of connecting";
+        tls.session_cache_size "tls-session-cache-size": INT, "20480", AtRunTime,
+            "Sessions that can be resumed; 0 stands for the default";
+        tls.session_cache_timeout_s "tls-session-cache-timeout": INT, "300", AtRunTime,
+            "Seconds for which a session can be resumed";
+    }
 };
 
 const SUITES: Kind = Kind::Text {

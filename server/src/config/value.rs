@@ -5,7 +5,7 @@
 //! field of [`Settings`](super::Settings). An invalid value gives an [`Invalid`], never a panic and
 //! never a silent clamp.
 
-use std::borrow::Cow;
+use std::borrow::{Borrow, Cow};
 
 /// Type and bounds of a parameter's value.
 #[derive(Clone, Copy, Debug)]
@@ -33,7 +33,16 @@ pub enum Kind {
         /// Description that completes "expected ...".
         expected: &'static str,
     },
-    /// Text that is checked, but has no effect.
+    /// Nothing, or text that passes a test.
+    Optional {
+        /// Placeholder for the value in `--help`.
+        placeholder: &'static str,
+        /// Description that completes "expected ...".
+        expected: &'static str,
+        /// The test.
+        fits: fn(&str) -> bool,
+    },
+    /// Text that is checked, and kept in a canonical form.
     Checked {
         /// Placeholder for the value in `--help`.
         placeholder: &'static str,
@@ -84,13 +93,25 @@ pub(super) trait Value: Sized {
     fn show(&self) -> String;
 }
 
-impl Kind {
-    /// Any text.
-    pub const ANY_TEXT: Self = Self::Text {
-        placeholder: "TEXT",
-        expected: "any text",
-    };
+pub(super) const INT_MAX: i64 = i32::MAX as i64;
 
+// The kinds that many parameters have.
+pub(super) const SWITCH: Kind = Kind::Switch;
+pub(super) const PORT: Kind = range(0, 65535);
+pub(super) const INT: Kind = range(0, INT_MAX);
+pub(super) const COUNT: Kind = range(0, i64::MAX);
+pub(super) const SIZE: Kind = Kind::Memory { min: 0 };
+pub(super) const TEXT: Kind = Kind::Text {
+    placeholder: "TEXT",
+    expected: "any text",
+};
+
+/// Returns the kind of the integers from `min` to `max`.
+pub(super) const fn range(min: i64, max: i64) -> Kind {
+    Kind::Integer { min, max }
+}
+
+impl Kind {
     /// Returns a description that completes "expected ...".
     #[must_use]
     pub fn expected(&self) -> String {
@@ -103,7 +124,9 @@ impl Kind {
                 format!("a size of at least {min} bytes, such as 64mb, 1gb or 1048576 (bytes)")
             }
             Self::Choice(words) => enumerate(words),
-            Self::Text { expected, .. } | Self::Checked { expected, .. } => (*expected).to_owned(),
+            Self::Text { expected, .. }
+            | Self::Optional { expected, .. }
+            | Self::Checked { expected, .. } => (*expected).to_owned(),
         }
     }
 
@@ -115,7 +138,9 @@ impl Kind {
             Self::Integer { .. } => "N",
             Self::Memory { .. } => "SIZE",
             Self::Choice(_) => "WORD",
-            Self::Text { placeholder, .. } | Self::Checked { placeholder, .. } => placeholder,
+            Self::Text { placeholder, .. }
+            | Self::Optional { placeholder, .. }
+            | Self::Checked { placeholder, .. } => placeholder,
         }
     }
 
@@ -129,7 +154,12 @@ impl Kind {
             Self::Integer { .. } => i64::parse(text, self)?.show(),
             Self::Memory { .. } => u64::parse(text, self)?.show(),
             Self::Choice(words) => words[choose(text, words)?].to_owned(),
-            Self::Text { .. } => text.to_owned(),
+            Self::Optional { expected, fits, .. } if !text.is_empty() && !fits(text) => {
+                return Err(Invalid::Other(
+                    format!("argument must be {expected}").into(),
+                ));
+            }
+            Self::Text { .. } | Self::Optional { .. } => text.to_owned(),
             Self::Checked { check, .. } => check(text)?,
         })
     }
@@ -163,9 +193,11 @@ pub(super) fn parse_memory(text: &str) -> Result<u64, Invalid> {
 }
 
 /// Joins words as `a, b or c`.
-fn enumerate(words: &[&str]) -> String {
+pub(super) fn enumerate(words: &[impl Borrow<str>]) -> String {
     match words {
-        [first @ .., last] if !first.is_empty() => format!("{} or {last}", first.join(", ")),
+        [first @ .., last] if !first.is_empty() => {
+            format!("{} or {}", first.join(", "), last.borrow())
+        }
         _ => words.concat(),
     }
 }
@@ -256,8 +288,8 @@ macro_rules! narrow_values {
 narrow_values!(u16, u32, usize);
 
 impl Value for String {
-    fn parse(text: &str, _: &Kind) -> Result<Self, Invalid> {
-        Ok(text.to_owned())
+    fn parse(text: &str, kind: &Kind) -> Result<Self, Invalid> {
+        kind.canonical(text)
     }
 
     fn show(&self) -> String {

@@ -45,19 +45,22 @@ impl<T: Word> Value for T {
     }
 }
 
-impl Word for DefaultChannels {
-    const WORDS: Words<Self> = Words {
-        words: &["allchannels", "resetchannels"],
-        values: &[Self::All, Self::None],
+/// Implements [`Word`] for an enum.
+macro_rules! words {
+    ($type:ty { $($word:literal => $variant:ident),* $(,)? }) => {
+        impl Word for $type {
+            const WORDS: $crate::config::words::Words<Self> = $crate::config::words::Words {
+                words: &[$($word),*],
+                values: &[$(Self::$variant),*],
+            };
+        }
     };
 }
+pub(super) use words;
 
-impl Word for Fsync {
-    const WORDS: Words<Self> = Words {
-        words: &["always", "interval", "never"],
-        values: &[Self::Always, Self::Interval, Self::Never],
-    };
-}
+words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
+
+words!(Fsync { "always" => Always, "interval" => Interval, "never" => Never });
 
 /// Redis's words for the values of [`Fsync`], under `appendfsync`.
 pub(super) const APPENDFSYNC: Words<Fsync> = Words {
@@ -65,64 +68,30 @@ pub(super) const APPENDFSYNC: Words<Fsync> = Words {
     values: &[Fsync::Interval, Fsync::Always, Fsync::Never],
 };
 
-impl Word for PeerEncryption {
-    const WORDS: Words<Self> = Words {
-        words: &["off", "preferred", "required"],
-        values: &[Self::Off, Self::Preferred, Self::Required],
-    };
-}
+words!(PeerEncryption { "off" => Off, "preferred" => Preferred, "required" => Required });
 
-impl Word for DirectoryMode {
-    const WORDS: Words<Self> = Words {
-        words: &["full", "partial"],
-        values: &[Self::Full, Self::Partial],
-    };
-}
+words!(DirectoryMode { "full" => Full, "partial" => Partial });
 
-impl Word for DebugAccess {
-    const WORDS: Words<Self> = Words {
-        words: &["no", "yes", "local"],
-        values: &[Self::No, Self::Yes, Self::Local],
-    };
-}
+words!(DebugAccess { "no" => No, "yes" => Yes, "local" => Local });
 
-impl Word for EvictionPolicy {
-    const WORDS: Words<Self> = Words {
-        words: &[
-            "volatile-lru",
-            "volatile-lfu",
-            "volatile-random",
-            "volatile-ttl",
-            "allkeys-lru",
-            "allkeys-lfu",
-            "allkeys-random",
-            "noeviction",
-        ],
-        values: &[
-            Self::VolatileLru,
-            Self::VolatileLfu,
-            Self::VolatileRandom,
-            Self::VolatileTtl,
-            Self::AllkeysLru,
-            Self::AllkeysLfu,
-            Self::AllkeysRandom,
-            Self::NoEviction,
-        ],
-    };
-}
+words!(EvictionPolicy {
+    "volatile-lru" => VolatileLru,
+    "volatile-lfu" => VolatileLfu,
+    "volatile-random" => VolatileRandom,
+    "volatile-ttl" => VolatileTtl,
+    "allkeys-lru" => AllkeysLru,
+    "allkeys-lfu" => AllkeysLfu,
+    "allkeys-random" => AllkeysRandom,
+    "noeviction" => NoEviction,
+});
 
-impl Word for LogLevel {
-    const WORDS: Words<Self> = Words {
-        words: &["error", "warn", "info", "debug", "trace"],
-        values: &[
-            Self::Error,
-            Self::Warn,
-            Self::Info,
-            Self::Debug,
-            Self::Trace,
-        ],
-    };
-}
+words!(LogLevel {
+    "error" => Error,
+    "warn" => Warn,
+    "info" => Info,
+    "debug" => Debug,
+    "trace" => Trace,
+});
 
 /// Redis's words for the values of [`LogLevel`], under `loglevel`. Redis's `debug` is its finest
 /// level, so it is our `trace`. Redis has no level for errors alone; that one is shown as
@@ -138,12 +107,7 @@ pub(super) const LOGLEVEL: Words<LogLevel> = Words {
     ],
 };
 
-impl Word for LogFormat {
-    const WORDS: Words<Self> = Words {
-        words: &["text", "json"],
-        values: &[Self::Text, Self::Json],
-    };
-}
+words!(LogFormat { "text" => Text, "json" => Json });
 
 #[cfg(test)]
 mod tests {
