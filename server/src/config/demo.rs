@@ -3,16 +3,15 @@
 //! This module owns the words behind `demo` and their bounds; `crate::demo` runs the cluster. As
 //! for the node, a command line that is not understood is answered with one line.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bailiwick_cluster::cluster_file::{DEFAULT_GROUP, GROUP_MEMBERS_MAX};
-use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::{ArgMatches, Command};
 
+use super::Startup;
 use super::error::ConfigError;
-use super::flags::{LINE_COLUMNS, one_line, styles};
+use super::subcommand::{directory, flag, subcommand, switch};
 
 const ABOUT: &str = "\
 Starts a small cluster inside this process, on free ports of this machine, and prints how to
@@ -64,29 +63,12 @@ pub struct Regions {
     pub round_trip: Duration,
 }
 
-/// Parses the arguments, `demo` first; or returns the help to print.
-///
-/// # Errors
-/// The command line is not understood.
-pub(super) fn parse(
-    arguments: impl IntoIterator<Item = OsString>,
-) -> Result<Result<DemoArgs, String>, ConfigError> {
-    let given = match command().try_get_matches_from(arguments) {
-        Ok(given) => given,
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            return Ok(Err(error.render().to_string()));
-        }
-        Err(error) => {
-            return Err(ConfigError::Usage(one_line(
-                &error,
-                "bailiwick demo --help",
-            )));
-        }
-    };
+/// Reads the flags of [`command`].
+pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
     let regions = given.get_one::<String>("regions");
-    check_combination(&given, regions.is_some())?;
-    let shape = match regions.map(|text| regions_of(text, &given)).transpose()? {
-        None => match nodes(&given, "nodes", NODES_MAX)? {
+    check_combination(given, regions.is_some())?;
+    let shape = match regions.map(|text| regions_of(text, given)).transpose()? {
+        None => match nodes(given, "nodes", NODES_MAX)? {
             nodes if nodes as usize <= GROUP_MEMBERS_MAX => DemoShape::Group(nodes),
             nodes => DemoShape::Ring(nodes),
         },
@@ -94,7 +76,7 @@ pub(super) fn parse(
     };
     let data = given.get_one::<PathBuf>("data").cloned();
     let console = given.get_flag("console");
-    Ok(Ok(DemoArgs {
+    Ok(Startup::Demo(DemoArgs {
         shape,
         data,
         console,
@@ -169,46 +151,40 @@ fn refused(flag: &'static str, value: Option<&String>, expected: String) -> Conf
     }
 }
 
-fn command() -> Command {
-    let flag =
-        |name: &'static str, value: &'static str| Arg::new(name).long(name).value_name(value);
-    Command::new("bailiwick demo")
-        .about(ABOUT)
-        .override_usage(
-            "bailiwick demo [--nodes N] [--console] [--data DIR]\n       \
-             bailiwick demo --regions NAME,NAME... [--nodes-per-region N] [--latency TIME] \
-             [--data DIR]",
-        )
-        .styles(styles())
-        .term_width(LINE_COLUMNS)
-        .arg(
-            flag("nodes", "N").help("Nodes: up to 7 form one group, more form a ring [default: 3]"),
-        )
-        .arg(
-            flag("regions", "NAMES")
-                .help("Regions, with commas between them, as in eu,us,ap [default: none]"),
-        )
-        .arg(
-            flag("nodes-per-region", "N")
-                .help("Nodes in each region, which form its group [default: 3]"),
-        )
-        .arg(
-            flag("latency", "TIME")
-                .help("Time from one region to another and back [default: 80ms]"),
-        )
-        .arg(
-            Arg::new("console")
-                .long("console")
-                .action(ArgAction::SetTrue)
-                .help("Serve the web console and REST, each node on a free port"),
-        )
-        .arg(
-            flag("data", "DIR")
-                .value_parser(clap::value_parser!(PathBuf))
-                .help(
-                    "Directory of the nodes' data [default: a temporary one, removed at the end]",
-                ),
-        )
+pub(super) fn command() -> Command {
+    let usage = "bailiwick demo [--nodes N] [--console] [--data DIR]\n       \
+                 bailiwick demo --regions NAME,NAME... [--nodes-per-region N] [--latency TIME] \
+                 [--data DIR]";
+    subcommand("demo", ABOUT, usage).args([
+        flag(
+            "nodes",
+            "N",
+            "Nodes: up to 7 form one group, more form a ring [default: 3]",
+        ),
+        flag(
+            "regions",
+            "NAMES",
+            "Regions, with commas between them, as in eu,us,ap [default: none]",
+        ),
+        flag(
+            "nodes-per-region",
+            "N",
+            "Nodes in each region, which form its group [default: 3]",
+        ),
+        flag(
+            "latency",
+            "TIME",
+            "Time from one region to another and back [default: 80ms]",
+        ),
+        switch(
+            "console",
+            "Serve the web console and REST, each node on a free port",
+        ),
+        directory(
+            "data",
+            "Directory of the nodes' data [default: a temporary one, removed at the end]",
+        ),
+    ])
 }
 
 #[cfg(test)]
@@ -216,8 +192,12 @@ mod tests {
     use super::*;
 
     fn asked(words: &[&str]) -> Result<DemoArgs, String> {
-        let words = std::iter::once(&"demo").chain(words).map(OsString::from);
-        parse(words).map_err(|error| error.to_string())?
+        let words = ["bailiwick", "demo"].iter().chain(words).map(Into::into);
+        match crate::config::load(words).map_err(|error| error.to_string())? {
+            Startup::Demo(args) => Ok(args),
+            Startup::Print(help) => Err(help),
+            other => panic!("{other:?}"),
+        }
     }
 
     #[test]

@@ -30,6 +30,7 @@ mod ring;
 mod sentinel;
 mod settings;
 mod store;
+mod subcommand;
 mod table;
 mod tls;
 mod traces;
@@ -94,14 +95,18 @@ pub enum Startup {
 pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, ConfigError> {
     let mut arguments = arguments.into_iter().peekable();
     let program = arguments.next();
-    if arguments.peek().is_some_and(transfer::is_asked_for) {
-        return transfer::parse(arguments);
-    }
-    if arguments.peek().is_some_and(|word| word == "demo") {
-        return Ok(match demo::parse(arguments)? {
-            Ok(asked) => Startup::Demo(asked),
-            Err(help) => Startup::Print(help),
-        });
+    match arguments.peek().and_then(|word| word.to_str()) {
+        Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
+        Some("import") => {
+            return subcommand::parse(transfer::import(), arguments, transfer::read_import);
+        }
+        Some("export") => {
+            return subcommand::parse(transfer::export(), arguments, transfer::read_export);
+        }
+        Some("follow") => {
+            return subcommand::parse(transfer::follow(), arguments, transfer::read_follow);
+        }
+        _ => {}
     }
     let line = CommandLine::divide(program.unwrap_or_default(), arguments.collect());
     let flags = match flags::parse(line.flags.iter().cloned())? {

@@ -2,15 +2,13 @@
 //!
 //! This module owns their words and help; `crate::transfer` carries them out.
 
-use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
 use super::error::ConfigError;
-use super::flags::{LINE_COLUMNS, one_line, styles};
+use super::subcommand::{directory, flag, subcommand, switch, text};
 use super::transfer_tls::{self, TlsArgs};
 
 const ABOUT_IMPORT: &str = "\
@@ -104,73 +102,53 @@ pub struct FollowArgs {
     pub tls: Option<TlsArgs>,
 }
 
-/// Whether the first word of a command line is one of these commands.
-pub(super) fn is_asked_for(word: &OsString) -> bool {
-    word == "import" || word == "export" || word == "follow"
+/// Reads the flags of [`import`].
+pub(super) fn read_import(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    Ok(Startup::Import(ImportArgs {
+        file: file(given, "import")?,
+        databases: databases(given)?,
+        to: text(given, "to").unwrap_or_else(|| HERE.to_owned()),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+        replace: given.get_flag("replace"),
+    }))
 }
 
-/// Parses the arguments, the name of the command first.
-///
-/// # Errors
-/// The command line is not understood.
-pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, ConfigError> {
-    let arguments: Vec<OsString> = arguments.into_iter().collect();
-    let is_import = arguments
-        .first()
-        .is_some_and(|word| word == OsStr::new("import"));
-    let is_follow = arguments.first().is_some_and(|word| word == "follow");
-    let (command, help) = if is_follow {
-        (follow(), "bailiwick follow --help")
-    } else if is_import {
-        (import(), "bailiwick import --help")
-    } else {
-        (export(), "bailiwick export --help")
-    };
-    let given = match command.try_get_matches_from(arguments) {
-        Ok(given) => given,
-        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            return Ok(Startup::Print(error.render().to_string()));
-        }
-        Err(error) => return Err(ConfigError::Usage(one_line(&error, help))),
-    };
-    let text = |name: &str| given.get_one::<String>(name).cloned();
-    if is_follow {
-        // The node has no default, because its data is replaced.
-        let missing =
-            || ConfigError::Usage(format!("expected a Redis server and --to (see {help})"));
-        let (from, to) = text("REDIS").zip(text("to")).ok_or_else(missing)?;
-        return Ok(Startup::Follow(FollowArgs {
-            from,
-            to,
-            is_forced: given.get_flag("force"),
-            user: text("user"),
-            tls: TlsArgs::given(&given)?,
-        }));
-    }
+/// Reads the flags of [`export`].
+pub(super) fn read_export(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    Ok(Startup::Export(ExportArgs {
+        file: file(given, "export")?,
+        databases: databases(given)?,
+        from: text(given, "from").unwrap_or_else(|| HERE.to_owned()),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+        from_data: given.get_one::<PathBuf>("from-data").cloned(),
+        pattern: text(given, "match"),
+        rdb_version: text(given, "rdb-version").and_then(|version| version.parse().ok()),
+    }))
+}
+
+/// Reads the flags of [`follow`].
+pub(super) fn read_follow(given: &ArgMatches) -> Result<Startup, ConfigError> {
+    // The node has no default, because its data is replaced.
+    let addresses = text(given, "REDIS").zip(text(given, "to"));
+    let (from, to) = addresses.ok_or_else(|| missing("a Redis server and --to", "follow"))?;
+    Ok(Startup::Follow(FollowArgs {
+        from,
+        to,
+        is_forced: given.get_flag("force"),
+        user: text(given, "user"),
+        tls: TlsArgs::given(given)?,
+    }))
+}
+
+fn file(given: &ArgMatches, command: &str) -> Result<PathBuf, ConfigError> {
     let file = given.get_one::<PathBuf>("FILE").cloned();
-    let file = file.ok_or_else(|| ConfigError::Usage(format!("expected a FILE (see {help})")))?;
-    let databases = databases(&given)?;
-    Ok(if is_import {
-        Startup::Import(ImportArgs {
-            file,
-            to: text("to").unwrap_or_else(|| HERE.to_owned()),
-            user: text("user"),
-            tls: TlsArgs::given(&given)?,
-            databases,
-            replace: given.get_flag("replace"),
-        })
-    } else {
-        Startup::Export(ExportArgs {
-            file,
-            from: text("from").unwrap_or_else(|| HERE.to_owned()),
-            user: text("user"),
-            tls: TlsArgs::given(&given)?,
-            from_data: given.get_one::<PathBuf>("from-data").cloned(),
-            pattern: text("match"),
-            rdb_version: text("rdb-version").and_then(|version| version.parse().ok()),
-            databases,
-        })
-    })
+    file.ok_or_else(|| missing("a FILE", command))
+}
+
+fn missing(what: &str, command: &str) -> ConfigError {
+    ConfigError::Usage(format!("expected {what} (see bailiwick {command} --help)"))
 }
 
 /// Returns the databases in the lists that were given.
@@ -185,122 +163,73 @@ fn databases(given: &ArgMatches) -> Result<Vec<u64>, ConfigError> {
     numbers.map(number).collect()
 }
 
-fn base(name: &'static str, about: &'static str) -> Command {
-    Command::new(name)
-        .about(about)
-        .after_help(EPILOGUE)
-        .styles(styles())
-        .term_width(LINE_COLUMNS)
-        .arg(
-            Arg::new("FILE")
-                .value_parser(clap::value_parser!(PathBuf))
-                .help("The RDB file"),
-        )
-        .arg(
-            Arg::new("db")
-                .long("db")
-                .value_name("N,N...")
-                .action(ArgAction::Append)
-                .help("Only the keys of these databases [default: all]"),
-        )
-        .arg(user())
-        .args(transfer_tls::flags())
+pub(super) fn import() -> Command {
+    let usage = "bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]";
+    with_file(subcommand("import", ABOUT_IMPORT, usage)).args([
+        node("to"),
+        switch("replace", "Replaces keys that are there already"),
+    ])
 }
 
-fn user() -> Arg {
-    Arg::new("user")
-        .long("user")
-        .value_name("NAME")
-        .help("User on the node, whose password is in REDISCLI_AUTH [default: default]")
+pub(super) fn export() -> Command {
+    let usage = "bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] \
+                 [--db N,N...]";
+    let versions = "10 for Redis 7.0, without the expiries of hash fields; 12 for Redis 7.4; 80 \
+                    for Valkey 9 [default: 10, or 12 if fields expire]";
+    with_file(subcommand("export", ABOUT_EXPORT, usage)).args([
+        node("from"),
+        flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "80"]),
+        directory(
+            "from-data",
+            "Data directory of a stopped node, to be read instead",
+        )
+        .conflicts_with_all(["from", "user", "tls"]),
+        flag(
+            "match",
+            "PATTERN",
+            "Only keys that match, as for SCAN [default: all]",
+        ),
+    ])
 }
 
-fn import() -> Command {
-    base("bailiwick import", ABOUT_IMPORT)
-        .override_usage("bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]")
-        .arg(
-            Arg::new("to")
-                .long("to")
-                .value_name("HOST:PORT")
-                .help(format!(
-                    "Where the node listens for clients; a port alone is one of this machine \
-                     [default: {HERE}]"
-                )),
-        )
-        .arg(
-            Arg::new("replace")
-                .long("replace")
-                .action(ArgAction::SetTrue)
-                .help("Replaces keys that are there already"),
-        )
-}
-
-fn follow() -> Command {
-    Command::new("bailiwick follow")
-        .about(ABOUT_FOLLOW)
-        .after_help(EPILOGUE)
-        .styles(styles())
-        .term_width(LINE_COLUMNS)
-        .override_usage("bailiwick follow HOST:PORT --to [HOST:]PORT")
-        .arg(
+pub(super) fn follow() -> Command {
+    let usage = "bailiwick follow HOST:PORT --to [HOST:]PORT";
+    with_login(
+        subcommand("follow", ABOUT_FOLLOW, usage).args([
             Arg::new("REDIS")
                 .value_name("HOST:PORT")
                 .help("Any server of the Redis Cluster, as the node reaches it"),
-        )
-        .arg(
-            Arg::new("to")
-                .long("to")
-                .value_name("HOST:PORT")
-                .help("Where the node listens for clients"),
-        )
-        .arg(
-            Arg::new("force")
-                .long("force")
-                .action(ArgAction::SetTrue)
-                .help("Also erases what was written since an earlier switch from Redis"),
-        )
-        .arg(user())
+            flag("to", "HOST:PORT", "Where the node listens for clients"),
+            switch(
+                "force",
+                "Also erases what was written since an earlier switch from Redis",
+            ),
+        ]),
+    )
+}
+
+/// Adds what import and export share.
+fn with_file(command: Command) -> Command {
+    let file = Arg::new("FILE").value_parser(clap::value_parser!(PathBuf));
+    let databases = "Only the keys of these databases [default: all]";
+    with_login(command.args([
+        file.help("The RDB file"),
+        flag("db", "N,N...", databases).action(ArgAction::Append),
+    ]))
+}
+
+/// Adds what a connection to a node needs.
+fn with_login(command: Command) -> Command {
+    let user = "User on the node, whose password is in REDISCLI_AUTH [default: default]";
+    command
+        .after_help(EPILOGUE)
+        .arg(flag("user", "NAME", user))
         .args(transfer_tls::flags())
 }
 
-fn export() -> Command {
-    base("bailiwick export", ABOUT_EXPORT)
-        .override_usage(
-            "bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] \
-             [--db N,N...]",
-        )
-        .arg(
-            Arg::new("from")
-                .long("from")
-                .value_name("HOST:PORT")
-                .help(format!(
-                    "Where the node listens for clients; a port alone is one of this machine \
-                     [default: {HERE}]"
-                )),
-        )
-        .arg(
-            Arg::new("rdb-version")
-                .long("rdb-version")
-                .value_name("VERSION")
-                .value_parser(["10", "12", "80"])
-                .help(
-                    "10 for Redis 7.0, without the expiries of hash fields; 12 for Redis 7.4; 80 \
-                     for Valkey 9 [default: 10, or 12 if fields expire]",
-                ),
-        )
-        .arg(
-            Arg::new("from-data")
-                .long("from-data")
-                .value_name("DIR")
-                .value_parser(clap::value_parser!(PathBuf))
-                .conflicts_with_all(["from", "user", "tls"])
-                .help("Data directory of a stopped node, to be read instead"),
-        )
-        .arg(
-            Arg::new("match")
-                .long("match")
-                .value_name("PATTERN")
-                .help("Only keys that match, as for SCAN [default: all]"),
-        )
+fn node(name: &'static str) -> Arg {
+    let help = "Where the node listens for clients; a port alone is one of this machine";
+    flag(name, "HOST:PORT", &format!("{help} [default: {HERE}]"))
 }
 
 #[cfg(test)]
@@ -308,7 +237,8 @@ mod tests {
     use super::*;
 
     fn asked(words: &[&str]) -> Result<Startup, String> {
-        parse(words.iter().map(OsString::from)).map_err(|error| error.to_string())
+        let words = ["bailiwick"].iter().chain(words).map(Into::into);
+        crate::config::load(words).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::{Arg, ArgMatches};
 
 use super::error::ConfigError;
+use super::subcommand::{flag, switch, text};
 
 /// Name, value and help of each flag. Switches have no value.
 const FLAGS: [(&str, &str, &str); 9] = [
@@ -49,7 +50,7 @@ pub struct TlsArgs {
 impl TlsArgs {
     /// Reads the flags; `None` without `--tls`.
     pub(super) fn given(given: &ArgMatches) -> Result<Option<Self>, ConfigError> {
-        let text = |name: &str| given.get_one::<String>(name).cloned();
+        let text = |name: &str| text(given, name);
         let path = |name: &str| text(name).map(PathBuf::from);
         let needs =
             |flag: &str, other: &str| Err(ConfigError::Usage(format!("--{flag}: needs --{other}")));
@@ -78,12 +79,9 @@ impl TlsArgs {
     }
 }
 
-pub(super) fn flags() -> impl Iterator<Item = Arg> {
-    FLAGS.into_iter().map(|(name, value, help)| {
-        let flag = Arg::new(name).long(name).help(help).help_heading("TLS");
-        match value {
-            "" => flag.action(ArgAction::SetTrue),
-            _ => flag.value_name(value),
-        }
+pub(super) fn flags() -> [Arg; FLAGS.len()] {
+    FLAGS.map(|(name, value, help)| match value {
+        "" => switch(name, help).help_heading("TLS"),
+        _ => flag(name, value, help).help_heading("TLS"),
     })
 }

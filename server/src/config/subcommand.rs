@@ -1,0 +1,66 @@
+//! What the command lines of `demo`, `import`, `export` and `follow` have in common.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Command};
+
+use super::Startup;
+use super::error::ConfigError;
+use super::flags::{LINE_COLUMNS, one_line, styles};
+
+/// Describes a subcommand, still without flags.
+pub(super) fn subcommand(name: &str, about: &'static str, usage: &'static str) -> Command {
+    Command::new(format!("bailiwick {name}"))
+        .about(about)
+        .override_usage(usage)
+        .styles(styles())
+        .term_width(LINE_COLUMNS)
+}
+
+/// Describes a flag that takes text.
+pub(super) fn flag(name: &'static str, placeholder: &'static str, help: &str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .value_name(placeholder)
+        .help(help.to_owned())
+}
+
+/// Describes a flag that takes the path of a directory.
+pub(super) fn directory(name: &'static str, help: &str) -> Arg {
+    flag(name, "DIR", help).value_parser(clap::value_parser!(PathBuf))
+}
+
+/// Describes a flag without a value.
+pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name)
+        .long(name)
+        .action(ArgAction::SetTrue)
+        .help(help)
+}
+
+/// Returns the text of a flag, if it was given.
+pub(super) fn text(given: &ArgMatches, name: &str) -> Option<String> {
+    given.get_one::<String>(name).cloned()
+}
+
+/// Parses the arguments, the subcommand's name first, and hands them to `read` unless they ask for
+/// help.
+///
+/// # Errors
+/// The command line is not understood.
+pub(super) fn parse(
+    command: Command,
+    arguments: impl IntoIterator<Item = OsString>,
+    read: fn(&ArgMatches) -> Result<Startup, ConfigError>,
+) -> Result<Startup, ConfigError> {
+    let help = format!("{} --help", command.get_name());
+    match command.try_get_matches_from(arguments) {
+        Ok(given) => read(&given),
+        Err(error) if error.kind() == ErrorKind::DisplayHelp => {
+            Ok(Startup::Print(error.render().to_string()))
+        }
+        Err(error) => Err(ConfigError::Usage(one_line(&error, &help))),
+    }
+}
