@@ -16,7 +16,7 @@ const GROWTH_MAX: usize = 264;
 /// # Errors
 /// Fails if the length differs, or if the input refers to bytes that do not exist. No memory is
 /// allocated for a length that the input cannot produce.
-pub(super) fn decompress(bytes: &[u8], len: usize) -> Result<Vec<u8>, Malformed> {
+pub fn decompress(bytes: &[u8], len: usize) -> Result<Vec<u8>, Malformed> {
     if len > bytes.len().saturating_mul(GROWTH_MAX) {
         return Err(Malformed);
     }

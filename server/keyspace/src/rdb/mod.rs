@@ -42,6 +42,7 @@ mod write;
 
 pub use crc::Crc;
 pub use input::{Malformed, Stop};
+pub use lzf::decompress;
 pub use output::{put_length, put_string};
 
 use crate::{Entry, Layout, Object, ObjectRef, ValueRef};

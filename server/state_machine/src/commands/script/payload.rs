@@ -7,7 +7,7 @@
 //! A string follows its length, which takes one, two, five or nine bytes. Redis compresses long
 //! strings with LZF; these are read here, but never written.
 
-use bailiwick_keyspace::rdb;
+use bailiwick_keyspace::rdb::{self, Crc};
 use bailiwick_replication::Level;
 
 use crate::commands::CommandError;
@@ -28,11 +28,11 @@ pub(super) fn write<'c>(codes: impl Iterator<Item = &'c [u8]>) -> Vec<u8> {
     let mut out = Vec::new();
     for code in codes {
         out.push(LIBRARY);
-        put_length(&mut out, code.len());
+        rdb::put_length(code.len() as u64, &mut out);
         out.extend_from_slice(code);
     }
     out.extend_from_slice(&VERSION.to_le_bytes());
-    let crc = crc64(&out);
+    let crc = Crc::of(&out);
     out.extend_from_slice(&crc.to_le_bytes());
     out
 }
@@ -43,7 +43,7 @@ pub(super) fn read(payload: &[u8], level: Level) -> Result<Vec<Vec<u8>>, Command
     let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(DAMAGED)?;
     let version = u16::from_le_bytes(*version);
     let is_known = version <= rdb::VALUE_VERSION || level >= Level::V6 && rdb::is_readable(version);
-    if !is_known || crc64(checked) != u64::from_le_bytes(*crc) {
+    if !is_known || Crc::of(checked) != u64::from_le_bytes(*crc) {
         return Err(DAMAGED);
     }
     let mut codes = Vec::new();
@@ -55,17 +55,6 @@ pub(super) fn read(payload: &[u8], level: Level) -> Result<Vec<Vec<u8>>, Command
         codes.push(take_string(&mut rest).ok_or(BAD_LIBRARY)?);
     }
     Ok(codes)
-}
-
-fn put_length(out: &mut Vec<u8>, len: usize) {
-    match len {
-        0..=0x3f => out.push(len as u8),
-        0x40..=0x3fff => out.extend_from_slice(&(len as u16 | 0x4000).to_be_bytes()),
-        _ => {
-            out.push(0x80);
-            out.extend_from_slice(&(len as u32).to_be_bytes());
-        }
-    }
 }
 
 /// A length, or the number of a special form.
@@ -117,47 +106,8 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     Some(*bytes)
 }
 
-/// Undoes LZF: runs of literal bytes, and references back to what has been unpacked.
-fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
-    if len > MAX_CODE_BYTES {
-        return None;
-    }
-    let mut out = Vec::new();
-    while let Some((control, behind)) = packed.split_first() {
-        packed = behind;
-        let control = usize::from(*control);
-        if control < 32 {
-            let (literal, behind) = packed.split_at_checked(control + 1)?;
-            out.extend_from_slice(literal);
-            packed = behind;
-        } else {
-            let mut count = control >> 5;
-            if count == 7 {
-                let [more] = take(&mut packed)?;
-                count += usize::from(more);
-            }
-            let [low] = take(&mut packed)?;
-            let distance = ((control & 0x1f) << 8 | usize::from(low)) + 1;
-            let start = out.len().checked_sub(distance)?;
-            for at in start..start + count + 2 {
-                out.push(out[at]);
-            }
-        }
-        if out.len() > len {
-            return None;
-        }
-    }
-    (out.len() == len).then_some(out)
-}
-
-/// CRC-64 with the Jones polynomial, as in Redis.
-fn crc64(bytes: &[u8]) -> u64 {
-    const REVERSED: u64 = 0x95ac_9329_ac4b_c9b5;
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ u64::from(*byte), |crc, _| {
-            (crc >> 1) ^ if crc & 1 == 1 { REVERSED } else { 0 }
-        })
-    })
+fn unpack(packed: &[u8], len: usize) -> Option<Vec<u8>> {
+    (len <= MAX_CODE_BYTES).then(|| rdb::decompress(packed, len).ok())?
 }
 
 #[cfg(test)]
@@ -168,11 +118,6 @@ mod tests {
         super::read(payload, Level::V5)
     }
     use proptest::prelude::*;
-
-    #[test]
-    fn the_checksum_is_the_one_of_redis() {
-        assert_eq!(crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
-    }
 
     #[test]
     fn what_redis_has_packed_is_read() {
@@ -197,7 +142,7 @@ mod tests {
         fn arbitrary_payloads_never_panic(mut bytes in prop::collection::vec(any::<u8>(), 0..60)) {
             bytes.insert(0, LIBRARY);
             bytes.extend_from_slice(&VERSION.to_le_bytes());
-            let crc = crc64(&bytes);
+            let crc = Crc::of(&bytes);
             bytes.extend_from_slice(&crc.to_le_bytes());
             let _ = read(&bytes);
         }
