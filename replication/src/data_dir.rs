@@ -14,6 +14,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::durable;
 use crate::identity::{self, Identity, Membership, Reason};
 use crate::{Error, GroupId, checkpoint, place, sys};
 
@@ -270,14 +271,10 @@ fn read<T>(path: &Path, decode: impl Fn(&[u8]) -> Result<T, Reason>) -> Result<O
 fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
     let path = dir.join(name);
     let temporary = dir.join(format!("{name}.tmp"));
-    let write = || {
-        let mut file = File::create(&temporary)?;
-        file.write_all(bytes)?;
-        file.sync_all()?;
-        fs::rename(&temporary, &path)?;
-        sys::sync_dir(dir)
-    };
-    write().map_err(Error::io("cannot write", &path))
+    durable::replace(&path, &temporary, durable::SHARED, |file| {
+        file.write_all(bytes)
+    })
+    .map_err(Error::io("cannot write", &path))
 }
 
 fn remove_leftovers(checkpoints: &Path) -> Result<(), Error> {

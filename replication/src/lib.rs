@@ -4,6 +4,7 @@
 //! - [`DataDir`]: the exclusive lock of a node's directory, its identity and incarnation.
 //! - [`Wal`]: the node's write-ahead log; every group's entries share one file and one sync.
 //! - [`checkpoint`]: files with a group's whole state at one log index.
+//! - [`durable`]: replacing a file so that a crash never leaves half of it.
 //! - [`consensus`]: the replica of a group of a cluster, over omnipaxos, without I/O.
 //! - [`link`]: the connections between nodes.
 //! - [`Level`]: which logs, checkpoints and messages of other builds a build understands.
@@ -32,6 +33,7 @@
 pub mod checkpoint;
 pub mod consensus;
 mod data_dir;
+pub mod durable;
 mod error;
 mod identity;
 mod ids;

@@ -9,13 +9,13 @@
 //! A missing file means that the directory can be trusted: it is new, or was created by a version
 //! without this file, or an operator removed the file because the copy is known to be complete.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, Metadata};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
-use crate::sys;
+use crate::durable;
 
 pub(crate) const PLACE: &str = "PLACE";
 
@@ -45,11 +45,10 @@ pub(crate) fn settle(dir: &Path) -> io::Result<()> {
     let temporary = dir.join("PLACE.tmp");
     // A new file each time, and not the old content in a file that a copy has left.
     let _ = fs::remove_file(&temporary);
-    let mut file = File::create_new(&temporary)?;
-    writeln!(file, "{}", describe(&file.metadata()?))?;
-    file.sync_all()?;
-    fs::rename(&temporary, dir.join(PLACE))?;
-    sys::sync_dir(dir)
+    durable::replace(&dir.join(PLACE), &temporary, durable::SHARED, |file| {
+        let identity = describe(&file.metadata()?);
+        writeln!(file, "{identity}")
+    })
 }
 
 #[cfg(test)]

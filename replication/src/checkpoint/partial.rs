@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::directory;
-use crate::{LogIndex, sys};
+use crate::{LogIndex, durable, sys};
 
 /// The system is asked to begin writing whenever this many bytes have arrived, so that the sync at
 /// the end does not hold up the log's syncs for gigabytes.
@@ -112,10 +112,8 @@ impl PartialCheckpoint {
     /// index. Returns its path. The caller must have read the file to its end: it is not checked
     /// again here.
     pub fn finish(self) -> io::Result<PathBuf> {
-        self.file.sync_all()?;
         let path = directory::path(&self.dir, self.index);
-        fs::rename(&self.path, &path)?;
-        sys::sync_dir(&self.dir)?;
+        durable::finish(&self.file, &self.path, &path)?;
         Ok(path)
     }
 

@@ -5,11 +5,11 @@
 //! because other nodes have pinned its key. Not here: the source of random bytes.
 
 use std::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use bailiwick_replication::durable;
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 
 /// Length of a signature in bytes.
@@ -180,20 +180,9 @@ impl fmt::Debug for PublicKey {
 /// Creates the file atomically: after a crash it exists either completely or not at all.
 fn create(path: &Path, secret: [u8; SECRET_BYTES]) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
-    let mut options = OpenOptions::new();
-    let mut file = options
-        .create(true)
-        .truncate(true)
-        .write(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    writeln!(file, "{FILE_HEAD}{}", PublicKey::new(secret))?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    durable::replace(path, &temporary, durable::PRIVATE, |file| {
+        writeln!(file, "{FILE_HEAD}{}", PublicKey::new(secret))
+    })
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeyError {

@@ -7,6 +7,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use bailiwick_replication::durable;
+
 use super::snapshot::{Snapshot, WRITER_FIELD};
 
 /// Size of the beginning of a file that says who wrote it.
@@ -20,36 +22,24 @@ const MAX_ORIGINALS: usize = 1000;
 pub(super) fn replace(
     path: &Path,
     snapshot: Snapshot,
-    admit: impl FnMut(usize) -> io::Result<()>,
-) -> io::Result<()> {
-    let partial = with_suffix(path, ".partial");
-    let named = write(&partial, snapshot, admit)
-        .and_then(|()| keep_original(path))
-        .and_then(|()| fs::rename(&partial, path));
-    if named.is_err() {
-        // A partial file is of no use.
-        let _ = fs::remove_file(partial);
-    }
-    named?;
-    File::open(path.with_file_name("."))?.sync_all()
-}
-
-fn write(
-    path: &Path,
-    snapshot: Snapshot,
     mut admit: impl FnMut(usize) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (mut file, mut unsynced) = (File::create(path)?, 0);
-    snapshot.write(&mut |bytes| {
-        admit(bytes.len())?;
-        unsynced += bytes.len();
-        if unsynced > SYNC_BYTES {
-            unsynced = 0;
-            file.sync_data()?;
-        }
-        file.write_all(bytes)
-    })?;
-    file.sync_all()
+    let partial = with_suffix(path, ".partial");
+    durable::replace(path, &partial, durable::SHARED, |file| {
+        let mut unsynced = 0;
+        snapshot.write(&mut |bytes| {
+            admit(bytes.len())?;
+            unsynced += bytes.len();
+            if unsynced > SYNC_BYTES {
+                unsynced = 0;
+                file.sync_data()?;
+            }
+            file.write_all(bytes)
+        })?;
+        // A disk that turns out to be full must not leave one more original at each attempt.
+        file.sync_data()?;
+        keep_original(path)
+    })
 }
 
 /// Whether the file exists, and another program wrote it.

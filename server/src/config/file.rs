@@ -5,11 +5,12 @@
 //! refusal can name one. Rewriting edits the document in place, so comments and order stay.
 
 use std::collections::HashMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use bailiwick_cluster::text_file;
+use bailiwick_replication::durable;
 use toml_edit::{Array, Document, DocumentMut, Item, TomlError, Value};
 
 use super::Settings;
@@ -115,8 +116,8 @@ pub(super) fn rewrite(path: &Path, settings: &Settings, is_elsewhere: &[&str]) -
     replace(path, rewritten(&before, settings, is_elsewhere)?.as_bytes())
 }
 
-/// Replaces the contents of the file at `path`. They are written under a temporary name, synced
-/// and renamed, so that a crash never leaves half a file. The file keeps its permissions.
+/// Replaces the contents of the file at `path`, durably. The file keeps its permissions; only its
+/// owner can read a new one.
 ///
 /// # Errors
 /// The file cannot be written; its old contents are kept.
@@ -125,20 +126,11 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         found => Some(found?.permissions()),
     };
-    let directory = path
-        .parent()
-        .filter(|parent| !parent.as_os_str().is_empty());
-    let directory = directory.unwrap_or(Path::new("."));
-    let temporary = temporary_name(path);
-    let written = write_synced(&temporary, bytes, permissions)
-        .and_then(|()| fs::rename(&temporary, path))
-        .and_then(|()| File::open(directory)?.sync_all());
-    if written.is_err() {
-        // After the rename there is nothing left to remove; before it, a failure here changes
-        // nothing.
-        let _ = fs::remove_file(&temporary);
-    }
-    written
+    // It may hold a password, so the copy is never more readable than the original.
+    durable::replace(path, &temporary_name(path), durable::PRIVATE, |file| {
+        permissions.map_or(Ok(()), |it| file.set_permissions(it))?;
+        file.write_all(bytes)
+    })
 }
 
 /// Returns the file's text with the values of `settings`. Parameters named in `is_elsewhere` are
@@ -264,23 +256,6 @@ fn temporary_name(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(format!(".{}.tmp", std::process::id()));
     path.with_file_name(name)
-}
-
-/// Writes and syncs a file. It may hold a password, so the copy is never more readable than the
-/// original; without an original, only its owner can read it.
-fn write_synced(path: &Path, bytes: &[u8], permissions: Option<fs::Permissions>) -> io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(path)?;
-    if let Some(permissions) = permissions {
-        file.set_permissions(permissions)?;
-    }
-    file.write_all(bytes)?;
-    file.sync_all()
 }
 
 #[cfg(test)]

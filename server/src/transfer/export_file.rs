@@ -12,6 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::{self, Crc};
+use bailiwick_replication::durable;
 
 use super::Error;
 
@@ -92,19 +93,10 @@ impl ExportFile {
         let mut end = Vec::new();
         put::end(self.crc, &mut end);
         self.write(&end)?;
-        let synced = self.file.flush();
-        let synced = synced.and_then(|()| self.file.get_ref().sync_all());
-        synced.map_err(Error::file(&self.partial))?;
-        fs::rename(&self.partial, &self.path).map_err(Error::file(&self.path))?;
+        self.file.flush().map_err(Error::file(&self.partial))?;
+        let named = durable::finish(self.file.get_ref(), &self.partial, &self.path);
+        named.map_err(Error::file(&self.path))?;
         self.is_done = true;
-        // The new name is on disk only when the directory is synced.
-        let parent = self
-            .path
-            .parent()
-            .filter(|path| !path.as_os_str().is_empty());
-        let parent = parent.unwrap_or(Path::new("."));
-        let directory = File::open(parent).and_then(|directory| directory.sync_all());
-        directory.map_err(Error::file(parent))?;
         Ok(self.len)
     }
 }
