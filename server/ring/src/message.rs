@@ -3,6 +3,8 @@
 //! A message is its kind and its fields in order. All numbers are LEB128; lists and payloads follow
 //! their length. Decoding allocates at most in proportion to the message.
 
+use bailiwick_keyspace::codec::{Reader, put_bytes, put_tagged, put_varint};
+
 use crate::position::{Id, Position};
 use crate::table::LIST_LENGTH;
 
@@ -71,152 +73,122 @@ impl Message {
     /// The bytes of the message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let out = Writer(Vec::new());
-        let out = match self {
-            Self::Probe => out.numbers(&[1]),
+        let mut bytes = Vec::new();
+        let out = &mut bytes;
+        match self {
+            Self::Probe => put_tagged(out, 1, &[]),
             Self::Lists {
                 is_answer,
                 predecessors,
                 successors,
-            } => out
-                .numbers(&[2, u64::from(*is_answer)])
-                .ids(predecessors)
-                .ids(successors),
+            } => {
+                put_tagged(out, 2, &[u64::from(*is_answer)]);
+                put_ids(out, predecessors);
+                put_ids(out, successors);
+            }
             Self::Find {
                 hop,
                 has_passed,
                 lookup,
-            } => out
-                .numbers(&[3, *hop, u64::from(*has_passed)])
-                .lookup(lookup),
-            Self::Ack { hop } => out.numbers(&[4, *hop]),
-            Self::Found { at, lookup } => out.numbers(&[5, *at as u64]).lookup(lookup),
-            Self::Broadcast(news) => out
-                .numbers(&[6, news.origin.0, news.limit.0, news.echo])
-                .bytes(&news.payload),
+            } => {
+                put_tagged(out, 3, &[*hop, u64::from(*has_passed)]);
+                put_lookup(out, lookup);
+            }
+            Self::Ack { hop } => put_tagged(out, 4, &[*hop]),
+            Self::Found { at, lookup } => {
+                put_tagged(out, 5, &[*at as u64]);
+                put_lookup(out, lookup);
+            }
+            Self::Broadcast(news) => {
+                put_tagged(out, 6, &[news.origin.0, news.limit.0, news.echo]);
+                put_bytes(out, &news.payload);
+            }
             Self::Echo {
                 number,
                 is_complete,
                 answers,
-            } => out
-                .numbers(&[7, *number, u64::from(*is_complete)])
-                .bytes(answers),
-        };
-        out.0
+            } => {
+                put_tagged(out, 7, &[*number, u64::from(*is_complete)]);
+                put_bytes(out, answers);
+            }
+        }
+        bytes
     }
 
     /// The message in these bytes; `None` if they are none.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut input = Reader(bytes);
-        let message = match input.number()? {
+        let input = &mut Reader::new(bytes);
+        let message = match input.varint().ok()? {
             1 => Self::Probe,
             2 => Self::Lists {
-                is_answer: input.number()? != 0,
-                predecessors: input.ids(LIST_LENGTH)?,
-                successors: input.ids(LIST_LENGTH)?,
+                is_answer: input.varint().ok()? != 0,
+                predecessors: ids(input, LIST_LENGTH)?,
+                successors: ids(input, LIST_LENGTH)?,
             },
             3 => Self::Find {
-                hop: input.number()?,
-                has_passed: input.number()? != 0,
-                lookup: input.lookup()?,
+                hop: input.varint().ok()?,
+                has_passed: input.varint().ok()? != 0,
+                lookup: lookup(input)?,
             },
             4 => Self::Ack {
-                hop: input.number()?,
+                hop: input.varint().ok()?,
             },
             5 => Self::Found {
-                at: input.length(PATH_MAX)?,
-                lookup: input.lookup()?,
+                at: length(input, PATH_MAX)?,
+                lookup: lookup(input)?,
             },
             6 => Self::Broadcast(Broadcast {
-                origin: Id(input.number()?),
-                limit: Id(input.number()?),
-                echo: input.number()?,
-                payload: input.bytes()?,
+                origin: Id(input.varint().ok()?),
+                limit: Id(input.varint().ok()?),
+                echo: input.varint().ok()?,
+                payload: payload(input)?,
             }),
             7 => Self::Echo {
-                number: input.number()?,
-                is_complete: input.number()? != 0,
-                answers: input.bytes()?,
+                number: input.varint().ok()?,
+                is_complete: input.varint().ok()? != 0,
+                answers: payload(input)?,
             },
             _ => return None,
         };
-        input.0.is_empty().then_some(message)
+        input.is_done().then_some(message)
     }
 }
 
-struct Writer(Vec<u8>);
-
-impl Writer {
-    fn numbers(mut self, numbers: &[u64]) -> Self {
-        for mut number in numbers.iter().copied() {
-            while number >= 0x80 {
-                self.0.push(number as u8 | 0x80);
-                number >>= 7;
-            }
-            self.0.push(number as u8);
-        }
-        self
-    }
-
-    fn ids(self, ids: &[Id]) -> Self {
-        let out = self.numbers(&[ids.len() as u64]);
-        ids.iter().fold(out, |out, id| out.numbers(&[id.0]))
-    }
-
-    fn bytes(self, bytes: &[u8]) -> Self {
-        let mut out = self.numbers(&[bytes.len() as u64]);
-        out.0.extend_from_slice(bytes);
-        out
-    }
-
-    fn lookup(self, lookup: &Lookup) -> Self {
-        self.numbers(&[lookup.number, lookup.key])
-            .ids(&lookup.path)
-            .bytes(&lookup.payload)
-    }
+fn put_ids(out: &mut Vec<u8>, ids: &[Id]) {
+    put_varint(out, ids.len() as u64);
+    ids.iter().for_each(|id| put_varint(out, id.0));
 }
 
-struct Reader<'a>(&'a [u8]);
+fn put_lookup(out: &mut Vec<u8>, lookup: &Lookup) {
+    put_varint(out, lookup.number);
+    put_varint(out, lookup.key);
+    put_ids(out, &lookup.path);
+    put_bytes(out, &lookup.payload);
+}
 
-impl Reader<'_> {
-    fn number(&mut self) -> Option<u64> {
-        let mut number = 0;
-        for shift in (0..u64::BITS).step_by(7) {
-            let byte = *self.0.split_off_first()?;
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Some(number);
-            }
-        }
-        None
-    }
+fn length(input: &mut Reader<'_>, most: usize) -> Option<usize> {
+    input.length().ok().filter(|length| *length <= most)
+}
 
-    fn length(&mut self, most: usize) -> Option<usize> {
-        usize::try_from(self.number()?)
-            .ok()
-            .filter(|length| *length <= most)
-    }
+fn ids(input: &mut Reader<'_>, most: usize) -> Option<Vec<Id>> {
+    (0..length(input, most)?)
+        .map(|_| input.varint().ok().map(Id))
+        .collect()
+}
 
-    fn ids(&mut self, most: usize) -> Option<Vec<Id>> {
-        (0..self.length(most)?)
-            .map(|_| self.number().map(Id))
-            .collect()
-    }
+fn payload(input: &mut Reader<'_>) -> Option<Vec<u8>> {
+    let bytes = input.string().ok()?;
+    (bytes.len() <= PAYLOAD_BYTES_MAX).then(|| bytes.to_vec())
+}
 
-    fn bytes(&mut self) -> Option<Vec<u8>> {
-        let length = self.length(PAYLOAD_BYTES_MAX)?;
-        Some(self.0.split_off(..length)?.to_vec())
-    }
-
-    fn lookup(&mut self) -> Option<Lookup> {
-        Some(Lookup {
-            number: self.number()?,
-            key: self.number()?,
-            path: self.ids(PATH_MAX)?,
-            payload: self.bytes()?,
-        })
-    }
+fn lookup(input: &mut Reader<'_>) -> Option<Lookup> {
+    Some(Lookup {
+        number: input.varint().ok()?,
+        key: input.varint().ok()?,
+        path: ids(input, PATH_MAX)?,
+        payload: payload(input)?,
+    })
 }
 
 #[cfg(test)]
