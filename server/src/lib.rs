@@ -43,6 +43,7 @@ pub mod notifications;
 pub mod open_files;
 pub mod pubsub;
 mod random;
+mod redis_client;
 mod reload;
 pub mod replicas;
 pub mod run;

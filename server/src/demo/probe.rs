@@ -9,23 +9,23 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use bailiwick_frame::reply::Resp2Frame;
 use parking_lot::Mutex;
+
+use crate::redis_client::RedisClient;
 
 /// Time between two rounds.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Interval at which a waiting thread checks whether it should end.
 const LOOK: Duration = Duration::from_millis(50);
-
-/// Timeout for connecting. Nodes are near, so a slower connection will not come.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Timeout for an answer. It is longer than a node lets a command wait, so that the node can report
 /// the fault.
@@ -36,9 +36,6 @@ const KEY: &[u8] = b"demo-probe";
 
 /// Seconds after which the measured key expires.
 const KEY_STAYS: &[u8] = b"10";
-
-/// Maximum length of a line and of a value in an answer.
-const ANSWER_BYTES_MAX: u64 = 4096;
 
 /// Cost of commands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,23 +155,16 @@ fn measure(shared: &Shared, region: &str, addresses: &[SocketAddr]) {
     }
 }
 
-fn cost_of(
-    prefix: &[u8],
-    connection: &mut Option<ProbeConnection>,
-    addresses: &[SocketAddr],
-) -> Cost {
+fn cost_of(prefix: &[u8], connection: &mut Option<RedisClient>, addresses: &[SocketAddr]) -> Cost {
     if connection.is_none() {
-        *connection = addresses
-            .iter()
-            .find_map(|address| ProbeConnection::open(address).ok());
+        *connection = RedisClient::connect(addresses, ANSWER_TIMEOUT).ok();
     }
     let Some(open) = connection.as_mut() else {
         return Cost::Failed("no node".to_owned());
     };
     let key = [prefix, KEY].concat();
-    let costs = open
-        .time(&[b"SET", &key, b"v", b"EX", KEY_STAYS])
-        .and_then(|set| Ok((set, open.time(&[b"GET", &key])?)));
+    let costs = time(open, &[b"SET", &key, b"v", b"EX", KEY_STAYS])
+        .and_then(|set| Ok((set, time(open, &[b"GET", &key])?)));
     match costs {
         Ok((set, get)) => Cost::Took { get, set },
         Err(ProbeError::Refused(word)) => Cost::Failed(word),
@@ -200,61 +190,20 @@ impl From<io::Error> for ProbeError {
     }
 }
 
-struct ProbeConnection {
-    stream: BufReader<TcpStream>,
-}
-
-impl ProbeConnection {
-    fn open(address: &SocketAddr) -> io::Result<Self> {
-        let stream = TcpStream::connect_timeout(address, CONNECT_TIMEOUT)?;
-        stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-        stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-        Ok(Self {
-            stream: BufReader::new(stream),
-        })
-    }
-
-    /// Returns the time until a command is answered.
-    fn time(&mut self, words: &[&[u8]]) -> Result<Duration, ProbeError> {
-        let mut request = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
-            request.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            request.extend_from_slice(word);
-            request.extend_from_slice(b"\r\n");
-        }
-        let asked = Instant::now();
-        self.stream.get_mut().write_all(&request)?;
-        self.answer()?;
-        Ok(asked.elapsed())
-    }
-
-    /// Reads a status, an error or a bulk string.
-    fn answer(&mut self) -> Result<(), ProbeError> {
-        let mut line = String::new();
-        let mut bounded = self.stream.by_ref().take(ANSWER_BYTES_MAX);
-        bounded.read_line(&mut line)?;
-        match line.split_at_checked(1) {
-            Some(("+" | ":", _)) => Ok(()),
-            Some(("-", text)) => {
-                let word = text.split_whitespace().next().unwrap_or("ERR");
-                Err(ProbeError::Refused(word.to_owned()))
-            }
-            Some(("$", length)) => match length.trim_end().parse::<i64>() {
-                Ok(-1) => Ok(()),
-                Ok(length) if (0..=ANSWER_BYTES_MAX as i64).contains(&length) => {
-                    let mut bytes = vec![0; length as usize + 2];
-                    Ok(self.stream.read_exact(&mut bytes)?)
-                }
-                _ => Err(ProbeError::Broken),
-            },
-            _ => Err(ProbeError::Broken),
-        }
-    }
+/// Returns the time until a command is answered.
+fn time(client: &mut RedisClient, words: &[&[u8]]) -> Result<Duration, ProbeError> {
+    let asked = Instant::now();
+    client.send(words)?;
+    let Resp2Frame::Error(text) = client.reply()? else {
+        return Ok(asked.elapsed());
+    };
+    let word = text.split_whitespace().next().unwrap_or("ERR");
+    Err(ProbeError::Refused(word.to_owned()))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     use super::*;

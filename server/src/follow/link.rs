@@ -1,18 +1,15 @@
 //! [`MasterLink`]: a connection to a Redis server, with the node's password and certificates.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::cluster_file::Address;
-use bailiwick_frame::put_request;
 use bailiwick_frame::reply::{self, Resp2Frame};
-use rustls::StreamOwned;
 
 use super::{BATCH_BYTES, FollowError, Result, fail};
 use crate::config::Settings;
+use crate::redis_client::RedisClient;
 use crate::tls::client;
-use crate::transfer::{ReadWrite, open_any};
 
 /// Longest wait for bytes, after which the caller can look at other things.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -27,8 +24,7 @@ pub(super) struct MasterLink<'a> {
     /// Bytes that have arrived and are not used yet.
     pub(super) input: Vec<u8>,
     pub(super) heard_at: Instant,
-    socket: TcpStream,
-    stream: Box<dyn ReadWrite>,
+    client: RedisClient,
     chunk: Vec<u8>,
     timeout: Duration,
     is_cancelled: &'a dyn Fn() -> bool,
@@ -41,22 +37,21 @@ impl<'a> MasterLink<'a> {
         settings: &Settings,
         is_cancelled: &'a dyn Fn() -> bool,
     ) -> Result<Self> {
-        let (socket, timeout) = (
-            open_any(address.host(), address.port())?,
-            Duration::from_secs(settings.repl_timeout_s.into()),
-        );
-        socket.set_read_timeout(Some(timeout))?;
-        socket.set_write_timeout(Some(timeout))?;
-        let stream = match settings.follow.uses_tls {
-            true => encrypt(socket.try_clone()?, address, settings)?,
-            false => Box::new(socket.try_clone()?),
-        };
-        socket.set_read_timeout(Some(POLL_INTERVAL))?;
+        let timeout = Duration::from_secs(settings.repl_timeout_s.into());
+        let mut client = RedisClient::connect((address.host(), address.port()), timeout)?;
+        if settings.follow.uses_tls {
+            let session = client::session_with_master(settings, address.host());
+            let session = session.map_err(|error| FollowError(error.to_string()))?;
+            if let Err(error) = client.encrypt(session) {
+                let reason = client::advice_for_master(&error);
+                return fail(format!("no TLS handshake: {reason}"));
+            }
+        }
+        client.set_read_timeout(POLL_INTERVAL)?;
         let mut link = Self {
             input: Vec::new(),
             heard_at: Instant::now(),
-            socket,
-            stream,
+            client,
             chunk: vec![0; BATCH_BYTES],
             timeout,
             is_cancelled,
@@ -79,19 +74,13 @@ impl<'a> MasterLink<'a> {
     }
 
     pub(super) fn send(&mut self, words: &[&[u8]]) -> Result<()> {
-        let mut request = Vec::new();
-        put_request(&mut request, words.iter().copied());
-        self.stream.write_all(&request)?;
-        Ok(self.stream.flush()?)
+        Ok(self.client.send(words)?)
     }
 
     /// Tells the master that this replica is alive, without confirming anything. A broken link
     /// shows at the next read.
     pub(super) fn keep_alive(&mut self) {
-        let _ = self
-            .stream
-            .write_all(b"\n")
-            .and_then(|()| self.stream.flush());
+        let _ = self.client.write(b"\n");
         self.heard_at = Instant::now();
     }
 
@@ -169,7 +158,7 @@ impl<'a> MasterLink<'a> {
         if (self.is_cancelled)() {
             return fail("cancelled");
         }
-        let mut len = match self.stream.read(&mut self.chunk) {
+        let len = match self.client.read_arrived(&mut self.chunk) {
             Ok(0) => return fail("the master closed the connection"),
             Ok(len) => len,
             Err(error)
@@ -180,32 +169,8 @@ impl<'a> MasterLink<'a> {
             Err(_) if self.heard_at.elapsed() < self.timeout => return Ok(0),
             Err(_) => return fail("the master was silent for longer than repl-timeout"),
         };
-        // TLS yields one record at a time. An end of the stream is seen again by the next call.
-        self.socket.set_nonblocking(true)?;
-        while len < self.chunk.len()
-            && let Ok(more @ 1..) = self.stream.read(&mut self.chunk[len..])
-        {
-            len += more;
-        }
-        self.socket.set_nonblocking(false)?;
         self.input.extend_from_slice(&self.chunk[..len]);
         self.heard_at = Instant::now();
         Ok(len)
     }
-}
-
-fn encrypt(
-    mut socket: TcpStream,
-    address: &Address,
-    settings: &Settings,
-) -> Result<Box<dyn ReadWrite>> {
-    let session = client::session_with_master(settings, address.host());
-    let mut session = session.map_err(|error| FollowError(error.to_string()))?;
-    while session.is_handshaking() {
-        if let Err(error) = session.complete_io(&mut socket) {
-            let reason = client::advice_for_master(&error);
-            return fail(format!("no TLS handshake: {reason}"));
-        }
-    }
-    Ok(Box::new(StreamOwned::new(session, socket)))
 }

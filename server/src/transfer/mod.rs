@@ -30,7 +30,6 @@ use bailiwick_keyspace::rdb::file::FileError;
 use bailiwick_cluster::group::RecoverError;
 
 pub use follow::follow;
-pub(crate) use node::{ReadWrite, open_any};
 pub(crate) use source::Source;
 
 use crate::config::{ExportArgs, ImportArgs};

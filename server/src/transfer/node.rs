@@ -1,15 +1,17 @@
 //! A connection to a node: requests out, replies back, in pipelines.
 
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
-use bailiwick_frame::reply::{self, Resp2Frame};
-use rustls::{ClientConnection, StreamOwned};
+use bailiwick_frame::put_request;
+use bailiwick_frame::reply::Resp2Frame;
+use rustls::ClientConnection;
 
 use super::Error;
 use crate::config::TlsArgs;
+use crate::redis_client::RedisClient;
 use crate::tls::client;
 
 /// Port of an address that names none.
@@ -18,36 +20,20 @@ const DEFAULT_PORT: u16 = 6379;
 /// Host of an address that is only a port.
 const THIS_MACHINE: &str = "127.0.0.1";
 
-/// Timeout for connecting.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Timeout for each step of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a reply. A node answers long before that, if only with an error.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Maximum size of a read, in bytes.
-const READ_BYTES: usize = 64 * 1024;
-
 /// Environment variable with the password, as for redis-cli.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
-/// A connection.
-///
-/// Invariant: `read[taken..]` are the bytes of replies that have not been requested by the caller
-/// yet.
+/// A connection, whose errors name the node and what would help.
 pub(super) struct NodeClient {
     address: String,
-    stream: Box<dyn ReadWrite>,
-    read: Vec<u8>,
-    taken: usize,
+    client: RedisClient,
 }
-
-/// A socket, with or without TLS.
-pub(crate) trait ReadWrite: Read + Write {}
-
-impl<T: Read + Write> ReadWrite for T {}
 
 /// Encoded requests, to be sent together.
 #[derive(Default)]
@@ -58,14 +44,7 @@ pub(super) struct Requests {
 
 impl Requests {
     pub(super) fn push(&mut self, words: &[&[u8]]) {
-        self.bytes
-            .extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-        for word in words {
-            self.bytes
-                .extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-            self.bytes.extend_from_slice(word);
-            self.bytes.extend_from_slice(b"\r\n");
-        }
+        put_request(&mut self.bytes, words.iter().copied());
         self.count += 1;
     }
 
@@ -97,16 +76,12 @@ impl NodeClient {
         };
         let (host, port) = split_address(address).map_err(failed)?;
         let session = tls.map(|tls| client::session(tls, host)).transpose()?;
-        let socket = open_any(host, port).map_err(failed)?;
-        let mut node = Self {
-            address: address.to_owned(),
-            stream: match session {
-                Some(session) => encrypt(session, socket).map_err(failed)?,
-                None => Box::new(socket),
-            },
-            read: Vec::new(),
-            taken: 0,
-        };
+        let mut client = RedisClient::connect((host, port), REPLY_TIMEOUT).map_err(failed)?;
+        if let Some(session) = session {
+            encrypt(&mut client, session).map_err(failed)?;
+        }
+        let address = address.to_owned();
+        let mut node = Self { address, client };
         node.authenticate(user)?;
         Ok(node)
     }
@@ -139,33 +114,21 @@ impl NodeClient {
     /// Sends requests, and leaves `requests` empty. A caller that sends more than fits into the
     /// connection's buffers has to read the replies in between.
     pub(super) fn send(&mut self, requests: &mut Requests) -> Result<(), Error> {
-        let sent = self.stream.write_all(&requests.bytes);
-        let sent = sent.and_then(|()| self.stream.flush());
+        let sent = self.client.write(&requests.bytes);
         requests.clear();
         sent.map_err(|source| self.broken(source))
     }
 
     /// Returns the next reply.
     pub(super) fn reply(&mut self) -> Result<Resp2Frame, Error> {
-        loop {
-            let decoded = reply::decode_resp2(&self.read[self.taken..]);
-            let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-            let decoded = decoded.map_err(|error| self.broken(malformed(error)))?;
-            if let Some((frame, used)) = decoded {
-                self.taken += used;
-                return Ok(frame);
-            }
-            self.read.drain(..self.taken);
-            self.taken = 0;
-            self.receive()?;
-        }
+        self.client.reply().map_err(|source| self.broken(source))
     }
 
     /// Sends one request, and returns its reply.
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Resp2Frame, Error> {
-        let mut requests = Requests::default();
-        requests.push(words);
-        self.send(&mut requests)?;
+        self.client
+            .send(words)
+            .map_err(|source| self.broken(source))?;
         self.reply()
     }
 
@@ -186,20 +149,6 @@ impl NodeClient {
         }
     }
 
-    fn receive(&mut self) -> Result<(), Error> {
-        let len = self.read.len();
-        // A long reply is read in growing steps.
-        self.read.resize(len + READ_BYTES.max(len / 2), 0);
-        let read = self.stream.read(&mut self.read[len..]);
-        let got = *read.as_ref().unwrap_or(&0);
-        self.read.truncate(len + got);
-        match read {
-            Ok(0) => Err(self.broken(io::ErrorKind::UnexpectedEof.into())),
-            Ok(_) => Ok(()),
-            Err(source) => Err(self.broken(source)),
-        }
-    }
-
     fn broken(&self, source: io::Error) -> Error {
         Error::Connection {
             address: self.address.clone(),
@@ -208,39 +157,16 @@ impl NodeClient {
     }
 }
 
-fn encrypt(mut session: ClientConnection, mut socket: TcpStream) -> io::Result<Box<dyn ReadWrite>> {
+fn encrypt(client: &mut RedisClient, session: ClientConnection) -> io::Result<()> {
     // A plain port of Redis may wait in silence for the rest of what it takes for a command.
-    socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
-    while session.is_handshaking() {
-        session
-            .complete_io(&mut socket)
-            .map_err(|error| match error.kind() {
-                io::ErrorKind::InvalidData => client::with_advice(error),
-                kind => io::Error::new(kind, "no TLS handshake; --tls needs the node's tls-port"),
-            })?;
-    }
-    socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
-    Ok(Box::new(StreamOwned::new(session, socket)))
-}
-
-/// Connects to the first address of a host that answers.
-pub(crate) fn open_any(host: &str, port: u16) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    for found in (host, port).to_socket_addrs()? {
-        match open(&found) {
-            Ok(socket) => return Ok(socket),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn open(address: &std::net::SocketAddr) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(address, CONNECT_TIMEOUT)?;
-    stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
-    stream.set_write_timeout(Some(REPLY_TIMEOUT))?;
-    Ok(stream)
+    client.set_read_timeout(HANDSHAKE_TIMEOUT)?;
+    client
+        .encrypt(session)
+        .map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidData => client::with_advice(error),
+            kind => io::Error::new(kind, "no TLS handshake; --tls needs the node's tls-port"),
+        })?;
+    client.set_read_timeout(REPLY_TIMEOUT)
 }
 
 /// Splits `host:port`, `host`, `port`, `[address]:port` or `[address]` into host and port.
