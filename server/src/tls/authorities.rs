@@ -81,7 +81,7 @@ impl Authorities {
         let is_listed = || self.certificates.iter().any(|it| **it == **certificate);
         let trusted = if fields.is_self_issued() && is_listed() {
             Ok(())
-        } else if fields.is_version_1 {
+        } else if fields.is_version_1() {
             self.check_signature(&fields)
         } else {
             return None;
@@ -115,7 +115,7 @@ impl Authorities {
         let signers = self.issuers_of(&fields).filter(|(_, issuer)| {
             !issuer.is_self_issued() && issuer.has_signed(&fields, &self.algorithms)
         });
-        let latest = signers.max_by_key(|(_, issuer)| issuer.validity.1)?;
+        let latest = signers.max_by_key(|(_, issuer)| issuer.validity().1)?;
         Some(latest.0.clone())
     }
 
@@ -126,6 +126,6 @@ impl Authorities {
     ) -> impl Iterator<Item = (&CertificateDer<'static>, CertificateFields<'_>)> {
         let all = self.certificates.iter();
         all.filter_map(|it| Some((it, CertificateFields::of(it)?)))
-            .filter(|(_, issuer)| issuer.subject == fields.issuer)
+            .filter(|(_, issuer)| fields.is_issued_by(issuer))
     }
 }

@@ -178,7 +178,8 @@ fn verify_tls12(
     signature: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let Some(fields) = CertificateFields::of(certificate).filter(|it| it.is_version_1) else {
+    let Some(fields) = CertificateFields::of(certificate).filter(CertificateFields::is_version_1)
+    else {
         return crypto::verify_tls12_signature(message, certificate, signature, algorithms);
     };
     let of_scheme = algorithms
@@ -198,10 +199,11 @@ fn verify_tls13(
     signature: &DigitallySignedStruct,
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
-    let Some(fields) = CertificateFields::of(certificate).filter(|it| it.is_version_1) else {
+    let Some(fields) = CertificateFields::of(certificate).filter(CertificateFields::is_version_1)
+    else {
         return crypto::verify_tls13_signature(message, certificate, signature, algorithms);
     };
-    let key = fields.key_info.into();
+    let key = fields.key_info().into();
     crypto::verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
 }
 
