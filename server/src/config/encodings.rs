@@ -6,7 +6,7 @@
 
 use bailiwick_keyspace::Thresholds;
 
-use super::parameter::{Parameter, Section, all, find, rows};
+use super::parameter::{Parameter, Section, rows};
 use super::value::{COUNT, INT_MAX, Invalid, Kind, SIZE, range};
 
 const PACK: Kind = range(i32::MIN as i64, INT_MAX);

@@ -6,7 +6,7 @@
 //! default.
 
 use super::inert::{inert, only_default};
-use super::parameter::{Parameter, all, rows};
+use super::parameter::{Parameter, rows};
 use super::value::{COUNT, INT, INT_MAX, Invalid, Kind, PORT, SIZE, SWITCH, TEXT, range};
 
 /// The rows, by the reason why they have no effect.

@@ -5,7 +5,7 @@
 
 use super::Settings;
 use super::error::ConfigError;
-use super::parameter::{Parameter, Section, find, rows};
+use super::parameter::{Parameter, Section, rows};
 use super::value::{INT, Kind, PORT, SWITCH, TEXT};
 use super::words::{Word, words};
 
