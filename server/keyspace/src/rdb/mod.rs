@@ -7,8 +7,7 @@
 //!
 //! Values can be read in every encoding that Redis wrote up to [`READ_VERSION`], and Valkey up to
 //! [`VALKEY_VERSION`]; [`newer`] sorts out those of types that do not exist here. They are written
-//! in the oldest version that can hold them ([`oldest_version`]): small values as listpacks, others
-//! element by element.
+//! in the oldest version that can hold them: small values as listpacks, others element by element.
 //!
 //! The input comes from clients and files, so it is not trusted. Memory is allocated only for
 //! lengths that the input can contain; counts, order, ends and uniqueness are checked for each
@@ -164,12 +163,7 @@ pub fn dump_with_active_times(entry: &Entry) -> Vec<u8> {
     out
 }
 
-/// Appends the type and the value of an entry, as in a file.
-pub fn put_value_of(entry: &Entry, out: &mut Vec<u8>) {
-    write::put_value(entry.value(), out);
-}
-
-/// Like [`put_value_of`], for a file of this version and an entry that has not expired at `now_ms`.
+/// Appends type and value of an entry that has not expired at `now_ms`, as in a file of this version.
 /// Expired fields are left out. Below [`FIELD_EXPIRY_VERSION`], the others lose their expiries.
 pub fn put_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut Vec<u8>) {
     write_value_in(version, entry, now_ms, out);
@@ -181,16 +175,6 @@ fn write_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut impl sink:
             expiring_hash::put(hash, version, now_ms, out)
         }
         _ => write::put_value(entry.value(), out),
-    }
-}
-
-/// Returns the oldest version that can hold data with or without expiring hash fields.
-#[must_use]
-pub fn oldest_version(has_expiring_fields: bool) -> u16 {
-    if has_expiring_fields {
-        FIELD_EXPIRY_VERSION
-    } else {
-        WRITE_VERSION
     }
 }
 

@@ -58,7 +58,7 @@ impl Sink for KeySink<'_> {
 #[cfg(test)]
 mod tests {
     use super::super::file::put;
-    use super::super::{WRITE_VERSION, put_value_of};
+    use super::super::{WRITE_VERSION, write};
     use super::*;
     use crate::samples::objects;
     use crate::{Entry, NewValue, Object, Stamp};
@@ -69,7 +69,7 @@ mod tests {
         for object in objects(40_000).into_iter().chain([string]) {
             let entry = Entry::new(b"key", NewValue::Object(object), Some(5), Stamp::default());
             let (mut value, mut expected) = (Vec::new(), Vec::new());
-            put_value_of(&entry, &mut value);
+            write::put_value(entry.value(), &mut value);
             put::entry(b"key", &value, Some(5), &mut expected);
             assert!(expected.len() > 4 * PIECE_BYTES);
 

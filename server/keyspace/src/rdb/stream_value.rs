@@ -69,15 +69,6 @@ fn group_from_plain(plain: &stream::RdbGroup) -> Option<Group> {
     Some(group)
 }
 
-/// Returns the plain form of a stream.
-#[must_use]
-pub fn to_plain(value: &Stream) -> stream::RdbStream {
-    stream::RdbStream {
-        nodes: plain_nodes(value).collect(),
-        ..without_nodes(value)
-    }
-}
-
 /// Writes a stream like [`stream::put`], with one node in its plain form at a time.
 pub(super) fn put(value: &Stream, with_active: bool, out: &mut impl Sink) {
     put_length(value.len().div_ceil(NODE_ENTRIES) as u64, out.buffer());
