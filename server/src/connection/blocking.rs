@@ -84,7 +84,7 @@ impl Connection {
             .core
             .group_replicas
             .wakeups
-            .hang(self.guard.client.author());
+            .register(self.guard.client.author());
         let (reply, nanos, is_refusal) = match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
                 let session = (database, protocol);

@@ -228,7 +228,7 @@ impl Connection {
             .core
             .group_replicas
             .wakeups
-            .hang(self.guard.client.author())
+            .register(self.guard.client.author())
         {
             self.guard.client.begin_blocking();
             while !copies.suffice(&wanted) {

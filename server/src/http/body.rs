@@ -1,8 +1,8 @@
 //! The body of a request, and the room that all bodies of a node share.
 //!
 //! **Invariant: the large requests in progress have at most [`FULL_BODIES`] times
-//! `http-max-request` bytes, and [`ARGUMENTS_MAX`] arguments unless one has more by itself.** Others
-//! wait before their bodies are read or parsed. A request takes its room for bytes at once, and
+//! `http-max-request` bytes, and [`ARGUMENTS_MAX`] arguments unless one has more by itself, within
+//! `maxmemory-clients`.** Others wait before their bodies are read or parsed. A request takes its room for bytes at once, and
 //! that for arguments after it, so no two wait for each other. Small requests never wait; there are
 //! at most `max-clients` of them.
 
@@ -24,9 +24,10 @@ const SMALL_BYTES: u64 = 64 * 1024;
 const FULL_BODIES: usize = 4;
 /// Number of parts in which the maximum size is counted, since the setting may change.
 const PARTS: u64 = 1024;
-/// Number of arguments that fit. In JSON, one may take two bytes, and then thirty on its way to
-/// the log.
+/// Number of arguments that fit.
 const ARGUMENTS_MAX: usize = 1 << 20;
+/// Memory of an argument on its way to the log, although it may take only two bytes in JSON.
+const ARGUMENT_BYTES: usize = 48;
 
 const TOO_LARGE: HttpError = HttpError::fixed(
     StatusCode::PAYLOAD_TOO_LARGE,
@@ -111,7 +112,10 @@ impl<'p> RequestBody<'p> {
     ) -> Result<Self, HttpError> {
         let mut body = Self::read(peer, request).await?;
         if !body.room.is_empty() {
-            let commas = body.bytes.iter().filter(|byte| **byte == b',').count();
+            let commas = separators(&body.bytes);
+            if commas > ARGUMENTS_MAX {
+                peer.memory.check_request(commas * ARGUMENT_BYTES)?;
+            }
             let count = commas.min(ARGUMENTS_MAX) as u32;
             body.take(peer, &peer.room.arguments, count).await?;
         }
@@ -154,6 +158,20 @@ impl<'p> RequestBody<'p> {
         };
         timeout(peer.timeout(), read).await.unwrap_or(Err(TOO_SLOW))
     }
+}
+
+/// Counts the commas of a JSON text that are outside its strings.
+fn separators(json: &[u8]) -> usize {
+    let (mut bytes, mut is_quoted, mut count) = (json.iter(), false, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_quoted = !is_quoted,
+            b',' if !is_quoted => count += 1,
+            _ => {}
+        }
+    }
+    count
 }
 
 /// Refuses a body whose headers say that it is not the value or the commands as they are.

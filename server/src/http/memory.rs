@@ -19,6 +19,12 @@ pub(super) const TOO_LARGE: HttpError = HttpError::fixed(
      send and ask for less at once; commands may have been executed",
 );
 
+const TOO_MANY_ARGUMENTS: HttpError = HttpError::fixed(
+    StatusCode::PAYLOAD_TOO_LARGE,
+    "ERR the body has more arguments than fit into maxmemory-clients; send fewer at once. Nothing \
+     was done",
+);
+
 /// The responses of one HTTP connection.
 pub(super) struct ResponseMemory {
     account: Arc<MemoryAccount>,
@@ -48,6 +54,14 @@ impl ResponseMemory {
     /// Waits until the connection has to be closed to make room for others.
     pub(super) async fn evicted(&self) {
         self.evicted.notified().await;
+    }
+
+    /// Checks that a request which takes this much memory fits at all.
+    pub(super) fn check_request(&self, bytes: usize) -> Result<(), HttpError> {
+        self.account
+            .could_hold(bytes)
+            .then_some(())
+            .ok_or(TOO_MANY_ARGUMENTS)
     }
 
     /// Checks that replies fit as JSON, in which one byte can take six.

@@ -202,3 +202,17 @@ fn a_response_stops_at_the_memory_for_clients() {
     let peak_bytes = bailiwick_harness::server::peak_bytes(server.pid()).unwrap();
     assert!(peak_bytes < 200 << 20, "{peak_bytes}");
 }
+
+#[test]
+fn a_command_with_millions_of_arguments_is_refused_before_they_take_memory() {
+    let (server, address) = start(&["--maxmemory", "200mb"]);
+    let body = format!(r#"["RPUSH","k",{}1]"#, "1,".repeat(7_000_000));
+    let response = Http::connect(address).call("POST /", &[], body);
+    response.assert(413, "maxmemory-clients");
+    let peak_bytes = bailiwick_harness::server::peak_bytes(server.pid()).unwrap();
+    assert!(peak_bytes < 150 << 20, "{peak_bytes}");
+    let body = format!(r#"["SET","k","\"{}"]"#, ",".repeat(7_000_000));
+    Http::connect(address)
+        .call("POST /", &[], body)
+        .assert(200, "OK");
+}

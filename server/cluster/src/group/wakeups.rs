@@ -74,7 +74,7 @@ impl Wakeups {
     /// Registers a wake-up for a new request of this author, if it has one; `None` before the
     /// node's identity is known.
     #[must_use]
-    pub fn hang(self: &Arc<Self>, author: u64) -> Option<Wakeup> {
+    pub fn register(self: &Arc<Self>, author: u64) -> Option<Wakeup> {
         let (node, incarnation) = (*self.incarnation.lock())?;
         let mut inner = self.inner.lock();
         inner.last += 1;
@@ -211,10 +211,10 @@ mod tests {
     #[test]
     fn a_waiter_is_woken_for_its_own_request_in_its_own_incarnation() {
         let wakeups = Arc::<Wakeups>::default();
-        assert!(wakeups.hang(0).is_none());
+        assert!(wakeups.register(0).is_none());
         wakeups.set_incarnation(3, 9);
-        let wakeup = wakeups.hang(0).expect("it knows who it is");
-        let other = wakeups.hang(0).expect("it knows who it is");
+        let wakeup = wakeups.register(0).expect("it knows who it is");
+        let other = wakeups.register(0).expect("it knows who it is");
         let id = wakeup.id();
         wakeups.wake(
             WaiterId {
@@ -240,7 +240,11 @@ mod tests {
     fn who_has_vanished_from_a_replaced_state_is_told() {
         let wakeups = Arc::<Wakeups>::default();
         wakeups.set_incarnation(3, 9);
-        let (gone, there, elsewhere) = (wakeups.hang(0), wakeups.hang(0), wakeups.hang(0));
+        let (gone, there, elsewhere) = (
+            wakeups.register(0),
+            wakeups.register(0),
+            wakeups.register(0),
+        );
         let wakeups_of =
             [&gone, &there, &elsewhere].map(|wakeup| wakeup.as_ref().expect("registered"));
         let [gone, there, elsewhere] = wakeups_of;

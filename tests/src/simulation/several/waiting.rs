@@ -92,7 +92,7 @@ impl World {
         let Some(process) = &self.nodes[&node].running else {
             return;
         };
-        let Some(wakeup) = process.services.wakeups.hang(0) else {
+        let Some(wakeup) = process.services.wakeups.register(0) else {
             return;
         };
         let (mut bytes, mut ranges) = (Vec::new(), Vec::new());

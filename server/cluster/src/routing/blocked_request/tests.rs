@@ -57,7 +57,7 @@ fn blocked_request(line: &str) -> BlockedRequest {
     let args = Args::new(&bytes, &ranges);
     let wakeups = Arc::<Wakeups>::default();
     wakeups.set_incarnation(3, 9);
-    let wakeup = wakeups.hang(0).expect("it knows who it is");
+    let wakeup = wakeups.register(0).expect("it knows who it is");
     let command = lookup(args).expect("it exists");
     BlockedRequest::new(wakeup, Protocol::Resp2, command, (args, args.arg(1)))
 }
