@@ -1,16 +1,14 @@
 //! The Bailiwick node: a server that speaks Redis's protocol over a durable, ordered log.
 //!
-//! This crate serves clients on top of a node's groups. `run` is the life of the process and
-//! `config` its configuration. `worker` has the threads, `connection` the clients, and `node` what
-//! they share, including the commands about the node itself. `pubsub` and `notifications` deliver
-//! what clients receive without a request. `transfer` exchanges files with Redis, and `follow`
-//! replicates a Redis server; `demo` runs
-//! several nodes in one process. `http` is the port for the console and REST; `status` collects
-//! what the console shows of other nodes.
+//! This crate serves clients on top of a node's groups. Its modules form layers, from the bottom:
 //!
-//! Modules use each other without circles, with one exception: `worker` drives each `connection`,
-//! which runs commands of `node`, and these change the connection's session, subscriptions
-//! (`pubsub`) and tracking (`notifications`).
+//! 1. `config`, `acl`, `tls` and `clients`; then `pubsub` and `notifications`, which deliver what
+//!    clients receive without a request, and `follow`, which replicates a Redis server.
+//! 2. `node` is the state that all connections share, and `session` the state of one.
+//! 3. `commands` are those about the node or the session; `worker` is a thread with its sockets.
+//! 4. `connection` runs a client's requests, and `listener` accepts clients.
+//! 5. `http` and `sentinel_port` are further ports; `run` is the life of the process, and `demo`
+//!    runs several nodes in one.
 //!
 //! The crates below are `bailiwick-cluster` (groups, directory, routing, handoff),
 //! `bailiwick-state-machine` (commands, scripts, log entries) and `bailiwick-keyspace` (values).
@@ -26,7 +24,9 @@
 
 pub mod acl;
 pub mod backup;
+pub mod clients;
 pub mod clock;
+pub mod commands;
 pub mod config;
 pub mod connection;
 pub mod daemon;
@@ -35,6 +35,7 @@ pub mod follow;
 mod greeting;
 mod http;
 pub mod latency;
+mod listener;
 pub mod logging;
 mod memory;
 pub mod metrics;
@@ -48,6 +49,7 @@ mod reload;
 pub mod replicas;
 pub mod run;
 mod sentinel_port;
+mod session;
 mod signals;
 pub mod slowlog;
 mod status;

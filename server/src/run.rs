@@ -37,6 +37,7 @@ use crate::config::{self, Settings, tuning};
 use crate::daemon::Daemon;
 use crate::follow::FollowError;
 use crate::follow::takeover::Takeover;
+use crate::listener::{self, ListenError, Listeners};
 use crate::logging::Logging;
 use crate::memory::MemoryThread;
 use crate::node::{Node, Shutdown, thresholds};
@@ -46,8 +47,7 @@ use crate::random::{random_bytes, random_id};
 use crate::status::{STATUS_SERVICE, StatusService};
 use crate::systemd::SystemdReporter;
 use crate::tls::{Tls, TlsError, peers};
-use crate::worker::{self, ListenError, Listeners};
-use crate::{greeting, http, open_files, signals, traces};
+use crate::{greeting, http, open_files, signals, traces, worker};
 use entering::Entrance;
 use membership::Membership;
 
@@ -465,7 +465,7 @@ fn spawn_workers(
     let spawn = |(index, sockets)| {
         let node = node.clone();
         threads::spawn(format!("worker-{index}"), move || {
-            worker::run(node, sockets, index == 0);
+            worker::run(node, index == 0, |worker| listener::start(worker, sockets));
         })
     };
     listeners
@@ -480,7 +480,7 @@ fn finish(node: &Node) {
     let socket = &node.settings.load().unixsocket;
     if !socket.is_empty() {
         // A socket that stays is removed at the next start, unless it is another process's by then.
-        let _ = worker::remove_socket(Path::new(socket));
+        let _ = listener::remove_socket(Path::new(socket));
     }
     // From here on, nothing waits for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);

@@ -2,49 +2,16 @@
 //!
 //! A connection's task reads the available bytes, parses requests, runs them in order and writes
 //! the replies, with one system call where possible. Usually it leaves the system calls to its
-//! thread (`lend`). While it waits for a request it holds no buffer. `execute` decides which
-//! requests run here and which wait for the group.
+//! thread (`wire`). While it waits for a request it holds no buffer. `execute` decides which
+//! requests run here and which wait for their group; `routing` has those that need other groups.
 
-mod abandoned_waiters;
-mod admission;
-mod ask;
 mod blocking;
-mod busy;
-mod copies;
 mod execute;
-mod fan_out;
-mod follow;
-mod foreign;
-mod handshake;
-mod join;
-mod lend;
-mod limited;
-mod listing;
-mod marks;
-mod memory;
-mod meter;
+mod measure;
 mod migrate;
-mod migrate_target;
-mod node_command;
-mod open_listing;
-mod overtaking;
-mod plain;
-mod push;
-mod questions;
-mod reads;
-mod redirect;
-mod renaming;
-mod replica;
-mod resolve;
+mod routing;
 mod scripts;
-mod session;
-mod stream;
-mod timing;
-mod tls_stream;
-mod trace;
-mod track;
-mod transaction;
-mod waiting;
+mod wire;
 
 use std::future::poll_fn;
 use std::io;
@@ -63,22 +30,18 @@ use bailiwick_cluster::proposal::Proposal;
 use bailiwick_frame::{Encoder, Limits, Parser};
 use bailiwick_state_machine::acl::User;
 
-pub use abandoned_waiters::{AbandonedWaiters, run_abandoned_waiters};
-pub use copies::Copies;
-pub use fan_out::Weights;
-pub use questions::AskingScripts;
-pub use session::{Queued, QueuedStep, ReplyMode, Session};
-pub use stream::Stream;
-pub use tls_stream::TlsStream;
+pub use blocking::run_abandoned_waiters;
 
+use crate::clients::{Client, ClientFlag, bump};
 use crate::clock;
 use crate::config::BufferLimit;
-use crate::node::clients::{Client, ClientFlag, bump};
+use crate::session::Session;
 use crate::worker::linger::{self, LastBatch};
-use crate::worker::{Socket, Worker, current_span};
+use crate::worker::{READ_BYTES, Socket, Stream, Worker, current_span};
+use measure::meter::Meter;
+use measure::trace::BatchTrace;
+use wire::foreign;
 
-/// Buffer space reserved for each read, in bytes.
-pub(crate) const READ_BYTES: usize = 16 * 1024;
 /// Maximum size of one read for a large request.
 const READ_MAX_BYTES: usize = 1 << 20;
 /// Maximum number of requests that run before replies are written and more is parsed.
@@ -90,7 +53,7 @@ const FLUSH_BYTES: usize = 256 * 1024;
 
 /// Reason why a connection ends.
 #[derive(Debug)]
-enum End {
+pub(crate) enum End {
     /// The client or this node closed it.
     Closed,
     /// The socket failed.
@@ -184,7 +147,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         is_relayed,
         carried_bytes: 0,
         last_batch: LastBatch::default(),
-        meter: meter::Meter::of(worker),
+        meter: Meter::of(worker),
         trace: None,
     };
     let task = tokio::task::spawn_local(current_span::scope(connection.run()));
@@ -250,9 +213,9 @@ pub(crate) struct Connection {
     carried_bytes: usize,
     last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.
-    meter: Option<Box<meter::Meter>>,
+    meter: Option<Box<Meter>>,
     /// The span of the running requests, if they are traced.
-    trace: Option<Box<trace::BatchTrace>>,
+    trace: Option<Box<BatchTrace>>,
 }
 
 impl Drop for Connection {

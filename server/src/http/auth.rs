@@ -16,9 +16,9 @@ use hyper::StatusCode;
 use super::peer::HttpPeer;
 use super::request::{HttpRequest, TOKEN_PARAMETER, query};
 use super::response::HttpError;
+use crate::clients::Client;
+use crate::commands::client_line;
 use crate::config::CertificateUser;
-use crate::node::clients::Client;
-use crate::node::commands::client_line;
 use crate::{acl, clock};
 
 const PROTECTED: HttpError = HttpError::fixed(

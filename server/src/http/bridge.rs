@@ -20,10 +20,10 @@ use tokio::net::UnixStream;
 use super::batch::CommandBatch;
 use super::memory::TOO_LARGE;
 use super::response::HttpError;
-use crate::connection::{self, Ends, Stream};
-use crate::node::clients::Client;
+use crate::clients::Client;
+use crate::connection::{self, Ends};
 use crate::open_files::Descriptor;
-use crate::worker::Worker;
+use crate::worker::{Stream, Worker};
 
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 8 * 1024;

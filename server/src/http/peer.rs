@@ -19,9 +19,9 @@ use super::memory::ResponseMemory;
 use super::request::{HttpRequest, header};
 use super::response::{HttpError, check_reply};
 use super::transport::Transport;
+use crate::clients::ClientFlag;
 use crate::connection::Ends;
 use crate::node::Node;
-use crate::node::clients::ClientFlag;
 use crate::status::StatusService;
 use crate::worker::Worker;
 

@@ -20,11 +20,12 @@ use super::body::BodyRoom;
 use super::peer::HttpPeer;
 use super::router;
 use super::transport::Transport;
+use crate::listener::Acceptor;
 use crate::node::Shutdown;
 use crate::open_files::{Descriptor, PROBES};
 use crate::status::StatusService;
 use crate::tls;
-use crate::worker::{Acceptor, Worker};
+use crate::worker::Worker;
 
 /// Maximum size of the request line and the headers.
 const HEAD_MAX_BYTES: usize = 64 * 1024;

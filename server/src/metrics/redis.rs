@@ -8,8 +8,8 @@ use bailiwick_cluster::group::Totals;
 
 use super::exposition::{Exposition, Metric};
 use super::groups::{GroupSample, KeyCounts};
-use crate::node::clients::ClientFlag;
-use crate::node::commands::REDIS_VERSION;
+use crate::clients::ClientFlag;
+use crate::commands::REDIS_VERSION;
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, system};
 use crate::open_files;

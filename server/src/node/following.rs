@@ -23,7 +23,7 @@ impl Node {
     }
 
     /// Returns the node of this cluster that serves clients at an address. May look up names.
-    pub(super) fn node_at(&self, wanted: &Address) -> Option<NodeId> {
+    pub(crate) fn node_at(&self, wanted: &Address) -> Option<NodeId> {
         let (cluster, _) = self.settings.cluster()?;
         let tls = self.all_tls_addresses();
         // Sentinel knows nodes by IP address, while the file may have names.

@@ -1,11 +1,9 @@
-//! The node: the state that all connections share, and the commands that concern it.
+//! The node: the state that all connections share.
 //!
 //! It owns the settings, the group (once it is loaded), the list of clients, statistics, slow log
-//! and latency events, and the order to shut down. It does not own sockets (`worker`, `connection`)
-//! or data (`group`).
+//! and latency events, and the order to shut down. It does not own sockets (`worker`), commands
+//! (`commands`) or data (`group`).
 
-pub mod clients;
-pub mod commands;
 mod entrance;
 mod error_counts;
 mod following;
@@ -48,6 +46,7 @@ pub use pause::{Pause, PauseMode};
 
 use crate::acl::{ClusterUsers, Users};
 use crate::backup::Saves;
+use crate::clients::{Client, Clients, bump};
 use crate::clock::{now_ms, now_us};
 use crate::config;
 use crate::follow::Follower;
@@ -58,7 +57,6 @@ use crate::pubsub::PubSub;
 use crate::replicas::Replicas;
 use crate::slowlog::Slowlog;
 use crate::tls::{Tls, TlsError, peers};
-use clients::{Client, Clients, bump};
 use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;

@@ -12,7 +12,7 @@ use bailiwick_cluster::attention::{Attention, Condition};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::clients::Client;
+use crate::clients::Client;
 
 use crate::config::OutputBufferLimits;
 use crate::pubsub::limit_of;

@@ -1,7 +1,7 @@
 //! Traffic of this node's clients, by prefix.
 //!
 //! Each runtime thread has a table of its own, so only readers contend for its lock. Connections
-//! fill it (`connection::meter`), and only on a node that has an HTTP port.
+//! fill it (`connection::measure::meter`), and only on a node that has an HTTP port.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bailiwick_state_machine::commands;
 
-use super::clients::bump;
 use super::prefix_stats::PrefixStats;
+use crate::clients::bump;
 
 /// Latency buckets: bucket `n` counts calls that took less than `2^(n+1)` microseconds.
 const LATENCY_BUCKETS: usize = 32;

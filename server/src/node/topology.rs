@@ -16,7 +16,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
-use super::clients::ClientFlag;
+use crate::clients::ClientFlag;
 
 /// The slot map, cached until the directory changes.
 #[derive(Default)]

@@ -9,8 +9,8 @@ use bailiwick_state_machine::acl::Rules;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::Node;
-use super::clients::{Client, ClientFlag, Clients};
 use crate::acl::{self, AclFileError, Revoked, UserChange};
+use crate::clients::{Client, ClientFlag, Clients};
 
 const RIGHTS_CHANGED: CommandError = CommandError::text(
     "NOPERM The rights of this connection have changed meanwhile; nothing was done",

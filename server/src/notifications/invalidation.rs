@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use bailiwick_frame::{Encoder, Protocol};
 
 use super::Mode;
+use crate::clients::{Client, ClientFlag, Clients};
 use crate::config::OutputBufferLimits;
-use crate::node::clients::{Client, ClientFlag, Clients};
 use crate::pubsub::Push;
 
 /// Channel on which RESP2 clients receive invalidations.

@@ -43,8 +43,8 @@ pub use tracking::{Mode, Tracking};
 pub use watching::ClusterPeers;
 use watching::Watching;
 
+use crate::clients::Clients;
 use crate::config::{OutputBufferLimits, Settings};
-use crate::node::clients::Clients;
 
 use crate::pubsub::{ExchangeObserver, Message, PubSub, TrackingNote};
 

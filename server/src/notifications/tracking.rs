@@ -5,7 +5,7 @@
 //! invalidation; none is ever missed. This holds because:
 //!
 //! * A key is remembered before it is read, and pushes are placed behind the reply of the command
-//!   that runs (`connection::push`). A write that the read did not see is applied later and finds
+//!   that runs (`connection::wire::push`). A write that the read did not see is applied later and finds
 //!   the key remembered, and its invalidation comes after the reply. A write that the read did see
 //!   may cause an invalidation as well, which costs the copy and nothing else.
 //! * Each write to a group that this node is a member of is applied here, or skipped by a
@@ -39,8 +39,8 @@ use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use parking_lot::Mutex;
 
 use super::invalidation::Tracked;
+use crate::clients::{Client, Clients};
 use crate::config::OutputBufferLimits;
-use crate::node::clients::{Client, Clients};
 
 /// Divisor for the keys of a full table that are invalidated in addition to its excess.
 const GIVEN_UP_SHARE: usize = 64;

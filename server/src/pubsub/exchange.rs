@@ -527,7 +527,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::node::clients::Client;
+    use crate::clients::Client;
 
     #[test]
     fn a_node_with_names_too_long_to_announce_asks_for_all_messages_until_they_are_gone() {

@@ -4,8 +4,8 @@ use bailiwick_frame::{Encoder, Protocol};
 use bytes::Bytes;
 
 use super::SubscriptionKind;
+use crate::clients::{Client, ClientFlag};
 use crate::config::{BufferLimit, OutputBufferLimits};
-use crate::node::clients::{Client, ClientFlag};
 
 /// A message to a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,4 +103,11 @@ pub(super) fn write_matched(pattern: &[u8], message: &Message<'_>, out: &mut Enc
     out.bulk(pattern);
     out.bulk(message.channel);
     out.bulk(message.payload);
+}
+
+/// A message that is published once the transaction that sends it has been applied.
+pub struct Publication {
+    pub is_sharded: bool,
+    pub channel: Vec<u8>,
+    pub payload: Vec<u8>,
 }

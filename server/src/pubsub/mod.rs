@@ -2,7 +2,7 @@
 //!
 //! [`PubSub`] is a node's part. Its [`SubscriptionTable`] has the subscriptions of the node's
 //! clients, and its [`Exchange`] knows which other nodes have listeners. A message goes at once
-//! into the [`PushQueue`]s of the node's own listeners and, over the links, to the nodes that want
+//! into the push queues of the node's own listeners and, over the links, to the nodes that want
 //! it. It is neither logged nor repeated: clients that are not connected at that moment do not get
 //! it.
 //!
@@ -26,7 +26,6 @@
 mod exchange;
 mod interest;
 mod message;
-mod push_queue;
 mod subscriptions;
 mod summary;
 mod wire;
@@ -41,13 +40,12 @@ use bailiwick_replication::link::{Frame, Hello, Links};
 use bailiwick_replication::{GroupId, NodeId};
 
 pub use exchange::{Exchange, SubscriptionAck};
-pub use message::{Message, Push, limit_of};
-pub use push_queue::PushQueue;
+pub use message::{Message, Publication, Push, limit_of};
 pub use subscriptions::{SubscriptionKind, SubscriptionTable, Subscriptions};
 pub use wire::{PUBSUB_SERVICE, TrackingNote};
 
+use crate::clients::Client;
 use crate::config::OutputBufferLimits;
-use crate::node::clients::Client;
 
 /// Maximum time for which a subscription waits until other nodes know of it.
 pub const HEARD_WITHIN: Duration = Duration::from_secs(1);

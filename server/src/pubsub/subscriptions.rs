@@ -14,8 +14,8 @@ use bailiwick_state_machine::commands::glob_matches;
 use parking_lot::{RwLock, RwLockWriteGuard};
 
 use super::message::{self, Message, Push};
+use crate::clients::{Client, ClientFlag};
 use crate::config::OutputBufferLimits;
-use crate::node::clients::{Client, ClientFlag};
 
 /// Kind of a subscription's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -8,7 +8,7 @@
 //! Whatever would break this ends the feed and disconnects its replicas; the next feed has another
 //! ID.
 //!
-//! Not done here: sockets (`connection::replica`), and continuing on another node or after a
+//! Not done here: sockets (`connection::wire::replica`), and continuing on another node or after a
 //! restart. Redis replicas are not members of groups, and never count towards a majority.
 
 mod attach;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_state_machine::commands::{CommandError, Outcome, glob_matches};
 
-use crate::node::commands::SentinelView;
+use crate::commands::SentinelView;
 
 /// Maximum number of subscriptions; Sentinel has about fifty channels.
 const SUBSCRIPTIONS_MAX: usize = 128;

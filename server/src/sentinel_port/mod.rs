@@ -17,9 +17,9 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
+use crate::listener::Acceptor;
 use crate::node::Node;
 use crate::open_files::Descriptor;
-use crate::worker::Acceptor;
 use session::SentinelSession;
 
 /// Maximum size of a request.

@@ -7,8 +7,8 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use sha2::{Digest as _, Sha256};
 
 use super::events::SentinelEvents;
+use crate::commands::{REDIS_VERSION, SentinelView};
 use crate::node::Node;
-use crate::node::commands::{REDIS_VERSION, SentinelView};
 
 const NO_AUTH: CommandError = CommandError::text("NOAUTH Authentication required.");
 const WRONG_PASSWORD: CommandError =

@@ -3,7 +3,7 @@
 //! [`Tls`] holds the certificate that new connections are given. It changes as a whole: files that
 //! cannot be used leave everything as it was, and connections that exist keep what they began with.
 //! `peers` reads the files for links between nodes, and `client` those for import and export.
-//! Not here: the connections themselves (`connection::tls_stream`).
+//! Not here: the connections themselves (`worker::tls_stream`).
 
 mod authorities;
 mod certificate;

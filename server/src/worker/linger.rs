@@ -13,7 +13,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::node::clients::bump;
+use crate::clients::bump;
 use crate::node::stats::WorkerStats;
 
 /// Length of a sleep. Linux adds up to 50 µs of timer slack.

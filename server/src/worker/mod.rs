@@ -1,7 +1,6 @@
-//! A runtime thread: a single-threaded tokio runtime with its own listener and its own connections.
+//! A runtime thread: a single-threaded tokio runtime and the state that its connections share.
 //!
-//! A connection stays on one thread, so nothing it owns is locked or shared. Each thread listens on
-//! the same addresses (`SO_REUSEPORT`), and the kernel spreads connections over them.
+//! A connection stays on one thread, so nothing it owns is locked or shared.
 //!
 //! **Batching of writes.** A connection that has writes puts its proposal into `pending` and waits.
 //! The thread's committer task runs after all connections that were ready at the same moment, and
@@ -9,13 +8,15 @@
 //! System calls on sockets are batched in a similar way (`socket_batch`). With many patient
 //! clients, the thread sleeps for a moment to let more of them become ready (`linger`).
 
+pub(crate) mod abandoned_waiters;
 mod buffer_pool;
 pub mod current_span;
 pub mod linger;
-mod listener;
 mod slots;
 mod socket_batch;
+pub(crate) mod stream;
 mod ticket;
+pub(crate) mod tls_stream;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -31,17 +32,18 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::proposal::{Item, Mailbox, Proposal};
-use tokio::task::LocalSet;
+use tokio::task::{JoinHandle, LocalSet};
 
+pub use abandoned_waiters::AbandonedWaiters;
 pub use buffer_pool::BufferPool;
-pub use listener::{Acceptor, ListenError, Listener, Listeners, remove_socket};
 use slots::Slots;
 pub use socket_batch::{Socket, SocketBatch, SocketEvent};
+pub use stream::{READ_BYTES, Stream};
 pub use ticket::Ticket;
+pub use tls_stream::TlsStream;
 
+use crate::clients::{Client, ClientFlag};
 use crate::clock;
-use crate::connection::{AbandonedWaiters, AskingScripts, READ_BYTES, run_abandoned_waiters};
-use crate::node::clients::{Client, ClientFlag};
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
 use crate::pubsub::limit_of;
@@ -80,12 +82,18 @@ pub struct Worker {
     awaited: Rc<()>,
     /// Waiters that connections have left behind.
     pub abandoned_waiters: AbandonedWaiters,
-    /// Scripts, and whether they may ask the node for something.
-    pub asking_scripts: RefCell<AskingScripts>,
+    /// Whether scripts may ask the node for something, by their SHA-1, as far as this thread has
+    /// checked. Entries stay valid because a digest always stands for the same script.
+    pub asking_scripts: RefCell<BTreeMap<Box<[u8]>, bool>>,
 }
 
-/// Runs a thread until the node shuts down. The first worker also removes expired keys.
-pub fn run(node: Arc<Node>, listeners: Vec<Listener>, is_first: bool) {
+/// Runs a thread until the node shuts down, which ends the tasks that `accept` has started first.
+/// The first worker also removes expired keys.
+pub fn run(
+    node: Arc<Node>,
+    is_first: bool,
+    accept: impl FnOnce(&Rc<Worker>) -> Vec<JoinHandle<()>>,
+) {
     let worker = Rc::new(Worker::new(node));
     let stats = worker.stats.clone();
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -98,16 +106,13 @@ pub fn run(node: Arc<Node>, listeners: Vec<Listener>, is_first: bool) {
     local.block_on(&runtime, async move {
         tokio::task::spawn_local(run_committer(worker.clone()));
         tokio::task::spawn_local(socket_batch::run(worker.clone()));
-        tokio::task::spawn_local(run_abandoned_waiters(worker.clone()));
         tokio::task::spawn_local(disconnect_idle(worker.clone()));
         if is_first {
             tokio::task::spawn_local(remove_expired(worker.clone()));
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
             tokio::task::spawn_local(sample_rates(worker.clone()));
         }
-        let accept = |listener| listener::accept(worker.clone(), listener);
-        let accepting = listeners.into_iter().map(accept);
-        let accepting: Vec<_> = accepting.map(tokio::task::spawn_local).collect();
+        let accepting = accept(&worker);
         wait_for_shutdown(&worker).await;
         for task in accepting {
             task.abort();

@@ -15,13 +15,12 @@
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
-use std::mem;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Wake, Waker};
+use std::{io, mem};
 
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_frame::peek_arguments;
@@ -31,9 +30,8 @@ use parking_lot::Mutex;
 use tokio::io::AsyncWrite;
 use tokio::task::{coop, yield_now};
 
-use super::Worker;
-use crate::connection::{READ_BYTES, Stream};
-use crate::node::clients::{Client, bump};
+use super::{READ_BYTES, Stream, Worker};
+use crate::clients::{Client, bump};
 
 /// Maximum number of sockets that are read before their connections run. Each takes a buffer.
 const MAX_READS: usize = 64;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use crate::{CRATES, code, source_folder, sources};
 
 /// Modules that need each other, which count as one here. The crate's `lib.rs` has the reasons.
-const EXCEPTIONS: [(&str, &[&str]); 3] = [
+const EXCEPTIONS: [(&str, &[&str]); 2] = [
     // An object may hold a table of entries, and an entry may hold an object.
     (
         "server/keyspace",
@@ -18,11 +18,6 @@ const EXCEPTIONS: [(&str, &[&str]); 3] = [
     ),
     // Rules of users name commands, and one command runs a script under such rules.
     ("server/state_machine", &["acl", "commands"]),
-    // A worker drives connections, which run commands that change connections.
-    (
-        "server",
-        &["connection", "node", "notifications", "pubsub", "worker"],
-    ),
 ];
 
 /// The modules that each module uses, with a file that does so.

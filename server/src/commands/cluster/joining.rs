@@ -1,0 +1,109 @@
+//! `CLUSTER FOUND`, `MEET` and `FORGET`: the nodes of a cluster change.
+
+use bailiwick_cluster::cluster_file::{Address, is_name};
+use bailiwick_cluster::joining::JoinError;
+use bailiwick_replication::NodeId;
+use bailiwick_state_machine::commands::CommandError;
+
+use super::links::NO_CLUSTER;
+use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
+use crate::node::topology::node_name;
+
+pub(crate) fn found(context: &mut NodeContext<'_>) -> NodeOutcome {
+    if context.args.len() > 3 {
+        return Err(context.subcommand_error());
+    }
+    let name = context.args.get(2).map(shown);
+    if name.as_deref().is_some_and(|name| !is_name(name)) {
+        return Err(CommandError::text(
+            "ERR the name of a cluster has 1 to 64 letters, digits, '-', '_' or '.'",
+        ));
+    }
+    let (node, client) = (context.node.clone(), context.session.client.address.clone());
+    tracing::info!(client, "ordered to found a cluster");
+    context.blocking(move |out| {
+        let entrance = node.entrance.get().ok_or(CommandError::Loading)?;
+        entrance
+            .found(&node, name.as_deref(), client.parse().ok())
+            .map_err(refusal)?;
+        out.ok();
+        Ok(())
+    })
+}
+
+/// The port of Redis's cluster bus is checked but not needed: the other node tells its peer port.
+pub(crate) fn meet(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let args = context.args;
+    if args.len() > 5 {
+        return Err(context.subcommand_error());
+    }
+    let port = |text: &[u8], kind: &str| {
+        let text = shown(text);
+        let invalid =
+            |_| CommandError::composed(format!("ERR Invalid {kind} port specified: {text}"));
+        text.parse::<u16>().map_err(invalid)
+    };
+    let base = port(args.arg(3), "base")?;
+    args.get(4).map(|text| port(text, "bus")).transpose()?;
+    let address = Address::of(&String::from_utf8_lossy(args.arg(2)), base).ok_or_else(|| {
+        CommandError::composed(format!(
+            "ERR Invalid node address specified: {}:{base}",
+            shown(args.arg(2))
+        ))
+    })?;
+    let (node, client) = (context.node.clone(), &context.session.client.address);
+    tracing::info!(client, %address, "ordered to meet a node");
+    context.blocking(move |out| {
+        let entrance = node.entrance.get().ok_or(CommandError::Loading)?;
+        let met = entrance.meet(&node, &address);
+        met.map_err(|error| CommandError::composed(format!("ERR cannot meet {address}: {error}")))?;
+        out.ok();
+        Ok(())
+    })
+}
+
+/// The node is named by its number, or as in `CLUSTER NODES`.
+pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let (cluster, own) = context.node.settings.cluster().ok_or(NO_CLUSTER)?;
+    let name = shown(context.args.arg(2));
+    let number = name.parse().ok().map(NodeId);
+    if number
+        .zip(context.node.roster.get())
+        .is_some_and(|(id, it)| it.is_forgotten(id))
+    {
+        // An order whose reply was lost can be repeated.
+        return context.ok();
+    }
+    let mut ids = cluster.nodes.iter().map(|node| node.id);
+    let id = ids.find(|id| id.to_string() == name || node_name(&cluster, *id) == name);
+    let id = id.ok_or_else(|| CommandError::composed(format!("ERR Unknown node {name}")))?;
+    if id == own {
+        return Err(CommandError::text(
+            "ERR a node cannot forget itself; give the order to another one",
+        ));
+    }
+    let roster = context
+        .node
+        .roster
+        .get()
+        .cloned()
+        .ok_or(CommandError::Loading)?;
+    let client = &context.session.client.address;
+    tracing::info!(client, node = id.0, "ordered to forget a node");
+    context.blocking(move |out| {
+        roster.forget(id).map_err(refusal)?;
+        out.ok();
+        Ok(())
+    })
+}
+
+fn refusal(error: JoinError) -> CommandError {
+    CommandError::composed(match error {
+        JoinError::Unavailable(reason) => format!("TRYAGAIN {reason}"),
+        JoinError::Refused(reason) => format!("ERR {reason}"),
+    })
+}
+
+fn shown(text: &[u8]) -> String {
+    String::from_utf8_lossy(&text[..text.len().min(SHOWN_MAX_BYTES)]).into_owned()
+}

@@ -1,0 +1,300 @@
+//! The commands that concern the connection or the node, by theme.
+//!
+//! Each gets a [`NodeContext`] and returns a [`Flow`], which says how the connection goes on. A
+//! command does not touch sockets or do long work itself, but requests it with [`Pending`].
+
+mod acl;
+mod basic;
+mod client;
+mod cluster;
+mod config;
+pub mod copies;
+mod debug;
+mod docs;
+mod group;
+mod info;
+mod memory;
+mod monitoring;
+mod prefix;
+mod pubsub;
+mod replicaof;
+mod route;
+mod sentinel;
+mod server;
+
+use std::sync::Arc;
+
+pub use basic::REDIS_VERSION;
+pub use client::line::line as client_line;
+pub use sentinel::SentinelView;
+
+use bailiwick_cluster::group::Group;
+use bailiwick_cluster::proposal::Item;
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches,
+};
+
+use crate::node::Node;
+use crate::pubsub::{SubscriptionAck, SubscriptionKind};
+use crate::session::Session;
+use copies::Copies;
+
+/// The next step of a connection after a node command.
+pub enum Flow {
+    /// Continue with the next request; the reply has been written.
+    Continue,
+    /// Propose this item to a group, which gives the reply.
+    Propose(GroupId, Item),
+    /// Wait for this.
+    Pending(Pending),
+    /// Close; the reply has been written.
+    Close,
+}
+
+/// Something that a connection waits for.
+pub enum Pending {
+    /// The end of `CLIENT PAUSE`; the request is then checked again.
+    Pause {
+        /// Time when it ends by itself, in milliseconds since 1970.
+        until_ms: i64,
+    },
+    /// Long work, which runs on a thread of its own and writes the reply.
+    Blocking(Work),
+    /// The state of the keys, as this group reports it; they are then watched.
+    Watch(GroupId),
+    /// A script that goes to its group separately, with the rights of its client.
+    Limited,
+    /// The parts of a request that concerns several groups.
+    FanOut,
+    /// The result of the request, or the keys that it waits for.
+    Keys {
+        /// True if a check has just found no elements in them.
+        has_looked: bool,
+    },
+    /// More copies of what the connection wrote.
+    Copies(Box<(WantedCopies, Copies)>),
+    /// Other nodes have to learn of a subscription, which has been answered.
+    Heard(SubscriptionAck),
+    /// Nothing to wait for; the connection becomes a monitor.
+    Monitor,
+    /// The connection becomes that of a replica.
+    Sync {
+        /// The offset that PSYNC asks for; `None` for SYNC.
+        next: Option<i64>,
+    },
+    /// The keys of a MIGRATE are on their way.
+    Migrate,
+}
+
+/// Long work: writes the reply, or returns the error that is the reply.
+pub type Work = Box<dyn FnOnce(&mut Encoder<'_>) -> Outcome + Send>;
+
+/// Context of a node command.
+pub struct NodeContext<'a> {
+    pub node: &'a Arc<Node>,
+    /// The connection's state.
+    pub session: &'a mut Session,
+    pub command: CommandRef,
+    pub args: Args<'a>,
+    /// Buffer for the reply.
+    pub out: &'a mut Vec<u8>,
+}
+
+/// Result of a node command; an error becomes the reply.
+pub type NodeOutcome = Result<Flow, CommandError>;
+
+impl NodeContext<'_> {
+    /// Returns an encoder for the connection's current protocol version.
+    pub fn encoder(&mut self) -> Encoder<'_> {
+        Encoder::limited(
+            self.out,
+            self.session.protocol,
+            &*self.session.client.memory,
+        )
+    }
+
+    /// Answers OK.
+    pub fn ok(&mut self) -> NodeOutcome {
+        self.encoder().ok();
+        Ok(Flow::Continue)
+    }
+
+    /// Leaves the rest to a thread that may block.
+    fn blocking(
+        &self,
+        work: impl FnOnce(&mut Encoder<'_>) -> Outcome + Send + 'static,
+    ) -> NodeOutcome {
+        Ok(Flow::Pending(Pending::Blocking(Box::new(work))))
+    }
+
+    /// Returns the group, or an error if it is not loaded yet.
+    fn group(&self) -> Result<Arc<Group>, CommandError> {
+        self.node.core.group().cloned().ok_or(CommandError::Loading)
+    }
+
+    /// Returns the error for an unknown subcommand or a wrong number of arguments.
+    fn subcommand_error(&self) -> CommandError {
+        let shown = self.args.get(1).unwrap_or_default();
+        let shown = String::from_utf8_lossy(&shown[..shown.len().min(SHOWN_MAX_BYTES)]);
+        let parent = match self.command.parent {
+            "" => self.command.name,
+            parent => parent,
+        };
+        CommandError::composed(format!(
+            "ERR unknown subcommand or wrong number of arguments for '{shown}'. Try {} HELP.",
+            parent.to_ascii_uppercase()
+        ))
+    }
+}
+
+/// Maximum number of bytes of a client's argument that an error repeats.
+const SHOWN_MAX_BYTES: usize = 128;
+
+/// Runs a node command. Commands about transactions do not come here: the connection runs them
+/// itself.
+pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
+    use NodeCommand as C;
+    match which {
+        C::AclCat
+        | C::AclDeluser
+        | C::AclDryrun
+        | C::AclGenpass
+        | C::AclGetuser
+        | C::AclList
+        | C::AclLoad
+        | C::AclLog
+        | C::AclSave
+        | C::AclSetuser
+        | C::AclUsers
+        | C::AclWhoami => acl::acl(which, context),
+        C::Ping => basic::ping(context),
+        C::Echo => basic::echo(context),
+        C::Hello => basic::hello(context),
+        C::Auth => basic::auth(context),
+        C::Select => basic::select(context),
+        C::Quit => basic::quit(context),
+        C::Reset => basic::reset(context),
+        C::Readonly | C::Readwrite | C::Asking => basic::cluster_mode(which, context),
+        C::Monitor => Ok(Flow::Pending(Pending::Monitor)),
+        C::ClientId => client::id(context),
+        C::ClientInfo => client::info(context),
+        C::ClientList => client::list(context),
+        C::ClientSetname => client::set_name(context),
+        C::ClientGetname => client::get_name(context),
+        C::ClientSetinfo => client::set_info(context),
+        C::ClientKill => client::kill(context),
+        C::ClientPause => client::pause(context),
+        C::ClientUnpause => client::unpause(context),
+        C::ClientNoEvict => client::no_evict(context),
+        C::ClientNoTouch => client::no_touch(context),
+        C::ClientReply => client::reply(context),
+        C::ClientUnblock => client::unblock(context),
+        C::ClientGetredir => client::tracking::redirection(context),
+        C::ClientTrackinginfo => client::tracking::describe(context),
+        C::ClientTracking => client::tracking::track(context),
+        C::ClientCaching => client::tracking::caching(context),
+        C::Wait | C::Waitaof => copies::wait(which, context),
+        C::Multi | C::Exec | C::Discard | C::Watch | C::Unwatch => {
+            unreachable!("{which:?} is the connection's own business")
+        }
+        C::Subscribe => pubsub::subscribe(SubscriptionKind::Channel, context),
+        C::Psubscribe => pubsub::subscribe(SubscriptionKind::Pattern, context),
+        C::Ssubscribe => pubsub::subscribe(SubscriptionKind::Shard, context),
+        C::Unsubscribe => pubsub::unsubscribe(SubscriptionKind::Channel, context),
+        C::Punsubscribe => pubsub::unsubscribe(SubscriptionKind::Pattern, context),
+        C::Sunsubscribe => pubsub::unsubscribe(SubscriptionKind::Shard, context),
+        C::Publish => pubsub::publish(false, context),
+        C::Spublish => pubsub::publish(true, context),
+        C::PubsubChannels
+        | C::PubsubNumpat
+        | C::PubsubNumsub
+        | C::PubsubShardchannels
+        | C::PubsubShardnumsub => pubsub::look(which, context),
+        C::ClusterForget => cluster::joining::forget(context),
+        C::ClusterFound => cluster::joining::found(context),
+        C::ClusterMeet => cluster::joining::meet(context),
+        C::ClusterRing => cluster::ring::ring(context),
+        C::ClusterLinks => cluster::links::links(context),
+        C::ClusterMembers => cluster::members::members(context),
+        C::ClusterInfo
+        | C::ClusterMyid
+        | C::ClusterMyshardid
+        | C::ClusterNodes
+        | C::ClusterReplicas
+        | C::ClusterSlots
+        | C::ClusterShards
+        | C::ClusterKeyslot
+        | C::ClusterCountkeysinslot
+        | C::ClusterGetkeysinslot
+        | C::ClusterCountfailurereports
+        | C::ClusterRefused => cluster::cluster(which, context),
+        C::ClusterSlotStats => cluster::slot_stats::slot_stats(context),
+        C::Sentinel => sentinel::sentinel(context),
+        C::RouteExplain => route::explain(context),
+        C::RouteMode => route::mode(context),
+        C::GroupList => group::list(context),
+        C::GroupInfo => group::info(context),
+        C::GroupAdd | C::GroupRemove | C::GroupReplace | C::GroupTransfer => {
+            group::change(which, context)
+        }
+        C::GroupCreate => group::create(context),
+        C::GroupRecover => group::recover::recover(context),
+        C::PrefixCreate => prefix::create(context),
+        C::PrefixDrop => prefix::drop(context),
+        C::PrefixInfo => prefix::info(context),
+        C::PrefixList => prefix::list(context),
+        C::PrefixMove => prefix::relocate(context),
+        C::PrefixOwner => prefix::owner(context),
+        C::PrefixReclaim => prefix::reclaim::reclaim(context),
+        C::PrefixSet => prefix::set(context),
+        C::PrefixStats => prefix::stats(context),
+        C::Info => info::info(context),
+        C::Command
+        | C::CommandCount
+        | C::CommandList
+        | C::CommandInfo
+        | C::CommandDocs
+        | C::CommandGetkeys
+        | C::CommandGetkeysandflags => docs::command(which, context),
+        C::ConfigGet => config::get(context),
+        C::ConfigSet => config::set(context),
+        C::ConfigResetstat => config::reset_statistics(context),
+        C::ConfigRewrite => config::rewrite(context),
+        C::Time => server::time(context),
+        C::ModuleList => {
+            context.encoder().array(0);
+            Ok(Flow::Continue)
+        }
+        C::Lastsave => server::last_save(context),
+        C::Migrate => Ok(Flow::Pending(Pending::Migrate)),
+        C::Sync => Ok(Flow::Pending(Pending::Sync { next: None })),
+        C::Psync => server::partial_sync(context),
+        C::Replconf => server::replica_options(context),
+        C::Save => server::save(context),
+        C::Bgsave => server::background_save(context),
+        C::Bgrewriteaof => server::rewrite_log(context),
+        C::Shutdown => server::shutdown(context),
+        C::MemoryStats => memory::stats(context),
+        C::MemoryDoctor => memory::doctor(context),
+        C::MemoryPurge => memory::purge(context),
+        C::MemoryMallocStats => memory::allocator_stats(context),
+        C::SlowlogGet => monitoring::slowlog_get(context),
+        C::SlowlogLen => monitoring::slowlog_len(context),
+        C::SlowlogReset => monitoring::slowlog_reset(context),
+        C::LatencyLatest => monitoring::latest(context),
+        C::LatencyHistory => monitoring::history(context),
+        C::LatencyReset => monitoring::reset(context),
+        C::LatencyDoctor => monitoring::doctor(context),
+        C::LatencyGraph => monitoring::graph(context),
+        C::LatencyHistogram => monitoring::histogram(context),
+        C::Debug => debug::debug(context),
+        C::Replicaof => replicaof::replicaof(context),
+        C::Role => info::replication::role(context),
+        C::Lolwut => server::lolwut(context),
+        C::ScriptKill => server::script_kill(context),
+        C::Pfselftest => context.blocking(self_test_sketches),
+        C::Help => docs::help(context),
+    }
+}

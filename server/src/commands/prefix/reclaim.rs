@@ -1,0 +1,221 @@
+//! `PREFIX RECLAIM`: recovers the prefixes of a group that is lost for good.
+//!
+//! Without FORCE it changes nothing and only reports what is lost, what stays, and the command to
+//! run. With FORCE the same [`Plan`] is made again and carried out.
+//! [`handoff::reclaim`](bailiwick_cluster::handoff::Reclaim) explains how the remaining groups go
+//! on.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::directory::record::Record;
+use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
+use bailiwick_cluster::handoff::{Keys, Plan, Reclaim, Takeover, order};
+use bailiwick_cluster::routing::internal_request::Failure;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::CommandError;
+
+use crate::clock::now_ms;
+use crate::commands::{NodeContext, NodeOutcome};
+use crate::node::Node;
+
+/// Maximum time until this node's directory has the changes.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at it.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// `PREFIX RECLAIM prefix [FORCE]`.
+pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let args = context.args;
+    let is_forced = match args.get(3) {
+        None => false,
+        Some(word) if args.len() == 4 && word.eq_ignore_ascii_case(b"FORCE") => true,
+        Some(_) => return Err(CommandError::Syntax),
+    };
+    let prefix = args.arg(2).to_vec();
+    let client = &context.session.client.address;
+    let shown = prefix.escape_ascii().to_string();
+    tracing::info!(
+        client,
+        prefix = shown,
+        is_forced,
+        "ordered to reclaim a prefix"
+    );
+    let node = context.node.clone();
+    context.blocking(move |out| {
+        let directory = &order::cluster_node(&node.core)?.directory;
+        let view = directory.snapshot();
+        let groups = view.groups().map(|group| group.id).collect();
+        let mut ask = |group, command: &[Vec<u8>]| order::run(&node.core, group, command);
+        let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node));
+        let plan = plan(&node, &prefix, &mut reclaim)?;
+        if !is_forced {
+            let lines = describe(&node, &prefix, &plan);
+            out.array(lines.len());
+            lines.iter().for_each(|line| out.simple(line));
+            return Ok(());
+        }
+        let done = reclaim.carry_out(&plan);
+        done.map_err(|failure| order::explain(&node.core, &failure))?;
+        for takeover in &plan.takeovers {
+            tracing::warn!(
+                prefix = %takeover.prefix.escape_ascii(),
+                from = names(&node, &plan.lost),
+                to = node.core.group_name(takeover.heir),
+                keys = ?takeover.keys,
+                "a prefix was reclaimed from a group that is lost"
+            );
+        }
+        wait_for_owners(directory, &plan.takeovers);
+        out.ok();
+        Ok(())
+    })
+}
+
+/// The time from which fencing tokens go on. That of a group follows the majority of its clocks, so
+/// this node's own counts only if it is in none.
+fn time_ms(node: &Node) -> u64 {
+    let groups = node.core.group_replicas.all();
+    let current = groups.values().filter(|it| it.standing().shows_copies());
+    let times = current.filter_map(|group| Some(group.time_ms(&*group.state_unless_held()?)));
+    times.max().unwrap_or_else(now_ms) as u64
+}
+
+/// Finds out what is lost, and refuses if nothing is.
+fn plan(node: &Node, prefix: &[u8], reclaim: &mut Reclaim<'_>) -> Result<Plan, CommandError> {
+    if prefix.is_empty() {
+        return Err(CommandError::text(
+            "ERR the empty prefix stays with the root group; if most of its members are lost, see \
+             GROUP RECOVER",
+        ));
+    }
+    let directory = &order::cluster_node(&node.core)?.directory;
+    let view = directory.snapshot();
+    let parent = order::parent_owner(&view, prefix);
+    let shown = prefix.escape_ascii();
+    let plan = reclaim.plan(prefix, parent, &claims(directory, &view, prefix));
+    let plan = plan.map_err(|failure: Failure| match failure.code() {
+        "CLUSTERDOWN" => CommandError::composed(format!(
+            "CLUSTERDOWN Group '{}', which decides about prefix '{shown}', cannot be reached; \
+             reclaim its own prefix first, or see GROUP RECOVER",
+            node.core.group_name(parent)
+        )),
+        "NOPREFIX" => super::report::no_prefix(prefix),
+        _ => order::explain(&node.core, &failure),
+    })?;
+    if !plan.takeovers.is_empty() {
+        return Ok(plan);
+    }
+    let owner = view.owner(prefix).1.group;
+    let mut below = view.under(prefix);
+    let lost = below.find(|(_, owner)| plan.silent.contains(&owner.group));
+    let advice = lost.map_or_else(
+        || "see PREFIX MOVE and PREFIX DROP".to_owned(),
+        |(below, owner)| {
+            format!(
+                "but group '{}' does not: PREFIX RECLAIM {}",
+                node.core.group_name(owner.group),
+                below.escape_ascii()
+            )
+        },
+    );
+    Err(CommandError::composed(format!(
+        "ERR group '{}' answers, so prefix '{shown}' need not be reclaimed; {advice}",
+        node.core.group_name(owner)
+    )))
+}
+
+/// Returns what this node's directory knows of the prefix and those below it, including dropped
+/// ones.
+fn claims(directory: &Directory, view: &View, prefix: &[u8]) -> BTreeMap<Vec<u8>, OwnerClaim> {
+    let known = view.under(prefix);
+    let known = known.map(|(below, owner)| (below.to_vec(), (owner.epoch, Some(owner.group))));
+    let mut claims: BTreeMap<Vec<u8>, OwnerClaim> = known.collect();
+    directory.with_store(|store| {
+        for record in store.prefixes_under(prefix) {
+            if let Record::Prefix(record) = record.record() {
+                let claim = (record.epoch, record.group);
+                let known = claims.entry(record.prefix.clone()).or_insert(claim);
+                if known.0 < claim.0 {
+                    *known = claim;
+                }
+            }
+        }
+    });
+    claims
+}
+
+fn describe(node: &Node, prefix: &[u8], plan: &Plan) -> Vec<String> {
+    let lost = names(node, &plan.lost);
+    let mut lines = vec![match plan.lost.is_empty() {
+        true => "An order to reclaim the prefix was interrupted".to_owned(),
+        false => format!("Cannot be reached: {lost}"),
+    }];
+    for takeover in &plan.takeovers {
+        let heir = node.core.group_name(takeover.heir);
+        let shown = takeover.prefix.escape_ascii();
+        lines.push(match takeover.keys {
+            Keys::Lost => {
+                let copies: BTreeSet<GroupId> = takeover.copies.keys().copied().collect();
+                let copies = match copies.is_empty() {
+                    true => String::new(),
+                    false => format!(", with what may have been copied to {}", names(node, &copies)),
+                };
+                format!(
+                    "Prefix '{shown}' would go to group '{heir}', empty. All its keys are lost{copies}"
+                )
+            }
+            Keys::Served => {
+                format!("Prefix '{shown}' would stay with group '{heir}', with all its keys")
+            }
+            Keys::Frozen => format!(
+                "Prefix '{shown}' would stay with group '{heir}', with the keys as they were when it \
+                 was to be handed over. What was written since is lost"
+            ),
+        });
+    }
+    for (below, group) in &plan.stay {
+        let (below, group) = (below.escape_ascii(), node.core.group_name(*group));
+        lines.push(format!("Prefix '{below}' stays with group '{group}'"));
+    }
+    if !plan.silent.is_empty() {
+        lines.push(format!(
+            "Cannot be reached either, and keeps what it is known to have: {}. If it comes back, wait \
+             for it: any unreported data that it has below '{}' would be lost",
+            names(node, &plan.silent),
+            prefix.escape_ascii()
+        ));
+    }
+    if !plan.lost.is_empty() {
+        lines.push(format!(
+            "Should nodes of {lost} be started again with their data, they drop it for these \
+             prefixes; bailiwick export --from-data saves it before"
+        ));
+    }
+    lines.push(format!(
+        "Nothing was done. The order is: PREFIX RECLAIM {} FORCE",
+        prefix.escape_ascii()
+    ));
+    lines
+}
+
+/// Formats groups as `group 'us', group 'ap'`.
+fn names(node: &Node, groups: &BTreeSet<GroupId>) -> String {
+    let names = groups.iter().map(|&group| node.core.group_name(group));
+    let names: Vec<String> = names.map(|name| format!("group '{name}'")).collect();
+    names.join(", ")
+}
+
+/// Waits until this node knows the new owners of the prefixes, so that the next command finds its
+/// way.
+fn wait_for_owners(directory: &Directory, takeovers: &[Takeover]) {
+    let until = Instant::now() + TIMEOUT;
+    let is_known = |takeover: &Takeover| {
+        let owner = directory.view().owner_of_prefix(&takeover.prefix);
+        owner.is_some_and(|owner| owner.group == takeover.heir)
+    };
+    while !takeovers.iter().all(is_known) && Instant::now() < until {
+        thread::sleep(LOOK_AGAIN);
+    }
+}

@@ -1,0 +1,131 @@
+//! WAIT and WAITAOF while there are too few [`Copies`]: the connection looks again until there are
+//! enough, or time is up.
+
+use std::time::Duration;
+
+use bailiwick_cluster::routing::blocked_request::WaitEvent;
+use bailiwick_frame::{Encoder, Protocol, RequestBuf};
+use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::{WantedCopies, lookup};
+use tokio::time::Instant;
+
+use super::BlockedEvent;
+use crate::commands::copies::{Copies, KnownCopies, group_replica};
+use crate::connection::routing::ask::{ask_on, prepared};
+use crate::connection::{Connection, End};
+
+/// Interval between two looks at this node's group replicas; groups elsewhere are asked less often.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// The same at first, and for Redis replicas.
+const LOOK_SOON: Duration = Duration::from_millis(1);
+const ASK_EVERY: Duration = Duration::from_millis(50);
+
+impl Connection {
+    /// Waits until there are enough copies or time is up, and writes the reply.
+    pub(crate) async fn wait_for_copies(
+        &mut self,
+        (mut wanted, mut copies): (WantedCopies, Copies),
+        request: usize,
+    ) -> Result<(), End> {
+        let worker = self.guard.worker.clone();
+        let started = std::time::Instant::now();
+        let timeout = Duration::from_millis(wanted.timeout_ms);
+        let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
+        let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut unblocked = false;
+        let groups = copies.seen.iter().map(|seen| seen.group);
+        for group in groups.filter_map(|group| group_replica(&worker.node, group)) {
+            if let Some(replica) = group.group_replica() {
+                replica.hurry_copies();
+            }
+        }
+        if let Some(wakeup) = worker
+            .node
+            .core
+            .group_replicas
+            .wakeups
+            .register(self.guard.client.author())
+        {
+            self.guard.client.begin_blocking();
+            while !copies.suffice(&wanted) {
+                let is_elsewhere =
+                    |seen: &KnownCopies| group_replica(&worker.node, seen.group).is_none();
+                let pause = match copies.seen.iter().any(is_elsewhere) {
+                    true => ASK_EVERY,
+                    false if copies.feed.is_some() || started.elapsed() < LOOK_EVERY => LOOK_SOON,
+                    false => LOOK_EVERY,
+                };
+                match self.listen(&wakeup, deadline, pause).await {
+                    BlockedEvent::Event(
+                        WaitEvent::Look | WaitEvent::Rung(_) | WaitEvent::Refused { .. },
+                    )
+                    | BlockedEvent::Rights => {}
+                    BlockedEvent::Event(WaitEvent::Ordered { with_error }) => {
+                        unblocked = with_error;
+                        break;
+                    }
+                    BlockedEvent::Event(WaitEvent::TimeOut | WaitEvent::Shutdown) => break,
+                    BlockedEvent::PushQueue => {
+                        self.send_pushes().await?;
+                        continue;
+                    }
+                    BlockedEvent::Gone => {
+                        self.guard.client.end_blocking();
+                        return Err(End::Closed);
+                    }
+                }
+                copies.look_at_replicas(&wanted);
+                copies.look_at_disk(&worker.node, &mut wanted);
+                for seen in &mut copies.seen {
+                    match group_replica(&worker.node, seen.group) {
+                        Some(group_replica) => seen.look(&group_replica),
+                        None => self.ask_for_copies(seen, deadline).await,
+                    }
+                }
+            }
+            self.guard.client.end_blocking();
+        }
+        let mut reply = Vec::new();
+        let mut out = Encoder::new(&mut reply, self.session.protocol);
+        if unblocked {
+            out.error("UNBLOCKED client unblocked via CLIENT UNBLOCK");
+        } else {
+            wanted.reply(copies.local, copies.others(), &mut out);
+        }
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        if let Ok(command) = lookup(args) {
+            self.note_run(command, args, started);
+        }
+        self.reply_later(&reply);
+        Ok(())
+    }
+
+    /// Asks a group of which this node has no group replica.
+    async fn ask_for_copies(&self, seen: &mut KnownCopies, deadline: Option<Instant>) {
+        let worker = self.guard.worker.clone();
+        // Older nodes do not know this command, and refuse everything sent along with it.
+        let host = worker.node.core.host();
+        if host.is_some_and(|host| host.lowest_level() < Level::V6) {
+            // Do not wait for what cannot be known.
+            seen.total = 0;
+            return;
+        }
+        let mut internal_request = RequestBuf::default();
+        let entry = seen.entry.map(|entry| entry.0.to_string());
+        let words = [&b"_COPIES"[..]].into_iter();
+        internal_request.push(words.chain(entry.iter().map(String::as_bytes)));
+        let database = self.session.database;
+        let (ticket, mut asking, _) =
+            prepared(&worker, internal_request.get(0), database, Protocol::Resp2);
+        asking.request.group = seen.group;
+        let asked = ask_on(&worker, (ticket, asking));
+        let answered = match deadline {
+            Some(deadline) => tokio::time::timeout_at(deadline, asked).await.ok(),
+            None => Some(asked.await),
+        };
+        if let Some(answered) = answered {
+            seen.note(&answered.outcome.replies);
+        }
+    }
+}

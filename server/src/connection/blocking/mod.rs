@@ -1,0 +1,283 @@
+//! Requests that wait for keys: BLPOP and similar commands.
+//!
+//! The request goes to the group of its keys, wrapped in `_BLOCK`. That either runs it or registers
+//! this client as a waiter in the group's state (`state_machine::waiters`). The connection then
+//! waits here, without holding up others, for any of these: the wake-up that the group's log rings
+//! (`group::wakeups`), the timeout, `CLIENT UNBLOCK`, a change of the client's rights, the end of
+//! the node, and the end of the client, which it notices by reading ahead. Requests that the client
+//! sends meanwhile are queued. Pushes are sent meanwhile, and all that have arisen go before the
+//! reply. That is never remembered for tracking, so an invalidation of its keys may be among them.
+//!
+//! `routing::blocked_request` decides what to ask when, and what the answers mean.
+//!
+//! **The log decides.** To end the waiting, `_UNBLOCK` is proposed. Either it finds the request
+//! still waiting, and then nothing was done for it; or the request was served before, and then the
+//! client gets that reply although its time was over. So no element is lost between the two.
+//!
+//! **Where the reply comes from.** If this node applies the group's log, the wake-up brings the
+//! reply. If not, the group keeps it until `_LOOK` fetches it. The wake-up is rung for that, too;
+//! as it may be lost, the connection also looks every ten seconds.
+//!
+//! **Keys that move to another group.** The waiter is dismissed there, and the request is made
+//! again in the keys' new group. It keeps the time of its first arrival, and with it its place
+//! among the waiters that moved along.
+//!
+//! **Failures.** If the group cannot be asked whether the request was served, the client receives
+//! `-UNCERTAIN`, and the waiter is given up in the background (`abandoned_waiters`), as is that of
+//! a client that has disconnected.
+
+mod copies;
+mod waiting;
+
+pub use waiting::run_abandoned_waiters;
+
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+use bailiwick_cluster::group::wakeups::Wakeup;
+use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
+use bailiwick_state_machine::commands::{CommandRef, lookup, timeout_of};
+use tokio::io::Interest;
+use tokio::time::Instant;
+
+use super::routing::ask::{ask, nanos_of};
+use super::{Connection, End, READ_MAX_BYTES, stream_of};
+use crate::clients::bump;
+use crate::clock;
+use crate::node::Shutdown;
+use crate::worker::READ_BYTES;
+use waiting::Waiting;
+
+/// Maximum read-ahead from a waiting client. Beyond it, the node only checks whether the client is
+/// still connected.
+const READ_AHEAD_BYTES: usize = READ_MAX_BYTES;
+/// Interval between these checks.
+const LOOK_AFTER: Duration = Duration::from_millis(100);
+
+/// Events for a connection whose request waits.
+pub(super) enum BlockedEvent {
+    /// An event that concerns the request.
+    Event(WaitEvent),
+    /// The client has disconnected.
+    Gone,
+    /// The client's push queue has something to send.
+    PushQueue,
+    /// The client's rights may have changed.
+    Rights,
+}
+
+impl Connection {
+    /// Runs the request at `request`, waiting for its keys if necessary, and writes its reply.
+    /// `has_looked` is true if a check has just found that it would wait.
+    pub(super) async fn run_blocking(
+        &mut self,
+        request: usize,
+        has_looked: bool,
+    ) -> Result<(), End> {
+        let worker = self.guard.worker.clone();
+        let (database, protocol) = (self.session.database, self.session.protocol);
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        // It was looked up before, so this cannot fail.
+        let Ok(command) = lookup(args) else {
+            return Ok(());
+        };
+        let key = command.keys.indexes(args).next().map(|at| args.arg(at));
+        let timeout_ms = timeout_of(&command, args, clock::now_ms());
+        let wakeup = worker
+            .node
+            .core
+            .group_replicas
+            .wakeups
+            .register(self.guard.client.author());
+        let (reply, nanos, is_refusal) = match (timeout_ms, key, wakeup) {
+            (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
+                let session = (database, protocol);
+                let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
+                let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
+                self.guard.client.end_blocking();
+                done?
+            }
+            // The request cannot wait, and its reply will say why.
+            _ => {
+                let mut answered = ask(&worker, args, database, protocol).await;
+                (
+                    std::mem::take(&mut answered.outcome.replies),
+                    nanos_of(&answered),
+                    false,
+                )
+            }
+        };
+        if is_refusal {
+            // It has not run.
+            bump(&worker.stats.commands[command.id()].rejected, 1);
+            let text = String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned();
+            worker.node.note_error(&text);
+        } else {
+            self.note_blocking(command, request, &reply, nanos);
+        }
+        let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
+        self.carry_pushes_before(replies.len(), &mut replies);
+        self.proposal().outcome.replies = replies;
+        self.reply_later(&reply);
+        Ok(())
+    }
+
+    /// Records the statistics of a request that has been answered.
+    pub(super) fn note_blocking(
+        &mut self,
+        command: CommandRef,
+        request: usize,
+        reply: &[u8],
+        nanos: u64,
+    ) {
+        let worker = self.guard.worker.clone();
+        worker.stats.ran(command.id(), 1, nanos);
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        let client = Some(&*self.guard.client);
+        worker.node.note_duration(command, args, nanos, client);
+        if let Some(text) = reply.strip_prefix(b"-") {
+            bump(&worker.stats.commands[command.id()].failed, 1);
+            let text = String::from_utf8_lossy(text.trim_ascii_end()).into_owned();
+            worker.node.note_error(&text);
+        }
+    }
+
+    /// Repeats the request until it is served or times out. Returns the reply, how long it took to
+    /// execute, and whether the client was refused instead.
+    async fn wait_for_keys(
+        &mut self,
+        mut wait: Waiting,
+        timeout_ms: u64,
+        has_looked: bool,
+    ) -> Result<(Vec<u8>, u64, bool), End> {
+        let timeout = Duration::from_millis(timeout_ms);
+        let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
+        let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
+        let mut step = wait.begin(has_looked);
+        loop {
+            step = match step {
+                WaitStep::Ask { words, group } => wait.ask(&words, group).await,
+                WaitStep::Await { look_after } => {
+                    let event = self.next_event(&mut wait, deadline, look_after).await;
+                    wait.happened(event.ok_or(End::Closed)?)
+                }
+                WaitStep::Reply(reply) => {
+                    let is_refusal = wait.blocked_request().is_refusal(&reply);
+                    return Ok((reply, wait.nanos, is_refusal));
+                }
+                WaitStep::Close => return Err(End::Closed),
+            };
+        }
+    }
+
+    /// Waits for the next event that concerns a waiting request, and shows the client as blocked;
+    /// `None` if the client has disconnected.
+    async fn next_event(
+        &mut self,
+        wait: &mut Waiting,
+        deadline: Option<Instant>,
+        look_after: Duration,
+    ) -> Option<WaitEvent> {
+        let client = self.guard.client.clone();
+        client.begin_blocking();
+        let mut look_at = Instant::now() + look_after;
+        loop {
+            // A command that takes a right away waits until this check is done.
+            let changes = client.rights_changes();
+            if let Some(event) = self.refused(wait) {
+                return Some(event);
+            }
+            client.note_rights(changes);
+            let recheck_at = wait.recheck_at().filter(|at| *at < look_at);
+            let pause = recheck_at.unwrap_or(look_at).duration_since(Instant::now());
+            match self.listen(wait.wakeup(), deadline, pause).await {
+                BlockedEvent::Event(WaitEvent::Look) if recheck_at.is_some() => {
+                    Box::pin(wait.recheck()).await
+                }
+                // While this node applies the log of the group, the wake-up is certain and needs no
+                // check.
+                BlockedEvent::Event(WaitEvent::Look) if wait.is_looked_after() => {
+                    look_at = Instant::now() + look_after
+                }
+                BlockedEvent::Event(event) => return Some(event),
+                BlockedEvent::Gone => return None,
+                BlockedEvent::Rights => {}
+                BlockedEvent::PushQueue => self.send_pushes().await.ok()?,
+            }
+        }
+    }
+
+    /// Returns the event that ends a request if its client may no longer make it.
+    fn refused(&self, wait: &Waiting) -> Option<WaitEvent> {
+        let (command, request) = (wait.command, wait.blocked_request().request());
+        let denied = self.session.user.denies(command, request)?;
+        let reason = self.deny(denied, command, request).to_string();
+        Some(WaitEvent::Refused { reason })
+    }
+
+    pub(super) async fn listen(
+        &mut self,
+        wakeup: &Wakeup,
+        deadline: Option<Instant>,
+        look_after: Duration,
+    ) -> BlockedEvent {
+        let client = self.guard.client.clone();
+        let mut orders = self.guard.worker.node.shutdown_orders();
+        let fed = self.guard.client.clone();
+        // The push queue has woken this task since the connection began (`listen_to_push_queue`).
+        let push_queue = poll_fn(move |_| match fed.push_queue.has_pending() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        });
+        let over = async move {
+            match deadline {
+                Some(deadline) => tokio::time::sleep_until(deadline).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Rung(call)),
+            () = client.rights_changed() => BlockedEvent::Rights,
+            with_error = client.unblock_ordered() => {
+                BlockedEvent::Event(WaitEvent::Ordered { with_error })
+            }
+            // An error means that the node is gone, which is as good as an order to shut down.
+            _ = orders.wait_for(|order| *order != Shutdown::No) => {
+                BlockedEvent::Event(WaitEvent::Shutdown)
+            }
+            () = over => BlockedEvent::Event(WaitEvent::TimeOut),
+            () = push_queue => BlockedEvent::PushQueue,
+            () = self.watch_client() => BlockedEvent::Gone,
+            () = tokio::time::sleep(look_after) => BlockedEvent::Event(WaitEvent::Look),
+        }
+    }
+
+    /// Reads ahead until the client disconnects.
+    async fn watch_client(&mut self) {
+        let stream = stream_of(&mut self.socket);
+        loop {
+            let proposal = self.proposal.as_mut().expect("nothing is under way");
+            if proposal.request.buffer.len() >= READ_AHEAD_BYTES {
+                match stream.ready(Interest::READABLE).await {
+                    Ok(ready) if !ready.is_read_closed() => tokio::time::sleep(LOOK_AFTER).await,
+                    _ => return,
+                }
+                continue;
+            }
+            proposal.request.buffer.reserve(READ_BYTES);
+            let buffer = &mut proposal.request.buffer;
+            match poll_fn(|context| stream.poll_receive(context, buffer)).await {
+                Ok(0) | Err(_) => return,
+                Ok(received) => {
+                    let received = received as u64;
+                    bump(&self.guard.worker.stats.received_bytes, received);
+                    bump(&self.guard.client.received_bytes, received);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! A request that may wait in a group's state. This module carries out the steps that its
+//! [`BlockedRequest`] decides on.
+//!
+//! A `Waiting` that is dropped before it is settled leaves an [`AbandonedWaiter`], so that nothing
+//! stays behind in the group.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::group::wakeups::Wakeup;
+use bailiwick_cluster::proposal::Proposal;
+use bailiwick_cluster::routing::abandoned_waiter::AbandonedWaiter;
+use bailiwick_cluster::routing::blocked_request::{
+    BlockedRequest, BlockingContext, WaitEvent, WaitStep,
+};
+use bailiwick_frame::{Args, Protocol, RequestBuf};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{Blocked, CommandRef, recheck_of};
+use bailiwick_state_machine::waiters::WaiterId;
+use tokio::time::Instant;
+
+use crate::connection::routing::ask::{ask, nanos_of, prepared};
+use crate::connection::routing::join::all;
+use crate::worker::Worker;
+
+/// Interval between two checks that a script has released a group's state.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
+
+/// Bounds of the time between two checks for idle entries, each of which is an entry in the log.
+const RECHECK_MIN: Duration = Duration::from_millis(100);
+const RECHECK_MAX: Duration = Duration::from_secs(5);
+
+/// A request that may wait in a group's state.
+pub(crate) struct Waiting {
+    worker: Rc<Worker>,
+    blocked_request: BlockedRequest,
+    pub(crate) command: CommandRef,
+    database: usize,
+    protocol: Protocol,
+    /// Time that it took to execute.
+    pub(crate) nanos: u64,
+    /// For XREADGROUP with CLAIM: when to check for idle entries, and the request that does it.
+    recheck: Option<Box<(Instant, RequestBuf)>>,
+}
+
+impl Waiting {
+    pub(crate) fn new(
+        worker: &Rc<Worker>,
+        wakeup: Wakeup,
+        (database, protocol): (usize, Protocol),
+        command: CommandRef,
+        (args, key): (Args<'_>, &[u8]),
+    ) -> Self {
+        Self {
+            worker: worker.clone(),
+            blocked_request: BlockedRequest::new(wakeup, protocol, command, (args, key)),
+            command,
+            database,
+            protocol,
+            nanos: 0,
+            recheck: recheck_of(&command, args)
+                .map(|words| Box::new((Instant::now() + RECHECK_MIN, words))),
+        }
+    }
+
+    pub(crate) fn begin(&mut self, has_looked: bool) -> WaitStep {
+        self.blocked_request.begin(has_looked, &*self.worker)
+    }
+
+    /// Executes a request, and returns the next step.
+    pub(crate) async fn ask(&mut self, words: &RequestBuf, group: Option<GroupId>) -> WaitStep {
+        let worker = self.worker.clone();
+        let answered = match group {
+            Some(group) => ask_after(&worker, words, group).await,
+            None => {
+                let answered = ask(&worker, words.get(0), self.database, self.protocol).await;
+                self.nanos += nanos_of(&answered);
+                answered
+            }
+        };
+        // The next step looks the waiter up in the state. A script may hold that for long, and this
+        // thread must not block, since it serves others.
+        let waits = matches!(
+            Blocked::of_reply(&answered.outcome.replies),
+            Blocked::Waits { .. }
+        );
+        let is_held = || {
+            let group_replica = worker.node.core.group_replicas.get(answered.request.group);
+            group_replica.is_some_and(|group_replica| group_replica.state_unless_held().is_none())
+        };
+        while waits && is_held() {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        let blocked_request = &mut self.blocked_request;
+        blocked_request.answered(answered.request.group, &answered.outcome.replies, &*worker)
+    }
+
+    /// Returns the time at which [`Waiting::recheck`] is due, if the request needs it.
+    pub(super) fn recheck_at(&self) -> Option<Instant> {
+        self.recheck.as_ref().map(|recheck| recheck.0)
+    }
+
+    /// Has the group serve the request if an entry has become idle; the wake-up then rings as usual.
+    pub(super) async fn recheck(&mut self) {
+        let Some((due, words)) = self.recheck.as_deref_mut() else {
+            return;
+        };
+        let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
+        let reply = String::from_utf8_lossy(&answered.outcome.replies);
+        let wait_ms = reply
+            .strip_prefix(':')
+            .and_then(|it| it.trim_end().parse().ok());
+        *due = Instant::now()
+            + wait_ms
+                .map_or(RECHECK_MAX, Duration::from_millis)
+                .clamp(RECHECK_MIN, RECHECK_MAX);
+    }
+
+    pub(super) fn happened(&mut self, event: WaitEvent) -> WaitStep {
+        self.blocked_request.happened(event, &*self.worker)
+    }
+
+    pub(super) fn blocked_request(&self) -> &BlockedRequest {
+        &self.blocked_request
+    }
+
+    pub(super) fn wakeup(&self) -> &Wakeup {
+        self.blocked_request.wakeup()
+    }
+
+    /// Whether the wake-up is certain to ring when the request is served.
+    pub(super) fn is_looked_after(&self) -> bool {
+        self.blocked_request.is_looked_after(&*self.worker)
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        if let Some(abandoned_waiter) = self.blocked_request.left_behind() {
+            let author = self.wakeup().id().author();
+            self.worker.node.notifications.tracking.doubt(author.number);
+            self.worker
+                .abandoned_waiters
+                .add(abandoned_waiter, Instant::now());
+        }
+    }
+}
+
+impl BlockingContext for Worker {
+    fn owner_of(&self, key: &[u8]) -> GroupId {
+        let routes = self.node.core.routes();
+        routes.map_or(ROOT_GROUP, |routes| routes.group_of(key))
+    }
+
+    fn waits_in(&self, group: GroupId, id: WaiterId) -> bool {
+        let group_replica = self.node.core.group_replicas.get(group);
+        group_replica.is_some_and(|group_replica| group_replica.state().waiters.get(id).is_some())
+    }
+
+    fn takes_part(&self, group: GroupId) -> bool {
+        let group_replica = self.node.core.group_replicas.get(group);
+        group_replica.is_some_and(|group_replica| group_replica.standing().takes_part())
+    }
+}
+
+/// Sends a group a command about a waiter.
+async fn ask_after(worker: &Rc<Worker>, words: &RequestBuf, group: GroupId) -> Box<Proposal> {
+    let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
+    proposal.request.group = group;
+    ticket.submit(proposal).await
+}
+
+/// Gives up the waiters that a thread's connections leave behind.
+pub async fn run_abandoned_waiters(worker: Rc<Worker>) {
+    loop {
+        let due = worker.abandoned_waiters.take_due().await;
+        let answers = all(due.iter().map(|waiter| give_up(&worker, waiter))).await;
+        let timeout_ms = worker.node.settings.load().request_timeout_ms;
+        let request_timeout = Duration::from_millis(timeout_ms);
+        for (mut waiter, answered) in due.into_iter().zip(answers) {
+            if let Some(rest) = waiter.rest(&answered.outcome.replies, request_timeout) {
+                worker.abandoned_waiters.add(waiter, Instant::now() + rest);
+            }
+        }
+    }
+}
+
+/// Removes a waiter from the group where it is known to wait, and from the one that has its key
+/// now.
+async fn give_up(worker: &Rc<Worker>, waiter: &AbandonedWaiter) -> Box<Proposal> {
+    let words = waiter.words();
+    let answered = ask_after(worker, &words, waiter.group()).await;
+    match waiter.who_else(&answered.outcome.replies, &**worker) {
+        Some(owner) => ask_after(worker, &words, owner).await,
+        None => answered,
+    }
+}

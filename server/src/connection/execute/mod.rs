@@ -1,0 +1,599 @@
+//! Runs a batch of requests, each either on this thread or through its group.
+//!
+//! The batch is processed in order. Reads and node commands run at once as long as no write
+//! precedes them; the read lock of the group's state is taken once for a run of reads. The first
+//! write opens a *proposal*: it and every read or write behind it, up to the next node command or
+//! the end of the batch, go to the group together, are answered in order, and cost one log entry.
+//! So a connection always reads its own writes, and a pipeline costs one commit.
+//!
+//! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
+//! group begins the next proposal once this one is answered, so nothing is overtaken. Requests that
+//! concern several groups run separately (`fan_out`).
+//!
+//! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
+//! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
+//!
+//! When something needs attention (the client is not authenticated, is in MULTI or skips a
+//! reply; the node is loading, paused or monitored), each request goes through [`Connection::admit`].
+//!
+//! [`Connection::disposition`] decides what to do with a request, and [`Connection::step`] does it.
+//! `fast_path` is a short cut for the requests behind the first of a pipeline.
+
+mod admission;
+mod busy;
+mod fast_path;
+mod node_command;
+mod overtaking;
+mod reads;
+mod renaming;
+mod track;
+mod transaction;
+
+use std::sync::atomic::Ordering;
+
+use bailiwick_cluster::client_memory::Reservation;
+use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
+use bailiwick_cluster::routing::{Route, Routes};
+use bailiwick_frame::{Args, Encoder, reply};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{
+    self, CommandError, CommandRef, FanOut, Handler, NodeCommand, ReadHandler, Timeout, timeout_of,
+};
+
+use super::measure::trace::sets_traceparent;
+use super::wire::foreign::{Foreign, is_http_header};
+use super::wire::push::ends_listening;
+use super::{Connection, End, FLUSH_BYTES};
+use crate::clients::{ClientFlag, bump};
+use crate::clock;
+use crate::commands::{Flow, Pending};
+use crate::session::ReplyMode;
+use admission::Admission;
+use overtaking::TiedKeys;
+use reads::Reads;
+
+/// Maximum number of reply bytes that a panic shows.
+const SHOWN_BYTES: usize = 300;
+
+/// Reason why [`Connection::run_here`] stopped.
+enum Stop {
+    /// All requests have been processed; there may be items to propose.
+    End,
+    /// The gathered items must be answered, and large replies sent, before the request at this
+    /// index is processed.
+    Propose,
+    /// The next request must wait for something first.
+    Pending(Pending),
+    /// The last request has changed the trace that the following ones belong to.
+    Traceparent,
+    /// The connection ends after the replies so far.
+    Close,
+}
+
+/// Next step of [`Connection::run_here`].
+enum Step {
+    /// Continue with the next request.
+    On,
+    /// Stop; this request has to be processed again.
+    Before(Stop),
+    /// Stop; this request has been dealt with.
+    Behind(Stop),
+}
+
+/// Decision about a request.
+enum Disposition {
+    /// It reads or writes keys of this group.
+    Keyed(GroupId, CommandRef),
+    /// It concerns the connection or the node.
+    Own(CommandRef),
+    /// It may have to wait for its keys, which belong to this group.
+    Blocking(GroupId, CommandRef),
+    /// It runs a script that may ask this node for something, or whose client has limited rights.
+    Limited,
+    /// It concerns several groups.
+    FanOut,
+    /// It cannot run.
+    Refused(CommandError),
+    /// It has been dealt with.
+    Done,
+    /// It must be checked again after this.
+    Held(Pending),
+    /// It must not overtake what has been gathered.
+    Later,
+    /// The client speaks HTTP.
+    Foreign,
+}
+
+/// State of one call of [`Connection::run_here`].
+pub(super) struct Run<'a> {
+    /// `None` if this node's own group serves all keys.
+    pub(super) routes: Option<Routes>,
+    pub(super) reads: Reads<'a>,
+    /// `None` on a node that runs alone, whose keys never move.
+    pub(super) tied: Option<TiedKeys>,
+}
+
+impl Connection {
+    /// Runs all requests of the batch.
+    pub(super) async fn execute(&mut self) -> Result<(), End> {
+        let mut next = 0;
+        if self.guard.worker.node.core.may_lack_records() {
+            Box::pin(self.resolve_prefixes()).await;
+        }
+        if self.may_lack_scripts() {
+            Box::pin(self.supply_scripts()).await;
+        }
+        self.count_requests();
+        while next < self.proposal().request.requests.len() {
+            let (reached, stop) = self.run_here(next);
+            next = reached;
+            self.check_evicted()?;
+            if !self.proposal().request.items.is_empty() {
+                self.propose().await;
+                next = self.proposal().outcome.handed_back.take().unwrap_or(next);
+                if self.is_closing() {
+                    self.flush().await?;
+                    return Err(End::Closed);
+                }
+            }
+            match stop {
+                Stop::End | Stop::Propose => {}
+                // The last processed request asked for what is pending. A pause concerns the
+                // request behind it, and uses neither.
+                Stop::Pending(pending) => self.wait_for(pending, next.saturating_sub(1)).await?,
+                Stop::Traceparent => self.resample(next - 1),
+                Stop::Close => {
+                    self.flush().await?;
+                    return Err(End::Closed);
+                }
+            }
+            if self.proposal().outcome.room.missing.get() > 0 {
+                Box::pin(self.wait_to_reply()).await?;
+            } else if self.proposal().outcome.replies.len() >= FLUSH_BYTES {
+                self.flush().await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn count_requests(&mut self) {
+        let count = self.proposal().request.requests.len() as u64;
+        let (worker, client) = (&self.guard.worker, &self.guard.client);
+        bump(&worker.stats.processed, count);
+        bump(&client.commands, count);
+    }
+
+    /// Sends the gathered items to the group and waits for the answers. Without items, it waits
+    /// until this node has applied everything that was acknowledged before.
+    pub(super) async fn propose(&mut self) {
+        let mut proposal = self.proposal.take().expect("nothing is under way");
+        proposal.request.protocol = self.session.protocol;
+        proposal.request.author = self.guard.client.author();
+        proposal.request.listener = self.listener();
+        match self.session.reply_mode {
+            ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
+            // What is skipped depends on the number of replies.
+            _ => proposal.request.repeatable_from = usize::MAX,
+        }
+        let group = proposal.request.group;
+        proposal.request.may_be_stale =
+            self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(group);
+        let told = self.told_beforehand(&proposal);
+        proposal.request.given = told.map(|told| (told, false));
+        let worker = self.guard.worker.clone();
+        let mut before = proposal.outcome.replies.len();
+        let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
+        let mut proposal = worker.submit(proposal).await;
+        let mut ended_ns = worker.answered_ns();
+        if has_items {
+            self.session
+                .marks
+                .note_answer(group, proposal.outcome.ran_here);
+            if !proposal.request.is_read_only() {
+                self.session.marks.note_write(group);
+            }
+        }
+        if let Some(meter) = &mut self.meter {
+            meter.count_items(&worker, &proposal, before);
+        }
+        if !proposal.outcome.unserved.is_empty() {
+            self.reroute_unserved(&mut proposal).await;
+            self.distrust();
+            ended_ns = boot_ns();
+        }
+        if cfg!(debug_assertions) {
+            check_replies(&proposal, before);
+        }
+        if proposal.request.listener > 0 {
+            before = self.carry_earlier_pushes(&mut proposal, before);
+        }
+        self.note_answered(&mut proposal, ended_ns - began_ns);
+        self.note_reader(&mut proposal);
+        proposal.request.items.clear();
+        proposal.request.runs_script = false;
+        let is_discarded = std::mem::take(&mut proposal.outcome.is_discarded);
+        self.publish_queued(!is_discarded);
+        if is_discarded {
+            self.note_discarded(&mut proposal.outcome.replies, before);
+        }
+        if has_items && self.session.reply_mode != ReplyMode::On {
+            proposal.outcome.replies.truncate(before);
+            self.after_suppressed_reply();
+        }
+        self.carry_pushes(&mut proposal.outcome.replies);
+        self.proposal = Some(proposal);
+    }
+
+    /// Runs requests from `next` on, until one cannot run here and now. Returns the index of the
+    /// first request that was not processed.
+    fn run_here(&mut self, mut next: usize) -> (usize, Stop) {
+        let mut proposal = self.proposal.take().expect("nothing is under way");
+        let mut out = std::mem::take(&mut proposal.outcome.replies);
+        let worker = self.guard.worker.clone();
+        if out.capacity() == 0 {
+            out = worker.reply_buffers.take();
+        }
+        let group_replicas = worker.node.core.group_replicas.all();
+        let mut run = Run {
+            routes: worker.node.core.routes(),
+            reads: Reads::new(&worker, &group_replicas, &self.session),
+            tied: worker.node.core.host().map(|_| TiedKeys::default()),
+        };
+        let stop = loop {
+            if next >= proposal.request.requests.len() {
+                break Stop::End;
+            }
+            if out.len() >= FLUSH_BYTES && proposal.request.items.is_empty() {
+                // There is nothing to propose; send the replies before gathering more.
+                break Stop::Propose;
+            }
+            match self.step(&mut run, &mut proposal, next, &mut out) {
+                Step::On => next += 1,
+                Step::Before(stop) => break stop,
+                Step::Behind(stop) => {
+                    next += 1;
+                    break stop;
+                }
+            }
+            if next < proposal.request.requests.len() {
+                next = self.run_plain(&mut run, &mut proposal, next, &mut out);
+            }
+        };
+        run.reads.finish();
+        if let Some(meter) = &mut self.meter {
+            meter.flush();
+        }
+        proposal.outcome.replies = out;
+        self.proposal = Some(proposal);
+        (next, stop)
+    }
+
+    /// Processes the request at `at`: runs it, gathers it for its group, or returns what has to
+    /// happen first.
+    #[inline]
+    fn step(
+        &mut self,
+        run: &mut Run<'_>,
+        proposal: &mut Proposal,
+        at: usize,
+        out: &mut Vec<u8>,
+    ) -> Step {
+        let ProposalRequest {
+            group,
+            buffer,
+            requests,
+            items,
+            runs_script,
+            reader,
+            ..
+        } = &mut proposal.request;
+        let room = &proposal.outcome.room;
+        let args = requests.args(at, buffer);
+        let database = self.session.database;
+        match self.disposition(run, args, (!items.is_empty()).then_some(*group), out) {
+            Disposition::Keyed(id, command) => {
+                let handler = match items.is_empty() {
+                    true => run.reads.handler(id, (database, command, args)),
+                    false => None,
+                };
+                let is_read = handler.is_some_and(|handler| {
+                    run.reads
+                        .prefetch((database, command), (requests, buffer), at);
+                    self.read(run, id, (command, handler), args, (out, room))
+                });
+                if room.missing.get() > 0 {
+                    return Step::Before(Stop::Propose);
+                }
+                if !is_read {
+                    run.reads.finish();
+                    if run.tied.as_mut().is_some_and(|it| !it.admit(command, args)) {
+                        return Step::Before(Stop::Propose);
+                    }
+                    self.remember(id, command, args);
+                    *group = id;
+                    if command.runs_script() {
+                        *runs_script = true;
+                        *reader = self.reader().max(*reader);
+                    }
+                    items.push(Item::Command {
+                        request: at,
+                        database,
+                        command,
+                    });
+                }
+                self.end_caching(command);
+            }
+            Disposition::Own(command) => {
+                run.reads.finish();
+                let reader = self.reader();
+                let step = self.run_own(command, args, (group, items), out);
+                if matches!(step, Step::Behind(Stop::Propose)) {
+                    proposal.request.note_scripts();
+                    if proposal.request.runs_script {
+                        proposal.request.reader = reader;
+                    }
+                }
+                return step;
+            }
+            Disposition::Blocking(id, command) => {
+                self.session.marks.note_write(id);
+                // A read first checks whether it has to wait.
+                let handler = match command.handler {
+                    Handler::Read(_) => run.reads.handler(id, (database, command, args)),
+                    _ => None,
+                };
+                let is_read = handler.is_some_and(|handler| {
+                    self.read(run, id, (command, handler), args, (out, room))
+                });
+                if room.missing.get() > 0 {
+                    return Step::Before(Stop::Propose);
+                }
+                self.end_caching(command);
+                if !is_read {
+                    let has_looked = handler.is_some();
+                    return Step::Behind(Stop::Pending(Pending::Keys { has_looked }));
+                }
+            }
+            Disposition::Limited => return Step::Behind(Stop::Pending(Pending::Limited)),
+            Disposition::FanOut => return Step::Behind(Stop::Pending(Pending::FanOut)),
+            Disposition::Refused(error) => self.refuse(&error, args, out),
+            Disposition::Done => {}
+            Disposition::Held(pending) => return Step::Before(Stop::Pending(pending)),
+            Disposition::Later => return Step::Before(Stop::Propose),
+            Disposition::Foreign => {
+                self.note_foreign(Foreign::Http);
+                return Step::Behind(Stop::Close);
+            }
+        }
+        Step::On
+    }
+
+    /// Decides what to do with a request. `gathered` is the group of the items gathered so far, if
+    /// there are any. What needs attention is dealt with at once.
+    #[inline]
+    fn disposition(
+        &mut self,
+        run: &mut Run<'_>,
+        args: Args<'_>,
+        gathered: Option<GroupId>,
+        out: &mut Vec<u8>,
+    ) -> Disposition {
+        let found = commands::lookup(args);
+        if let Ok(command) = &found {
+            // As in Redis, it is the client's last command even if it waits, is queued or refused.
+            let last = &self.guard.client.last_command;
+            last.store(command.id() as u16, Ordering::Relaxed);
+        } else if is_http_header(args) {
+            return gathered.map_or(Disposition::Foreign, |_| Disposition::Later);
+        }
+        if self.guard.worker.node.attention.any() || self.session.needs_attention() {
+            run.reads.finish();
+            if gathered.is_some() {
+                return Disposition::Later;
+            }
+            match self.admit(&found, args, out) {
+                Admission::Run => {}
+                Admission::Done => return Disposition::Done,
+                Admission::Wait(pending) => return Disposition::Held(pending),
+            }
+        }
+        let disposition = match found {
+            Ok(command) => match self.session.user.denies(command, args) {
+                Some(denied) if gathered.is_none() => {
+                    Disposition::Refused(self.deny(denied, command, args))
+                }
+                Some(_) => Disposition::Later,
+                None => self.course(run.routes.as_ref(), command, args),
+            },
+            Err(error) => Disposition::Refused(error),
+        };
+        match (&disposition, gathered) {
+            (_, None) => disposition,
+            (Disposition::Keyed(id, _), Some(group)) if *id == group => disposition,
+            // A request that another group or this node runs must not overtake the gathered ones.
+            (_, Some(_)) => Disposition::Later,
+        }
+    }
+
+    /// Decides where a command runs.
+    #[inline]
+    fn course(&self, routes: Option<&Routes>, command: CommandRef, args: Args<'_>) -> Disposition {
+        if self.session.redirects()
+            && let Some(error) = self.redirect(&command, args)
+        {
+            return Disposition::Refused(error);
+        }
+        let (Handler::Read(_) | Handler::Write(_)) = command.handler else {
+            return Disposition::Own(command);
+        };
+        if self.is_limited(&command) {
+            return Disposition::Limited;
+        }
+        let id = match routes.map(|routes| routes.of(&command, args)) {
+            // An incomplete flush would go unnoticed, so the groups themselves are asked which
+            // groups exist.
+            None if command.fan_out == FanOut::Flush
+                && self.guard.worker.node.core.host().is_some() =>
+            {
+                return Disposition::FanOut;
+            }
+            None => ROOT_GROUP,
+            // An open prefix neither waits for keys nor runs scripts, and says so itself.
+            Some(Route::Group(id)) if is_open_route(id) => return Disposition::Keyed(id, command),
+            Some(Route::Group(id)) => id,
+            Some(Route::Keyless | Route::Several) => return Disposition::FanOut,
+        };
+        if self.may_ask(id, &command, args) {
+            return Disposition::Limited;
+        }
+        let is_blocking = command.timeout != Timeout::Never
+            && timeout_of(&command, args, clock::now_ms()).is_some();
+        if is_blocking {
+            Disposition::Blocking(id, command)
+        } else {
+            Disposition::Keyed(id, command)
+        }
+    }
+
+    /// Runs a request under the read lock of its group, and writes its reply. False for a script
+    /// that takes too long for this thread, and for a request that would wait for keys or for room.
+    #[inline]
+    fn read(
+        &mut self,
+        run: &mut Run<'_>,
+        id: GroupId,
+        (command, handler): (CommandRef, ReadHandler),
+        args: Args<'_>,
+        (out, room): (&mut Vec<u8>, &Reservation),
+    ) -> bool {
+        self.carry_pushes_before(out.len(), out);
+        let before = out.len();
+        self.remember(id, command, args);
+        let client = &*self.guard.client;
+        let reader = if command.runs_script() {
+            self.reader()
+        } else {
+            0
+        };
+        let database = self.session.database;
+        let quota = room.quota(!command.runs_script());
+        let mut encoder = Encoder::limited(out, self.session.protocol, &quota);
+        let outcome = run.reads.run(
+            (command, handler),
+            database,
+            args,
+            (client, reader),
+            &mut encoder,
+        );
+        let Some(mut outcome) = outcome else {
+            out.truncate(before);
+            return false;
+        };
+        if encoder.is_cut() {
+            encoder.rewind(before);
+            if quota.may_wait() {
+                room.missing.set(encoder.last_cut_bytes());
+                return false;
+            }
+            outcome = Err(CommandError::REPLY_TOO_LONG);
+        }
+        if let Err(error) = outcome {
+            out.truncate(before);
+            self.note_failure(command, &error, out);
+        }
+        if let Some(meter) = &mut self.meter {
+            meter.count(run.routes.as_ref(), command, args, out.len() - before);
+        }
+        if self.session.reply_mode != ReplyMode::On {
+            out.truncate(before);
+            self.after_suppressed_reply();
+        }
+        true
+    }
+
+    /// Runs a request about the connection or the node. If it needs a group, that part becomes an
+    /// item.
+    fn run_own(
+        &mut self,
+        command: CommandRef,
+        args: Args<'_>,
+        (group, items): (&mut GroupId, &mut Vec<Item>),
+        out: &mut Vec<u8>,
+    ) -> Step {
+        let before = out.len();
+        match command.handler {
+            Handler::Node(which) => match self.run_node_command(which, command, args, out) {
+                Flow::Continue if ends_listening(which) => self.carry_pushes_before(before, out),
+                Flow::Continue => self.carry_pushes(out),
+                Flow::Propose(id, item) => {
+                    self.end_caching(command);
+                    *group = id;
+                    items.push(item);
+                    return Step::Behind(Stop::Propose);
+                }
+                Flow::Pending(pending) => return Step::Behind(Stop::Pending(pending)),
+                Flow::Close => return Step::Behind(Stop::Close),
+            },
+            _ => self.refuse(&CommandError::arity(command.name), args, out),
+        }
+        self.end_caching(command);
+        if sets_traceparent(command, args) {
+            return Step::Behind(Stop::Traceparent);
+        }
+        Step::On
+    }
+
+    /// Answers a request that cannot run with the reason. A refused EXEC still ends its
+    /// transaction: the client's next requests are not part of it.
+    pub(super) fn refuse(&mut self, error: &CommandError, args: Args<'_>, out: &mut Vec<u8>) {
+        let before = out.len();
+        let command = args.get(0).and_then(commands::find);
+        let is_exec =
+            |command: &CommandRef| matches!(command.handler, Handler::Node(NodeCommand::Exec));
+        let text = if command.as_ref().is_some_and(is_exec) {
+            self.session.discard();
+            error.aborting_exec().to_string()
+        } else {
+            renaming::unmarked(&error.to_string())
+        };
+        Encoder::new(out, self.session.protocol).error(&text);
+        let worker = &self.guard.worker;
+        worker.node.note_error(&text);
+        if let Some(command) = command {
+            bump(&worker.stats.commands[command.id()].rejected, 1);
+        }
+        if self.session.reply_mode != ReplyMode::On {
+            out.truncate(before);
+            self.after_suppressed_reply();
+        }
+    }
+
+    pub(super) fn after_suppressed_reply(&mut self) {
+        self.session.reply_mode = match self.session.reply_mode {
+            ReplyMode::SkipNext => ReplyMode::SkipThis,
+            ReplyMode::SkipThis => ReplyMode::On,
+            mode => mode,
+        };
+    }
+}
+
+/// Panics unless the bytes after the first `before` are exactly one reply for each item. Executors
+/// count replies as they write them ([`Proposal::answered`]); this check parses the bytes, in debug
+/// builds.
+fn check_replies(proposal: &Proposal, before: usize) {
+    let is_command = |item: &Item| matches!(item, Item::Command { .. });
+    // An item of a transaction may have several confirmations.
+    if proposal.request.items.iter().all(is_command) {
+        let replies = &proposal.outcome.replies[before..];
+        let count = reply::count(replies, proposal.request.protocol);
+        assert!(
+            count.is_none_or(|count| count == proposal.request.items.len()),
+            "{} requests have {count:?} replies: {}",
+            proposal.request.items.len(),
+            replies[..replies.len().min(SHOWN_BYTES)].escape_ascii()
+        );
+    }
+}

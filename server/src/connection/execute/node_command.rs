@@ -1,0 +1,314 @@
+//! Running node commands for a connection, and waiting for their results.
+
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::proposal::ProposalOutcome;
+use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_keyspace::WatchState;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
+use bailiwick_state_machine::state::replace_reply;
+
+use crate::clients::{ClientFlag, bump};
+use crate::clock;
+use crate::commands::{self, Flow, NodeContext, Pending, Work};
+use crate::connection::routing::ask::{ask_on, prepared};
+use crate::connection::{Connection, End};
+use crate::pubsub::HEARD_WITHIN;
+use crate::session::ReplyMode;
+
+impl Connection {
+    pub(super) fn run_node_command(
+        &mut self,
+        which: NodeCommand,
+        command: CommandRef,
+        args: Args<'_>,
+        out: &mut Vec<u8>,
+    ) -> Flow {
+        let started = Instant::now();
+        let before = out.len();
+        let ok = |done: Result<(), CommandError>| done.map(|()| Flow::Continue);
+        let outcome = match which {
+            NodeCommand::Multi => ok(self.begin_multi()),
+            NodeCommand::Exec => self.exec_shown(command, args),
+            NodeCommand::Discard => ok(self.discard()),
+            NodeCommand::Watch => self.watch(args),
+            NodeCommand::Unwatch => {
+                self.session.unwatch();
+                ok(Ok(()))
+            }
+            _ => {
+                let mut context = NodeContext {
+                    node: &self.guard.worker.node,
+                    session: &mut self.session,
+                    command,
+                    args,
+                    out,
+                };
+                commands::run(which, &mut context)
+            }
+        };
+        let is_transaction = matches!(
+            which,
+            NodeCommand::Multi | NodeCommand::Discard | NodeCommand::Watch | NodeCommand::Unwatch
+        );
+        if is_transaction && matches!(outcome, Ok(Flow::Continue)) {
+            Encoder::new(out, self.session.protocol).ok();
+        }
+        let flow = outcome.unwrap_or_else(|error| {
+            out.truncate(before);
+            self.note_failure(command, &error, out);
+            Flow::Continue
+        });
+        // These reply later, and are timed and suppressed there.
+        let waits = matches!(
+            flow,
+            Flow::Pending(Pending::Blocking(_) | Pending::Watch(_) | Pending::Copies(_))
+        );
+        let replies_later =
+            waits || matches!(flow, Flow::Propose(..) | Flow::Pending(Pending::Migrate));
+        if !waits {
+            self.note_run(command, args, started);
+        }
+        // A command that switches replies on is answered; one that switches them off is not.
+        if self.session.reply_mode != ReplyMode::On && !replies_later {
+            // Confirmations of subscriptions are not replies, and are always sent.
+            if !confirms(which) {
+                out.truncate(before);
+            }
+            self.after_suppressed_reply();
+        }
+        if self.is_closing() && !replies_later {
+            return Flow::Close;
+        }
+        flow
+    }
+
+    /// Whether the client was told to close; it does so after the reply in progress.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.guard
+            .client
+            .closing
+            .load(std::sync::atomic::Ordering::Acquire)
+    }
+
+    /// Writes an error as the reply of a command that ran, and counts it.
+    pub(crate) fn note_failure(
+        &self,
+        command: CommandRef,
+        error: &CommandError,
+        out: &mut Vec<u8>,
+    ) {
+        let worker = &self.guard.worker;
+        Encoder::new(out, self.session.protocol).error(&error.to_string());
+        bump(&worker.stats.commands[command.id()].failed, 1);
+        worker.node.note_error(&error.to_string());
+    }
+
+    /// Counts and times a command that ran.
+    pub(crate) fn note_run(&self, command: CommandRef, args: Args<'_>, started: Instant) {
+        let worker = &self.guard.worker;
+        let nanos = started.elapsed().as_nanos() as u64;
+        worker.stats.ran(command.id(), 1, nanos);
+        worker
+            .node
+            .note_duration(command, args, nanos, Some(&self.guard.client));
+    }
+
+    /// Does blocking work directly on this thread: inside a transaction nothing may come in
+    /// between.
+    pub(super) fn block(&self, command: CommandRef, args: Args<'_>, run: Work, out: &mut Vec<u8>) {
+        let started = Instant::now();
+        if let Err(error) = run(&mut Encoder::new(out, self.session.protocol)) {
+            out.clear();
+            self.note_failure(command, &error, out);
+        }
+        self.note_run(command, args, started);
+    }
+
+    /// Waits for the result of the request at `request`.
+    pub(crate) async fn wait_for(&mut self, pending: Pending, request: usize) -> Result<(), End> {
+        let pending = match pending {
+            // The reply is written, but must not be sent before it is true on all nodes.
+            Pending::Heard(heard) => {
+                // Nodes that stay unreachable for this long learn of it when the link is back.
+                let _ = tokio::time::timeout(HEARD_WITHIN, heard).await;
+                return Ok(());
+            }
+            pending => pending,
+        };
+        self.flush().await?;
+        if matches!(
+            pending,
+            Pending::Keys { .. }
+                | Pending::Limited
+                | Pending::FanOut
+                | Pending::Watch(_)
+                | Pending::Migrate
+        ) {
+            // Any node may answer these requests.
+            for group in self.guard.worker.node.core.group_replicas.all().keys() {
+                self.session.marks.note_answer(*group, false);
+            }
+        }
+        if let Pending::Keys { has_looked } = pending {
+            self.run_blocking(request, has_looked).await?;
+            self.count_separate(request);
+            return Ok(());
+        }
+        if let Pending::Copies(asked) = pending {
+            return self.wait_for_copies(*asked, request).await;
+        }
+        self.guard.client.set(ClientFlag::Blocked, true);
+        match pending {
+            Pending::Pause { until_ms } => self.wait_for_pause(until_ms).await,
+            Pending::Blocking(run) => self.wait_for_work(run, request).await?,
+            Pending::Watch(group) => self.watch_by_asking(group, request).await,
+            Pending::Limited => {
+                self.run_limited(request).await;
+                self.count_separate(request);
+            }
+            Pending::FanOut => {
+                self.run_fan_out(request).await;
+                self.count_separate(request);
+            }
+            Pending::Monitor => self.become_monitor(),
+            // Boxed, so that the task of every connection stays small.
+            Pending::Sync { next } => Box::pin(self.serve_replica(request, next)).await?,
+            Pending::Migrate => Box::pin(self.run_migrate(request)).await,
+            Pending::Heard(_) | Pending::Keys { .. } | Pending::Copies(_) => {
+                unreachable!("it was dealt with above")
+            }
+        }
+        self.guard.client.set(ClientFlag::Blocked, false);
+        Ok(())
+    }
+
+    /// Asks the group for the state of the watched keys. This node's own copy may be out of date;
+    /// EXEC would then find them changed although nobody changed them.
+    async fn watch_by_asking(&mut self, group: GroupId, request: usize) {
+        let started = Instant::now();
+        let worker = self.guard.worker.clone();
+        let proposal = self.proposal.take().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        let mut internal_request = RequestBuf::default();
+        internal_request.push(std::iter::once(&b"_WATCH"[..]).chain(args.from(1).iter()));
+        let (ticket, mut asking, _) = prepared(
+            &worker,
+            internal_request.get(0),
+            self.session.database,
+            Protocol::Resp2,
+        );
+        asking.request.group = group;
+        let answered = ask_on(&worker, (ticket, asking)).await;
+        let outcome = watch_states(&answered.outcome.replies, args.len() - 1);
+        let mut reply = Vec::new();
+        if let Ok(command) = lookup(args) {
+            self.note_asked(command, args, started);
+            match outcome {
+                Ok(states) => {
+                    self.note_watched(answered.request.group, args.from(1), &states);
+                    Encoder::new(&mut reply, self.session.protocol).ok();
+                }
+                Err(error) => self.note_failure(command, &error, &mut reply),
+            }
+        }
+        self.proposal = Some(proposal);
+        self.reply_later(&reply);
+    }
+
+    /// Adds a reply that was not written at once.
+    pub(crate) fn reply_later(&mut self, reply: &[u8]) {
+        if self.session.reply_mode == ReplyMode::On {
+            let protocol = self.session.protocol;
+            let ProposalOutcome { replies, room, .. } = &mut self.proposal().outcome;
+            let (start, quota) = (replies.len(), room.quota(false));
+            let out = &mut Encoder::limited(replies, protocol, &quota);
+            out.raw(reply);
+            if out.is_cut() {
+                replace_reply(out, start, &CommandError::REPLY_DROPPED);
+            }
+        } else {
+            self.after_suppressed_reply();
+        }
+    }
+
+    async fn wait_for_work(&mut self, run: Work, request: usize) -> Result<(), End> {
+        let (protocol, started) = (self.session.protocol, Instant::now());
+        let work = tokio::task::spawn_blocking(move || {
+            let mut reply = Vec::new();
+            let outcome = run(&mut Encoder::new(&mut reply, protocol));
+            (reply, outcome)
+        });
+        // The task does not panic; if it could not even start, there is no reply.
+        let (mut reply, outcome) = work.await.map_err(|_| End::Closed)?;
+        let proposal = self.proposal.take().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        if let Ok(command) = lookup(args) {
+            self.note_run(command, args, started);
+            if let Err(error) = outcome {
+                reply.clear();
+                self.note_failure(command, &error, &mut reply);
+            }
+        }
+        self.proposal = Some(proposal);
+        self.reply_later(&reply);
+        if self.is_closing() {
+            self.flush().await?;
+            return Err(End::Closed);
+        }
+        Ok(())
+    }
+
+    async fn wait_for_pause(&self, until_ms: i64) {
+        let pause = &self.guard.worker.node.pause;
+        let ended = pause.ended.notified();
+        // The pause may have ended since the request was checked, and that is not signalled again.
+        if pause.is_over(clock::now_ms()) {
+            return;
+        }
+        let left_ms = (until_ms - clock::now_ms()).max(0) as u64;
+        tokio::select! {
+            () = ended => {}
+            () = tokio::time::sleep(Duration::from_millis(left_ms)) => {}
+        }
+    }
+
+    fn become_monitor(&mut self) {
+        let worker = self.guard.worker.clone();
+        if !self.guard.client.has(ClientFlag::Monitor) {
+            self.guard.client.set(ClientFlag::Monitor, true);
+            let (node, client) = (&worker.node, self.guard.client.clone());
+            node.monitors.add(client, &node.attention);
+        }
+        let protocol = self.session.protocol;
+        Encoder::new(&mut self.proposal().outcome.replies, protocol).ok();
+    }
+}
+
+/// Whether the command is answered with messages like those for subscribers.
+fn confirms(which: NodeCommand) -> bool {
+    matches!(
+        which,
+        NodeCommand::Subscribe
+            | NodeCommand::Unsubscribe
+            | NodeCommand::Psubscribe
+            | NodeCommand::Punsubscribe
+            | NodeCommand::Ssubscribe
+            | NodeCommand::Sunsubscribe
+    )
+}
+
+/// Parses the reply of `_WATCH` for this number of keys.
+fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandError> {
+    match internal_request::parse(reply) {
+        Ok(Reply::Bulk(Some(bytes))) if bytes.len() == 8 * keys => {
+            let states = bytes.chunks_exact(8);
+            let state = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or(0);
+            Ok(states.map(|bytes| WatchState(state(bytes))).collect())
+        }
+        Ok(_) => Err(CommandError::text("ERR unexpected reply from a group")),
+        Err(failure) => Err(CommandError::composed(failure.to_string())),
+    }
+}

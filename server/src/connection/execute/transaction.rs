@@ -1,0 +1,390 @@
+//! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//!
+//! Requests between MULTI and EXEC are copied and answered with QUEUED. EXEC makes them one item of
+//! one proposal, so they run with nothing in between, and either all of them are logged or none.
+//! The state that WATCH saw travels along and is compared when the item is applied, so the log
+//! decides, not this connection.
+//!
+//! Commands that concern the connection or the node run when EXEC arrives, before the proposal, and
+//! their replies are inserted in their places.
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+
+use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::client_memory::Reservation;
+use bailiwick_cluster::group::{Eviction, ROOT_GROUP};
+use bailiwick_cluster::proposal::{Item, Transaction, TransactionStep};
+use bailiwick_cluster::routing::Route;
+use bailiwick_frame::{Args, Encoder, RequestBuf};
+use bailiwick_keyspace::WatchState;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::Place;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
+use bailiwick_state_machine::state::{State, Watched};
+
+use crate::clients::ClientFlag;
+use crate::commands::{Flow, Pending};
+use crate::connection::Connection;
+use crate::session::{Queued, QueuedStep};
+
+/// Maximum size of a transaction's requests. The log would refuse more, and offsets into the queued
+/// bytes have 32 bits.
+const MAX_QUEUED_BYTES: usize = 1 << 30;
+
+impl Connection {
+    pub(super) fn begin_multi(&mut self) -> Result<(), CommandError> {
+        if self.session.queued.is_some() {
+            return Err(CommandError::text("ERR MULTI calls can not be nested"));
+        }
+        self.session.queued = Some(Queued::default());
+        self.guard.client.set(ClientFlag::Multi, true);
+        Ok(())
+    }
+
+    /// Breaks the transaction, if there is one, because a request was refused: EXEC will be
+    /// refused, too.
+    pub(super) fn break_transaction(&mut self) {
+        if let Some(queued) = &mut self.session.queued {
+            queued.is_broken = true;
+        }
+    }
+
+    pub(super) fn has_queued_write(&self) -> bool {
+        let queued = self.session.queued.as_ref();
+        queued.is_some_and(|queued| {
+            let mut steps = queued.steps.iter();
+            steps.any(|step| self.may_write(step.command, queued.arguments.get(step.request)))
+        })
+    }
+
+    pub(super) fn queue(&mut self, command: CommandRef, args: Args<'_>, out: &mut Vec<u8>) {
+        if command.has(Flag::NoMulti) || matches!(command.handler, Handler::Container) {
+            self.break_transaction();
+            let text = "ERR Command not allowed inside a transaction";
+            self.refuse(&CommandError::text(text), args, out);
+            return;
+        }
+        if command.may_grow() && self.lacks_memory() {
+            self.break_transaction();
+            self.refuse(&CommandError::OUT_OF_MEMORY, args, out);
+            return;
+        }
+        let mut wrapped = RequestBuf::default();
+        let is_limited = self.is_limited(&command);
+        let (command, args) = match is_limited {
+            true => self.with_rights(args, &mut wrapped),
+            false => (command, args),
+        };
+        let Some(queued) = &mut self.session.queued else {
+            return;
+        };
+        if !queued.push(command, args, MAX_QUEUED_BYTES) {
+            self.note_queued(0, 0);
+            let text = "ERR the transaction is too large for the log";
+            self.refuse(&CommandError::text(text), args, out);
+            return;
+        }
+        let (count, bytes) = (queued.steps.len(), queued.arguments.bytes_len());
+        self.note_queued(count, bytes);
+        let before = out.len();
+        Encoder::new(out, self.session.protocol).simple("QUEUED");
+        if self.session.reply_mode != crate::session::ReplyMode::On {
+            out.truncate(before);
+            self.after_suppressed_reply();
+        }
+    }
+
+    /// Whether the keyspace exceeds its limit and nothing can be evicted. A command is refused as
+    /// soon as it is queued; whether the transaction runs is decided again at EXEC.
+    fn lacks_memory(&self) -> bool {
+        let Some(group) = self.guard.worker.node.core.group() else {
+            return false;
+        };
+        // The leader's settings count.
+        if group.group_replica().is_some() && !group.standing().leads() {
+            return false;
+        }
+        let tuning = group.tuning();
+        tuning.eviction == Eviction::None
+            && group.memory_bytes() > group.allowance(&tuning).ceiling_bytes
+    }
+
+    /// Updates the size of the queue that lists of clients show.
+    fn note_queued(&self, count: usize, bytes: usize) {
+        self.guard
+            .client
+            .queued
+            .store(count as u32, Ordering::Relaxed);
+        self.guard
+            .client
+            .queued_bytes
+            .store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Runs EXEC; monitors see it after the commands that it runs.
+    pub(super) fn exec_shown(
+        &mut self,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Result<Flow, CommandError> {
+        let outcome = self.exec();
+        if self.guard.worker.node.attention.has(Condition::Monitored) {
+            self.show(&command, args);
+        }
+        outcome
+    }
+
+    fn exec(&mut self) -> Result<Flow, CommandError> {
+        let Some(queued) = self.session.queued.take() else {
+            return Err(CommandError::text("ERR EXEC without MULTI"));
+        };
+        let watched = std::mem::take(&mut self.session.watched);
+        let watched_in = self.session.watched_in;
+        self.session.discard();
+        if queued.is_broken {
+            let text = "EXECABORT Transaction discarded because of previous errors.";
+            return Err(CommandError::text(text));
+        }
+        let mut transaction = Box::new(Transaction {
+            watched,
+            steps: Vec::new(),
+            arguments: queued.arguments,
+        });
+        // A wrapped script carries the user's rights, which are checked when it runs.
+        let is_open = |step: &&QueuedStep| !step.command.has(Flag::Internal);
+        for step in queued.steps.iter().filter(is_open) {
+            let args = transaction.arguments.get(step.request);
+            if let Some(denied) = self.session.user.denies(step.command, args) {
+                // It was allowed when it was queued.
+                return Err(self.deny(denied, step.command, args).aborting_exec());
+            }
+        }
+        let group = self.group_of_transaction(&transaction, &queued.steps)?;
+        if let Some(busy) = self.busy_group(group) {
+            return Err(busy.aborting_exec());
+        }
+        self.database_before_exec = self.session.database;
+        // States that were recorded in another group could equal this one's by chance.
+        let is_same_group = watched_in.is_none_or(|watched_in| watched_in == group);
+        if is_same_group && self.may_be_unchanged(group, &transaction.watched) {
+            self.show_queued(&queued.steps, &transaction.arguments);
+            self.remember_steps(group, &queued.steps, &transaction.arguments);
+            self.session.runs_transaction = true;
+            transaction.steps = self.resolve_steps(&queued.steps, &transaction.arguments);
+            self.session.runs_transaction = false;
+        } else {
+            // Its node commands must not run. It is still proposed, which gives the reply, and has
+            // to fail there in any case: this node's copy may be older than what WATCH saw, and the
+            // group would then commit a transaction without steps.
+            let watched = transaction.watched.iter_mut();
+            watched.for_each(|watched| watched.state = WatchState::CHANGED);
+        }
+        Ok(Flow::Propose(group, Item::Transaction(transaction)))
+    }
+
+    /// Returns the group that runs a transaction: all its keys belong to it.
+    fn group_of_transaction(
+        &self,
+        transaction: &Transaction,
+        steps: &[QueuedStep],
+    ) -> Result<GroupId, CommandError> {
+        let node = &self.guard.worker.node;
+        let Some(routes) = node.core.routes() else {
+            return Ok(ROOT_GROUP);
+        };
+        let commands = steps
+            .iter()
+            .filter(|step| matches!(step.command.handler, Handler::Read(_) | Handler::Write(_)));
+        let commands = commands.map(|step| {
+            let args = transaction.arguments.get(step.request);
+            (step.command, args)
+        });
+        let group = routes.of_transaction(&transaction.watched, commands)?;
+        // There are only commands about the connection: any group will do, preferably one that is
+        // here.
+        let here = || node.core.group_replicas.first().map(|group| group.id());
+        Ok(group.or_else(here).unwrap_or(ROOT_GROUP))
+    }
+
+    /// False if a watched key has changed, as far as this node can tell.
+    fn may_be_unchanged(&self, group: GroupId, watched: &[Watched]) -> bool {
+        if watched.is_empty() {
+            return true;
+        }
+        if watched
+            .iter()
+            .any(|watched| watched.state == WatchState::CHANGED)
+        {
+            return false;
+        }
+        let group_replica = self.guard.worker.node.core.group_replicas.get(group);
+        // Another group decides when the transaction runs.
+        let group_replica = group_replica.filter(|group_replica| group_replica.standing().serves());
+        let Some(group_replica) = group_replica else {
+            return true;
+        };
+        let state = group_replica.state_unless_held();
+        state.is_none_or(|state| is_unchanged(&state, watched, group_replica.time_ms(&state)))
+    }
+
+    /// Shows queued commands to monitors when they run.
+    fn show_queued(&self, steps: &[QueuedStep], arguments: &RequestBuf) {
+        if self.guard.worker.node.attention.has(Condition::Monitored) {
+            for step in steps {
+                self.show(&step.command, arguments.get(step.request));
+            }
+        }
+    }
+
+    /// Runs the node commands among the steps; a SELECT among them applies to the later steps.
+    fn resolve_steps(
+        &mut self,
+        queued: &[QueuedStep],
+        arguments: &RequestBuf,
+    ) -> Vec<TransactionStep> {
+        let mut steps = Vec::with_capacity(queued.len());
+        self.exec_ran_admin = queued.iter().any(|step| step.command.has(Flag::Admin));
+        let (room, mut answered_bytes) = (Reservation::new(self.guard.client.memory.clone()), 0);
+        for &QueuedStep { command, request } in queued {
+            if !room.resize(answered_bytes) {
+                // The client has been evicted, so the transaction is not proposed.
+                break;
+            }
+            let Handler::Node(node_command) = command.handler else {
+                let database = self.session.database;
+                steps.push(TransactionStep::Command {
+                    request,
+                    database,
+                    command,
+                });
+                continue;
+            };
+            let mut reply = Vec::new();
+            let args = arguments.get(request);
+            match self.run_node_command(node_command, command, args, &mut reply) {
+                // A transaction does not wait: other nodes learn of a subscription soon after.
+                Flow::Continue | Flow::Pending(Pending::Heard(_)) => {}
+                Flow::Close => {
+                    self.guard.client.closing.store(true, Ordering::Release);
+                }
+                Flow::Pending(Pending::Blocking(run)) => {
+                    self.block(command, args, run, &mut reply);
+                }
+                Flow::Propose(..) | Flow::Pending(_) => {
+                    let text = "ERR Command not allowed inside a transaction";
+                    Encoder::new(&mut reply, self.session.protocol).error(text);
+                }
+            }
+            answered_bytes += reply.capacity();
+            steps.push(TransactionStep::Answered(reply));
+        }
+        steps
+    }
+
+    /// Takes back what is possible of a transaction that its group did not run. Its reply begins at
+    /// `start`, and must not claim that nothing was done if users or settings may have changed.
+    pub(super) fn note_discarded(&mut self, replies: &mut Vec<u8>, start: usize) {
+        self.session.set_database(self.database_before_exec);
+        if self.exec_ran_admin && replies[start..].starts_with(b"-CLUSTERDOWN") {
+            replies.truncate(start);
+            Encoder::new(replies, self.session.protocol).error(
+                "UNCERTAIN The group cannot be reached. Commands about keys were not executed, but \
+                 those about users and the node may have been",
+            );
+        }
+    }
+
+    pub(super) fn discard(&mut self) -> Result<(), CommandError> {
+        if self.session.queued.is_none() {
+            return Err(CommandError::text("ERR DISCARD without MULTI"));
+        }
+        self.session.discard();
+        Ok(())
+    }
+
+    /// WATCH, if this node's copy of the keys' group is up to date. Otherwise the group has to be
+    /// asked, and [`Connection::note_watched`] called with its answer.
+    pub(super) fn watch(&mut self, args: Args<'_>) -> Result<Flow, CommandError> {
+        if self.session.queued.is_some() {
+            return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
+        }
+        let node = &self.guard.worker.node;
+        let keys = args.from(1);
+        let group = match node.core.routes() {
+            None => ROOT_GROUP,
+            Some(routes) => match routes.of_keys(keys.iter()) {
+                Route::Group(group) => group,
+                Route::Keyless | Route::Several => return Err(CommandError::CROSSSLOT),
+            },
+        };
+        if self.session.watched_in.is_some_and(|other| other != group) {
+            return Err(CommandError::CROSSSLOT);
+        }
+        let group_replica = node.core.group_replicas.get(group);
+        if group_replica
+            .as_ref()
+            .is_some_and(|group_replica| group_replica.busy().is_some())
+        {
+            // While a script runs, the state of the keys is unknown, so EXEC will not run.
+            self.note_watched(group, keys, &vec![WatchState::CHANGED; keys.len()]);
+            return Ok(Flow::Continue);
+        }
+        let readable = group_replica.as_ref().and_then(|group_replica| {
+            let state = group_replica.readable(false)?;
+            Some((group_replica.time_ms(&state), state))
+        });
+        let Some((now_ms, state)) = readable else {
+            return Ok(Flow::Pending(Pending::Watch(group)));
+        };
+        if keys
+            .iter()
+            .any(|key| state.authority.place(key) != Place::Here)
+        {
+            return Ok(Flow::Pending(Pending::Watch(group)));
+        }
+        let database = self.session.database;
+        let states: Vec<WatchState> = keys
+            .iter()
+            .map(|key| state.keyspace.watch_state(database, key, now_ms))
+            .collect();
+        drop(state);
+        self.note_watched(group, keys, &states);
+        Ok(Flow::Continue)
+    }
+
+    /// Remembers the current state of a group's keys, unless they are already watched.
+    pub(super) fn note_watched(&mut self, group: GroupId, keys: Args<'_>, states: &[WatchState]) {
+        let database = self.session.database;
+        let watched = &mut self.session.watched;
+        // Comparing each key with each would take minutes for one large request.
+        let mut unwatched: HashSet<&[u8]> = keys.iter().collect();
+        for held in watched.iter().filter(|held| held.database == database) {
+            unwatched.remove(&*held.key);
+        }
+        for (key, &state) in keys.iter().zip(states) {
+            if unwatched.remove(key) {
+                watched.push(Watched {
+                    database,
+                    key: key.into(),
+                    state,
+                });
+            }
+        }
+        self.session.watched_in = Some(group);
+        let count = self.session.watched.len();
+        self.guard
+            .client
+            .watched
+            .store(count as u32, Ordering::Relaxed);
+        self.guard.client.set(ClientFlag::Watching, true);
+    }
+}
+
+/// Whether all watched keys are still in their recorded state.
+fn is_unchanged(state: &State, watched: &[Watched], now_ms: i64) -> bool {
+    watched.iter().all(|watched| {
+        let keyspace = &state.keyspace;
+        keyspace.watch_state(watched.database, &watched.key, now_ms) == watched.state
+    })
+}

@@ -1,0 +1,126 @@
+//! Counts a connection's requests and their bytes by prefix.
+//!
+//! A request counts for the prefix of its first key, when it has been answered. Requests without
+//! keys, and those that are refused before they reach a group, count nowhere. Consecutive requests
+//! for one prefix are summed here, so a pipeline locks its thread's table once.
+
+use std::sync::Arc;
+
+use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::routing::Routes;
+use bailiwick_frame::{Args, reply};
+use bailiwick_state_machine::commands::{CommandRef, lookup};
+
+use crate::connection::Connection;
+use crate::node::prefix_stats::PrefixTraffic;
+use crate::node::stats::WorkerStats;
+use crate::worker::Worker;
+
+/// Traffic that is not in the thread's table yet.
+pub(crate) struct Meter {
+    stats: Arc<WorkerStats>,
+    prefix: Vec<u8>,
+    traffic: PrefixTraffic,
+}
+
+impl Meter {
+    /// Creates a meter, if the node counts by prefix.
+    pub(crate) fn of(worker: &Worker) -> Option<Box<Self>> {
+        worker.node.counts_prefixes().then(|| {
+            Box::new(Self {
+                stats: worker.stats.clone(),
+                prefix: Vec::new(),
+                traffic: PrefixTraffic::default(),
+            })
+        })
+    }
+
+    /// Counts a request; false if it has no key.
+    // Out of line, so that the loop over reads stays small on nodes that do not count.
+    #[inline(never)]
+    pub(crate) fn count(
+        &mut self,
+        routes: Option<&Routes>,
+        command: CommandRef,
+        args: Args<'_>,
+        reply_bytes: usize,
+    ) -> bool {
+        let first = command.keys.indexes(args).next();
+        let Some(key) = first.and_then(|at| args.get(at)) else {
+            return false;
+        };
+        let prefix = routes.map_or(&key[..0], |routes| routes.view().owner(key).0);
+        if !self.prefix.iter().eq(prefix) {
+            self.flush();
+            prefix.clone_into(&mut self.prefix);
+        }
+        self.traffic += PrefixTraffic {
+            requests: 1,
+            bytes_in: args.iter().map(|arg| arg.len() as u64).sum(),
+            bytes_out: reply_bytes as u64,
+        };
+        true
+    }
+
+    /// Counts the items of an answered proposal, whose replies begin at `start`.
+    pub(crate) fn count_items(&mut self, worker: &Worker, proposal: &Proposal, start: usize) {
+        let routes = worker.node.core.routes();
+        let mut replies = &proposal.outcome.replies[start..];
+        for (at, item) in proposal.request.items.iter().enumerate() {
+            let extent = match at + 1 < proposal.request.items.len() {
+                true => reply::extent(replies, proposal.request.protocol)
+                    .ok()
+                    .flatten(),
+                false => None,
+            };
+            let mut bytes = extent.unwrap_or(replies.len());
+            replies = &replies[bytes..];
+            match item {
+                Item::Command {
+                    request, command, ..
+                } => {
+                    let args = proposal.request.args(*request);
+                    self.count(routes.as_ref(), *command, args, bytes);
+                }
+                // The whole reply counts for the first key.
+                Item::Transaction(transaction) => {
+                    for (command, _, args) in transaction.commands() {
+                        if self.count(routes.as_ref(), command, args, bytes) {
+                            bytes = 0;
+                        }
+                    }
+                }
+                Item::Expire(_) => {}
+            }
+        }
+        self.flush();
+    }
+
+    /// Moves the counts into the thread's table.
+    pub(crate) fn flush(&mut self) {
+        if self.traffic.requests > 0 {
+            let traffic = std::mem::take(&mut self.traffic);
+            self.stats.prefixes.add(&self.prefix, traffic);
+        }
+    }
+}
+
+impl Connection {
+    /// Counts a request that ran apart from its batch. Its reply is the only one not yet sent.
+    pub(crate) fn count_separate(&mut self, request: usize) {
+        let (Some(meter), Some(proposal)) = (&mut self.meter, &self.proposal) else {
+            return;
+        };
+        let args = proposal.request.args(request);
+        if let Ok(command) = lookup(args) {
+            let routes = self.guard.worker.node.core.routes();
+            meter.count(
+                routes.as_ref(),
+                command,
+                args,
+                proposal.outcome.replies.len(),
+            );
+            meter.flush();
+        }
+    }
+}

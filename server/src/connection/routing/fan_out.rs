@@ -1,0 +1,307 @@
+//! Requests that concern several groups: divided among them, or sent to each.
+//!
+//! [`fan_out`] decides what each group gets and how the answers combine; this module asks the
+//! groups, all at the same time. Keys that are not served are followed one by one. Listings of the
+//! keys of all groups are in [`listing`](super::listing).
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::client_memory::Reservation;
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys, Outcome, lookup};
+
+use super::join::all;
+use super::reroute;
+use crate::connection::Connection;
+use crate::session::Weights;
+use crate::worker::{Ticket, Worker};
+
+const KEYLESS: CommandError = CommandError::text(
+    "CROSSSLOT This command affects the keys of several groups and cannot run atomically",
+);
+
+impl Connection {
+    /// Runs a request that no single group can run, and writes its reply.
+    pub(crate) async fn run_fan_out(&mut self, request: usize) {
+        let started = Instant::now();
+        let mut reply = Vec::new();
+        let mut weights = std::mem::take(&mut self.session.weights);
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        // It was looked up before it came here.
+        let command = lookup(args).ok();
+        if let Some(command) = command {
+            self.remember_fan_out(command, args);
+            let asked = self.ask_several(command, args, &mut weights, &mut reply);
+            let outcome = asked.await;
+            self.note_asked(command, args, started);
+            if let Err(error) = outcome {
+                self.note_failure(command, &error, &mut reply);
+            }
+            if command.is_write() {
+                for group in FanOutRequest::new(self, command).groups_of(command, args) {
+                    self.session.marks.note_write(group);
+                }
+            }
+        }
+        if let Some(command) = command {
+            self.end_caching(command);
+        }
+        self.session.weights = weights;
+        self.reply_later(&reply);
+    }
+
+    /// Asks the groups that a request concerns, and writes the combined answer; writes nothing in
+    /// case of an error.
+    pub(super) async fn ask_several(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        weights: &mut Weights,
+        reply: &mut Vec<u8>,
+    ) -> Outcome {
+        let asking = FanOutRequest::new(self, command);
+        let room = Reservation::new(self.guard.client.memory.clone());
+        let quota = room.quota(false);
+        let mut out = Encoder::limited(reply, self.session.protocol, &quota);
+        let mut outcome = asking.run(command, args, weights, &mut out).await;
+        if out.is_cut() {
+            outcome = Err(CommandError::REPLY_TOO_LONG);
+        }
+        if outcome.is_err() {
+            reply.clear();
+        }
+        if asking.was_not_served.get() {
+            self.distrust();
+        }
+        outcome
+    }
+}
+
+/// A request that is sent to several groups.
+pub(crate) struct FanOutRequest {
+    pub(crate) worker: Rc<Worker>,
+    protocol: Protocol,
+    database: usize,
+    author: u64,
+    /// The groups of this node's share, if the request is limited to that.
+    pub(crate) only: Option<BTreeSet<GroupId>>,
+    pub(crate) deadline: Instant,
+    /// Consequence for the client if not every group can answer.
+    pub(crate) shortfall: &'static str,
+    /// True if a key was not where it was looked for.
+    was_not_served: Cell<bool>,
+    /// The memory of the parts' replies.
+    rooms: RefCell<Vec<Reservation>>,
+}
+
+impl FanOutRequest {
+    fn new(connection: &Connection, command: CommandRef) -> Self {
+        let (worker, session) = (&connection.guard.worker, &connection.session);
+        let topology = session
+            .port
+            .is_for_clusters()
+            .then(|| worker.node.topology());
+        let only = topology.flatten().map(|topology| topology.share());
+        let timeout_ms = worker.node.settings.load().request_timeout_ms;
+        Self {
+            worker: worker.clone(),
+            protocol: session.protocol,
+            database: session.database,
+            author: session.client.author(),
+            only,
+            deadline: Instant::now() + Duration::from_millis(timeout_ms),
+            shortfall: match command.fan_out {
+                FanOut::Flush => "not all keys were removed, but some may have been",
+                FanOut::Everywhere => "not all groups have applied it, but some may have",
+                _ => "the answer would not be complete",
+            },
+            was_not_served: Cell::new(false),
+            rooms: RefCell::default(),
+        }
+    }
+
+    async fn run(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        weights: &mut Weights,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        match command.fan_out {
+            FanOut::Sum | FanOut::Each => self.split(command, args, out).await,
+            FanOut::Refused if command.keys == Keys::None => Err(KEYLESS),
+            FanOut::Refused => Err(CommandError::CROSSSLOT),
+            FanOut::Scan => self.scan(args, weights, out).await,
+            FanOut::Keys => self.keys(args, weights, out).await,
+            FanOut::Count => self.count(out).await,
+            FanOut::Random => self.random(out).await,
+            FanOut::Flush => self.flush(command, args, out).await,
+            FanOut::Anywhere => Err(CommandError::CROSSSLOT),
+            FanOut::Everywhere if self.has_earlier_builds() => {
+                self.everywhere(command, args, out).await
+            }
+            FanOut::Everywhere => self.share(command, args, out).await,
+        }
+    }
+
+    /// Returns the groups that can have keys with this head, as far as this node knows.
+    pub(super) fn groups_with(&self, head: &[u8]) -> BTreeSet<GroupId> {
+        let routes = self.worker.node.core.routes();
+        routes.map_or_else(|| [ROOT_GROUP].into(), |routes| routes.groups_with(head))
+    }
+
+    /// Returns the groups that a command concerns, as far as this node knows.
+    fn groups_of(&self, command: CommandRef, args: Args<'_>) -> BTreeSet<GroupId> {
+        match self.worker.node.core.routes() {
+            Some(routes) if command.keys != Keys::None => {
+                let keys = command.keys.indexes(args);
+                keys.map(|key| routes.group_of(args.arg(key))).collect()
+            }
+            _ => self.groups_with(b""),
+        }
+    }
+
+    /// Builds a proposal of one command for a group.
+    pub(crate) fn proposal(
+        &self,
+        group: GroupId,
+        command: CommandRef,
+        words: &RequestBuf,
+        protocol: Protocol,
+    ) -> (Ticket, Box<Proposal>) {
+        let ticket = self.worker.ticket();
+        let mut proposal = ticket.proposal();
+        proposal.request.group = group;
+        proposal.request.protocol = protocol;
+        proposal.request.author = self.author;
+        proposal.request.set_request(words.get(0));
+        proposal.request.items.push(Item::Command {
+            request: 0,
+            database: self.database,
+            command,
+        });
+        proposal.request.note_scripts();
+        (ticket, proposal)
+    }
+}
+
+/// Commands that each group runs as a whole, while nodes that fetch no scripts are around.
+impl FanOutRequest {
+    fn has_earlier_builds(&self) -> bool {
+        let host = self.worker.node.core.host();
+        host.is_none_or(|host| host.lowest_level() < Level::V7)
+    }
+
+    async fn everywhere(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let words = RequestBuf::of(args.iter());
+        let known = self.groups_with(b"");
+        // The groups name any others, at the same time.
+        let (replies, named) = tokio::join!(self.each_of(&known, command, &words), self.owners());
+        let mut replies = replies?;
+        let others = named?.difference(&known).copied().collect();
+        replies.append(&mut self.each_of(&others, command, &words).await?);
+        let reply = fan_out::common(&replies).ok_or(fan_out::UNEXPECTED_REPLY)?;
+        out.raw(&reply);
+        Ok(())
+    }
+
+    /// Sends the same request to each of these groups, and returns their replies.
+    async fn each_of(
+        &self,
+        groups: &BTreeSet<GroupId>,
+        command: CommandRef,
+        words: &RequestBuf,
+    ) -> Result<Vec<Vec<u8>>, CommandError> {
+        let asked = groups.iter().map(|&group| async move {
+            let (ticket, proposal) = self.proposal(group, command, words, self.protocol);
+            let mut proposal = ticket.submit(proposal).await;
+            let reply = std::mem::take(&mut proposal.outcome.replies);
+            match fan_out::error_of(&reply) {
+                Some(error) => Err(self.explain(&error, group, b"")),
+                None => Ok(reply),
+            }
+        });
+        all(asked).await.into_iter().collect()
+    }
+}
+
+/// Commands that are divided among groups.
+impl FanOutRequest {
+    async fn split(&self, command: CommandRef, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+        let parts = {
+            let routes = self.worker.node.core.routes();
+            let keys = command.keys.indexes(args);
+            fan_out::divide(keys, |key| {
+                let routes = routes.as_ref();
+                routes.map_or(ROOT_GROUP, |routes| routes.group_of(args.arg(key)))
+            })
+        };
+        let asked = parts
+            .into_iter()
+            .map(|part| self.ask_part(command, args, part));
+        let pieces: Vec<PartReply> = all(asked).await.into_iter().flatten().collect();
+        fan_out::merge(command.fan_out, args.len() - 1, &pieces, out)
+    }
+
+    /// Executes a part of a request. If it is not served, it is divided further, key by key, since
+    /// each key may belong to another group by now.
+    async fn ask_part(&self, command: CommandRef, args: Args<'_>, part: Part) -> Vec<PartReply> {
+        let (ticket, proposal) = self.part(command, args, &part);
+        let mut proposal = ticket.submit(proposal).await;
+        let Some(unserved) = proposal.outcome.unserved.pop() else {
+            return vec![self.keep(part, *proposal)];
+        };
+        self.was_not_served.set(true);
+        let deadline = reroute::deadline(&self.worker);
+        let keys = part.keys.iter().map(|key| {
+            let part = Part {
+                group: part.group,
+                keys: vec![*key],
+            };
+            self.ask_unserved((command, args), part, unserved.not_served.clone(), deadline)
+        });
+        all(keys).await
+    }
+
+    /// Executes the command for a key that is not where it was looked for.
+    async fn ask_unserved(
+        &self,
+        (command, args): (CommandRef, Args<'_>),
+        part: Part,
+        not_served: NotServed,
+        deadline: Instant,
+    ) -> PartReply {
+        let internal_request = self.part(command, args, &part);
+        let proposal = reroute::reroute(&self.worker, internal_request, not_served, deadline).await;
+        self.keep(part, *proposal)
+    }
+
+    /// Takes the reply to a part, whose memory stays counted until the whole is answered.
+    fn keep(&self, part: Part, proposal: Proposal) -> PartReply {
+        self.rooms.borrow_mut().push(proposal.outcome.room);
+        PartReply {
+            keys: part.keys,
+            reply: proposal.outcome.replies,
+        }
+    }
+
+    fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> (Ticket, Box<Proposal>) {
+        let keys = part.keys.iter().map(|key| args.arg(*key));
+        let words = RequestBuf::of(std::iter::once(args.arg(0)).chain(keys));
+        self.proposal(part.group, command, &words, self.protocol)
+    }
+}

@@ -1,0 +1,318 @@
+//! Listings over several groups: SCAN, KEYS, DBSIZE, RANDOMKEY, FLUSHDB and FLUSHALL.
+//!
+//! All groups that can have matching keys are asked at the same time, by internal commands;
+//! [`listing`] decides whether the answers fit together. If prefixes change hands during a round,
+//! it is repeated until it is complete or time is up. So a client gets everything, or an error that
+//! names a prefix, and never a part.
+//!
+//! On the cluster port a listing covers only this node's share, because cluster clients ask every
+//! node and combine the answers. As in Redis Cluster, they have to deal with keys that move between
+//! nodes meanwhile.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::routing::fan_out;
+use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
+use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, Outcome, Page, lookup_logged, scan_request,
+};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::fan_out::FanOutRequest;
+use super::join::all;
+use crate::clock;
+use crate::session::Weights;
+
+/// Shortest and longest wait before a listing is tried again.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+/// Number of keys that KEYS requests at a time.
+const KEYS_COUNT: usize = 16_384;
+
+const UNEXPECTED_REPLY: CommandError = CommandError::text("ERR unexpected reply from a group");
+
+impl FanOutRequest {
+    pub(super) async fn scan(
+        &self,
+        args: Args<'_>,
+        weights: &mut Weights,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let request = scan_request(args)?;
+        let options: Vec<&[u8]> = args.from(2).iter().collect();
+        let (from, count) = (request.cursor, request.count);
+        let page = self
+            .page(from, count, request.head, &options, weights)
+            .await?;
+        out.array(2);
+        out.bulk_display(page.next);
+        out.array(page.keys.len());
+        page.keys.iter().for_each(|(_, key)| out.bulk(key));
+        Ok(())
+    }
+
+    pub(crate) async fn keys(
+        &self,
+        args: Args<'_>,
+        weights: &mut Weights,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let pattern = args.arg(1);
+        let words = RequestBuf::of([&b"SCAN"[..], b"0", b"MATCH", pattern]);
+        let head = scan_request(words.get(0))?.head;
+        let (mut next, mut found) = (0, 0);
+        let list = out.deferred_array();
+        loop {
+            let options = [&b"MATCH"[..], pattern];
+            let page = self.page(next, KEYS_COUNT, head, &options, weights).await?;
+            found += page.keys.len();
+            page.keys.iter().for_each(|(_, key)| out.bulk(key));
+            next = page.next;
+            if next == 0 {
+                break;
+            }
+        }
+        out.finish_array(list, found);
+        Ok(())
+    }
+
+    /// Returns the next keys of all groups, with the options that the client gave.
+    async fn page(
+        &self,
+        from: u64,
+        count: usize,
+        head: &[u8],
+        options: &[&[u8]],
+        weights: &mut Weights,
+    ) -> Result<Page, CommandError> {
+        let known = std::mem::take(weights);
+        let from = from.to_string();
+        let answers = self
+            .listing(head, |asked, group| {
+                let count = listing::divide(count, asked, &known)[&group].to_string();
+                let words = [&b"_SCAN"[..], from.as_bytes()];
+                let words = words.into_iter().chain(options.iter().copied());
+                // If an option is repeated, the last one counts.
+                RequestBuf::of(words.chain([&b"COUNT"[..], count.as_bytes()]))
+            })
+            .await?;
+        let mut pages = Vec::new();
+        for (group, answer) in answers {
+            let (keys, page) = answer.page().ok_or(UNEXPECTED_REPLY)?;
+            weights.insert(group, keys);
+            pages.push(page);
+        }
+        Ok(listing::merge(pages))
+    }
+
+    /// Returns the number of keys in each group.
+    async fn counts(&self) -> Result<Weights, CommandError> {
+        let answers = self.listing(b"", |_, _| RequestBuf::of([&b"_COUNT"[..]]));
+        let mut counts = Weights::new();
+        for (group, answer) in answers.await? {
+            counts.insert(group, answer.count().ok_or(UNEXPECTED_REPLY)?);
+        }
+        Ok(counts)
+    }
+
+    pub(crate) async fn count(&self, out: &mut Encoder<'_>) -> Outcome {
+        let counts = self.counts().await?;
+        let sum: u64 = counts.values().sum();
+        out.integer(i64::try_from(sum).unwrap_or(i64::MAX));
+        Ok(())
+    }
+
+    pub(crate) async fn random(&self, out: &mut Encoder<'_>) -> Outcome {
+        let mut counts = self.counts().await?;
+        while let Some(group) = listing::choose(draw(), &counts) {
+            if let Some(key) = self.random_key(group).await? {
+                out.bulk(&key);
+                return Ok(());
+            }
+            // All keys that it counted have expired.
+            counts.remove(&group);
+        }
+        out.null();
+        Ok(())
+    }
+
+    async fn random_key(&self, group: GroupId) -> Result<Option<Vec<u8>>, CommandError> {
+        if is_open_route(group) {
+            return self.random_open_key(group, draw()).await;
+        }
+        let words = RequestBuf::of([&b"_RANDOMKEY"[..]]);
+        let reply = self.ask(group, &words).await;
+        let reply = reply.map_err(|error| self.explain(&error, group, b""))?;
+        Ok(ReplyRef::bulk(&reply).map(<[u8]>::to_vec))
+    }
+
+    pub(crate) async fn flush(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let is_option =
+            |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+        if args.len() > 2 || args.get(1).is_some_and(|word| !is_option(word)) {
+            return Err(CommandError::Syntax);
+        }
+        let what: &[u8] = if command.name == "flushall" {
+            b"ALL"
+        } else {
+            b"DB"
+        };
+        let words = |_: &_, _| RequestBuf::of([&b"_FLUSH"[..], what]);
+        self.listing(b"", words).await?;
+        out.ok();
+        Ok(())
+    }
+
+    /// Asks all groups that have keys with this head, until their answers fit together.
+    async fn listing(
+        &self,
+        head: &[u8],
+        words: impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
+    ) -> Result<BTreeMap<GroupId, ListingAnswer>, CommandError> {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let parts = self.parts_with(head);
+            let (answers, verdict) = match &self.only {
+                Some(_) => {
+                    let answers = self.ask_all(&parts, head, &words).await?;
+                    let verdict = own_verdict(&answers);
+                    (answers, verdict)
+                }
+                None => self.ask_round(parts, head, &words).await?,
+            };
+            let ListingVerdict::Moving { prefix, group } = verdict else {
+                return Ok(answers);
+            };
+            if Instant::now() >= self.deadline {
+                let prefix = prefix.unwrap_or_else(|| self.prefix_of(group, head));
+                return Err(CommandError::composed(format!(
+                    "TRYAGAIN Prefix '{}' is being moved, so {}; try again",
+                    prefix.escape_ascii(),
+                    self.shortfall
+                )));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Returns all groups that own prefixes, as the groups themselves report.
+    pub(super) async fn owners(&self) -> Result<BTreeSet<GroupId>, CommandError> {
+        let words = |_: &_, _| RequestBuf::of([&b"_COUNT"[..]]);
+        // It does not matter if a prefix is changing hands: both groups are named.
+        let (answers, _) = self.ask_round(self.groups_with(b""), b"", &words).await?;
+        Ok(answers.into_keys().collect())
+    }
+
+    /// Asks the groups that are known to be concerned, and those that they name.
+    async fn ask_round(
+        &self,
+        mut ask: BTreeSet<GroupId>,
+        head: &[u8],
+        words: &impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
+    ) -> Result<(BTreeMap<GroupId, ListingAnswer>, ListingVerdict), CommandError> {
+        let mut answers = BTreeMap::new();
+        loop {
+            answers.append(&mut self.ask_all(&ask, head, words).await?);
+            let shares = answers
+                .iter()
+                .map(|(group, answer): (_, &ListingAnswer)| (*group, &answer.share));
+            match listing::judge(shares) {
+                ListingVerdict::Ask(more) => ask = more,
+                verdict => return Ok((answers, verdict)),
+            }
+        }
+    }
+
+    async fn ask_all(
+        &self,
+        groups: &BTreeSet<GroupId>,
+        head: &[u8],
+        words: &impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
+    ) -> Result<BTreeMap<GroupId, ListingAnswer>, CommandError> {
+        let asked = groups.iter().map(|&group| {
+            let words = words(groups, group);
+            async move {
+                if is_open_route(group) {
+                    return Ok((group, self.ask_open(group, head, words.get(0)).await?));
+                }
+                let reply = self.ask(group, &words).await;
+                let reply = reply.map_err(|error| self.explain(&error, group, head))?;
+                let answer = ReplyRef::bulk(&reply).and_then(ListingAnswer::read);
+                Ok((group, answer.ok_or(UNEXPECTED_REPLY)?))
+            }
+        });
+        all(asked).await.into_iter().collect()
+    }
+
+    /// Executes an internal command in a group; the reply is in RESP2.
+    pub(crate) async fn ask(
+        &self,
+        group: GroupId,
+        words: &RequestBuf,
+    ) -> Result<Vec<u8>, CommandError> {
+        let command = lookup_logged(words.get(0))?;
+        let (ticket, proposal) = self.proposal(group, command, words, Protocol::Resp2);
+        let mut proposal = ticket.submit(proposal).await;
+        match fan_out::error_of(&proposal.outcome.replies) {
+            Some(error) => Err(error),
+            None => Ok(std::mem::take(&mut proposal.outcome.replies)),
+        }
+    }
+
+    /// Returns the client's error if a group cannot answer.
+    pub(super) fn explain(
+        &self,
+        error: &CommandError,
+        group: GroupId,
+        head: &[u8],
+    ) -> CommandError {
+        let text = error.to_string();
+        let Some(reason) = text.strip_prefix("CLUSTERDOWN ") else {
+            return error.clone();
+        };
+        let prefix = self.prefix_of(Some(group), head);
+        let cluster_node = self.worker.node.core.cluster_node();
+        let name =
+            cluster_node.map_or_else(String::new, |cluster_node| cluster_node.group_name(group));
+        CommandError::composed(format!(
+            "CLUSTERDOWN Prefix '{}' of group {name} cannot be reached, so {}: {reason}",
+            prefix.escape_ascii(),
+            self.shortfall
+        ))
+    }
+
+    /// Returns a prefix of a group that is concerned, as far as the directory knows.
+    fn prefix_of(&self, group: Option<GroupId>, head: &[u8]) -> Vec<u8> {
+        let routes = self.worker.node.core.routes();
+        let found = routes.and_then(|routes| routes.prefix_with(head, group));
+        found.unwrap_or_default()
+    }
+}
+
+/// Checks that no prefix of this node's share is being moved.
+fn own_verdict(answers: &BTreeMap<GroupId, ListingAnswer>) -> ListingVerdict {
+    let mut answers = answers.iter();
+    let frozen = answers.find_map(|(group, answer)| Some((*group, answer.share.frozen.clone()?)));
+    match frozen {
+        Some((group, prefix)) => ListingVerdict::Moving {
+            prefix: Some(prefix),
+            group: Some(group),
+        },
+        None => ListingVerdict::Complete,
+    }
+}
+
+/// Returns an unpredictable number, for a choice on which nothing depends.
+fn draw() -> u64 {
+    xxh3_64(&clock::now_ns().to_le_bytes())
+}

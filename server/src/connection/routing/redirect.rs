@@ -1,0 +1,69 @@
+//! Redirects, for clients that use the cluster port or asked for them.
+
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::routing::Routes;
+use bailiwick_cluster::routing::redirect::{RedirectContext, decide};
+use bailiwick_frame::Args;
+use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Keys};
+
+use crate::clients::ClientFlag;
+use crate::connection::Connection;
+use crate::node::Node;
+
+impl Connection {
+    /// Returns the redirect to the node where the request belongs. `None` if the request is
+    /// executed from here, as any request is for most clients.
+    pub(crate) fn redirect(&self, command: &CommandRef, args: Args<'_>) -> Option<CommandError> {
+        if command.keys == Keys::None {
+            return None;
+        }
+        let node = &*self.guard.worker.node;
+        let me = node.core.place()?.node;
+        let context = LocalView {
+            node,
+            me,
+            routes: node.core.routes(),
+            reads_copies: self.guard.client.has(ClientFlag::Readonly)
+                && command.has(Flag::Readonly),
+        };
+        let keys: Vec<&[u8]> = (command.keys.indexes(args))
+            .map(|index| args.arg(index))
+            .collect();
+        let keys = keys.iter().copied();
+        let (slot, leader) = decide(self.session.redirects_all, keys, &node.slots(), &context)?;
+        let address = node.address_of(leader, self.session.port)?;
+        let address = address.bare();
+        Some(CommandError::composed(format!("MOVED {slot} {address}")))
+    }
+}
+
+/// This node's knowledge of the cluster.
+struct LocalView<'n> {
+    node: &'n Node,
+    me: NodeId,
+    routes: Option<Routes>,
+    /// True if a copy may answer the request.
+    reads_copies: bool,
+}
+
+impl RedirectContext for LocalView<'_> {
+    fn me(&self) -> NodeId {
+        self.me
+    }
+
+    fn group_of(&self, key: &[u8]) -> GroupId {
+        let routes = self.routes.as_ref();
+        routes.map_or(ROOT_GROUP, |routes| routes.group_of(key))
+    }
+
+    fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        self.node.leader_of(group)
+    }
+
+    fn serves_copy(&self, group: GroupId) -> bool {
+        let group_replica = self.node.core.group_replicas.get(group);
+        self.reads_copies
+            && group_replica.is_some_and(|group_replica| group_replica.standing().takes_part())
+    }
+}

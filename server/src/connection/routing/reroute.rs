@@ -1,0 +1,215 @@
+//! Requests whose keys are not where they were looked for.
+//!
+//! A group that does not serve a key does nothing and says so, with what it knows of the key's
+//! whereabouts. The connection then asks there, or where the directory points by now; while a
+//! prefix is being moved, it waits ([`RetryPolicy`] decides). So a move costs a client time but no
+//! error, unless it takes longer than the request timeout, which all unserved requests of a
+//! pipeline share. Requests that concern several groups by now run as such
+//! ([`fan_out`](super::fan_out)).
+//!
+//! Invariant: a request that was not served gets exactly one reply in the end, in the place that
+//! was kept for it ([`Proposal::answered`]).
+
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
+use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
+use bailiwick_frame::Encoder;
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::CommandError;
+
+use crate::connection::Connection;
+use crate::session::Weights;
+use crate::worker::{Ticket, Worker};
+
+impl Connection {
+    /// Executes the unserved items where they belong. Those for which there is no time left keep
+    /// the error that stands in their place.
+    pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
+        let unserved = std::mem::take(&mut proposal.outcome.unserved);
+        let replies = std::mem::take(&mut proposal.outcome.replies);
+        let mut written = 0;
+        let deadline = deadline(&self.guard.worker);
+        for lost in unserved {
+            if Instant::now() >= deadline {
+                self.guard
+                    .worker
+                    .node
+                    .note_error(&lost.not_served.to_string());
+                continue;
+            }
+            proposal
+                .outcome
+                .replies
+                .extend_from_slice(&replies[written..lost.reply.start]);
+            written = lost.reply.end;
+            if proposal.has_enough_before(lost.item) {
+                return proposal.hand_back(lost.item);
+            }
+            let item = match proposal.request.items[lost.item] {
+                Item::Command {
+                    request,
+                    database,
+                    command,
+                } => Item::Command {
+                    request,
+                    database,
+                    command,
+                },
+                _ => std::mem::replace(&mut proposal.request.items[lost.item], Item::Expire(0)),
+            };
+            let internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
+            let mut found = match pursue(
+                &self.guard.worker,
+                internal_request,
+                lost.not_served,
+                deadline,
+            )
+            .await
+            {
+                Ok(found) => found,
+                Err(fan_out) => self.fan_out_unserved(fan_out).await,
+            };
+            // One reply replaces one placeholder.
+            found.check_answered();
+            self.session
+                .marks
+                .note_answer(found.request.group, found.outcome.ran_here);
+            self.session.marks.note_write(found.request.group);
+            if !proposal.add_reply(lost.item, &found.outcome.replies) {
+                return;
+            }
+            proposal
+                .outcome
+                .failures
+                .append(&mut found.outcome.failures);
+            proposal.outcome.is_discarded = found.outcome.is_discarded;
+        }
+        proposal
+            .outcome
+            .replies
+            .extend_from_slice(&replies[written..]);
+    }
+
+    /// Executes a proposal of one request that concerns several groups by now.
+    async fn fan_out_unserved(&self, mut proposal: Box<Proposal>) -> Box<Proposal> {
+        let Item::Command {
+            request, command, ..
+        } = proposal.request.items[0]
+        else {
+            proposal.fail(&CommandError::CROSSSLOT);
+            return proposal;
+        };
+        let args = proposal.request.args(request);
+        let (mut reply, mut weights) = (Vec::new(), Weights::new());
+        let asked = self.ask_several(command, args, &mut weights, &mut reply);
+        match asked.await {
+            Ok(()) => {
+                proposal.outcome.replies = reply;
+                proposal.outcome.answered = 1;
+            }
+            Err(error) => proposal.fail(&error),
+        }
+        proposal
+    }
+}
+
+/// Makes a proposal of one item of another proposal.
+fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) {
+    let mut proposal = ticket.proposal();
+    proposal.request.group = of.request.group;
+    proposal.request.protocol = of.request.protocol;
+    proposal.request.author = of.request.author;
+    let item = match item {
+        Item::Command {
+            request,
+            database,
+            command,
+        } => {
+            proposal.request.set_request(of.request.args(request));
+            Item::Command {
+                request: 0,
+                database,
+                command,
+            }
+        }
+        item => item,
+    };
+    proposal.request.items.push(item);
+    proposal.request.note_scripts();
+    (ticket, proposal)
+}
+
+/// Returns the time until which requests that were not served now are rerouted.
+pub(crate) fn deadline(worker: &Worker) -> Instant {
+    Instant::now() + Duration::from_millis(worker.node.settings.load().request_timeout_ms)
+}
+
+/// Returns why the only item of a proposal was not served, if another group may run it. Requests
+/// that its script makes are rerouted by the code that let it ask.
+pub(super) fn take_lost(proposal: &mut Proposal) -> Option<NotServed> {
+    let is_lost = |unserved: &mut Unserved| !matches!(unserved.not_served, NotServed::Asks { .. });
+    proposal
+        .outcome
+        .unserved
+        .pop_if(is_lost)
+        .map(|lost| lost.not_served)
+}
+
+/// Keeps asking until a group has executed the proposal's only item, or time is up; then the error
+/// of the last attempt is the reply. A request that no single group can run any more is refused.
+pub(crate) async fn reroute(
+    worker: &Worker,
+    internal_request: (Ticket, Box<Proposal>),
+    not_served: NotServed,
+    deadline: Instant,
+) -> Box<Proposal> {
+    pursue(worker, internal_request, not_served, deadline)
+        .await
+        .unwrap_or_else(|mut fan_out| {
+            fan_out.fail(&CommandError::CROSSSLOT);
+            fan_out
+        })
+}
+
+/// Like [`reroute`], but a request that no single group can run any more is returned as an error,
+/// unanswered.
+async fn pursue(
+    worker: &Worker,
+    (ticket, mut proposal): (Ticket, Box<Proposal>),
+    mut not_served: NotServed,
+    deadline: Instant,
+) -> Result<Box<Proposal>, Box<Proposal>> {
+    let mut retry_policy = RetryPolicy::new(&proposal);
+    loop {
+        let next = {
+            let routes = worker.node.core.routes();
+            retry_policy.next(routes.as_ref(), &proposal, &not_served)
+        };
+        // The last group's answer is not a reply as long as another group can be asked.
+        proposal.outcome.ask_again();
+        let (group, pause) = match next {
+            Next::Ask { group, pause } => (group, pause),
+            Next::Changed => {
+                Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
+                proposal.outcome.is_discarded = true;
+                proposal.outcome.answered = 1;
+                return Ok(proposal);
+            }
+            Next::FanOut => return Err(proposal),
+            Next::Refused(error) => {
+                proposal.fail(&error);
+                return Ok(proposal);
+            }
+        };
+        if !pause.is_zero() {
+            tokio::time::sleep(pause).await;
+        }
+        proposal.request.group = group;
+        proposal = ticket.submit(proposal).await;
+        match take_lost(&mut proposal) {
+            Some(lost) if Instant::now() < deadline => not_served = lost,
+            _ => return Ok(proposal),
+        }
+    }
+}

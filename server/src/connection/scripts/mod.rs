@@ -1,0 +1,258 @@
+//! `SCRIPT` and `FUNCTION` in a cluster of several groups.
+//!
+//! **Invariant: a script that was loaded can be called on every key through any node, and loading
+//! waits for no group that is far or lost.** A script is named by its content, so groups need not
+//! agree on anything. `SCRIPT LOAD` goes to all of them, and is answered when the near ones have
+//! it. Before a batch with `EVALSHA` runs, a group that lacks the script gets it from any other.
+//! That covers groups that were slow, away, or not yet created.
+//!
+//! Libraries have names and can be replaced, so their changes need an order
+//! ([`libraries`](bailiwick_cluster::routing::libraries)).
+
+mod limited;
+mod questions;
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Mailbox, Proposal};
+use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
+use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
+
+use super::Connection;
+use super::routing::fan_out::FanOutRequest;
+use super::routing::join::all;
+use crate::worker::Worker;
+
+/// Maximum round trip to a group that counts as near.
+const NEAR: Duration = Duration::from_millis(20);
+/// Maximum wait for a group whose answer is welcome, but not needed.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Maximum number of scripts that are looked for before one batch.
+const SOUGHT_MAX: usize = 64;
+/// Maximum number of scripts in [`PLACED`].
+const REMEMBERED_MAX: usize = 4096;
+/// Length of a SHA-1 in hexadecimal digits.
+const DIGITS: usize = 40;
+
+/// A group, and the name of a script.
+type ScriptPlace = (GroupId, [u8; DIGITS]);
+
+thread_local! {
+    /// Scripts that this thread has found in groups of which its node is no member. If one is
+    /// flushed later, the client gets `NOSCRIPT`, which is right.
+    static PLACED: RefCell<BTreeSet<ScriptPlace>> = RefCell::default();
+}
+
+impl FanOutRequest {
+    /// Runs a subcommand of `SCRIPT` or `FUNCTION` that concerns all groups.
+    pub(super) async fn share(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let core = &self.worker.node.core;
+        let mut groups = core.known_groups();
+        if command.parent == "function" {
+            let reply = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await?;
+            groups.retain(|group| !core.seems_lost(*group));
+            let core = core.clone();
+            // The change holds. The root group's leader looks after groups that fail here.
+            let _ = tokio::task::spawn_blocking(move || libraries::copy_to(&core, groups)).await;
+            out.raw(&reply);
+            return Ok(());
+        }
+        let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
+        let replies = if command.name == "flush" {
+            groups.retain(|group| !core.seems_lost(*group));
+            self.gather(round, groups, None).await?
+        } else {
+            groups.retain(|group| core.round_trip(*group).is_some_and(|time| time <= NEAR));
+            self.gather(round, groups, Some(PATIENCE)).await?
+        };
+        if command.name != "exists" {
+            out.raw(&replies[0]);
+            return Ok(());
+        }
+        let lists: Vec<_> = replies
+            .iter()
+            .filter_map(|it| ReplyRef::elements(it))
+            .collect();
+        out.array(args.len() - 2);
+        for at in 0..args.len() - 2 {
+            let has_it =
+                |list: &Vec<&[u8]>| list.get(at).and_then(|it| ReplyRef::integer(it)) == Some(1);
+            out.integer(lists.iter().any(has_it).into());
+        }
+        Ok(())
+    }
+
+    /// Returns the first reply that is no error, and those that come until the `awaited` groups have
+    /// answered. With `patience` these get only so much longer, and may fail.
+    async fn gather(
+        &self,
+        mut round: Round,
+        mut awaited: BTreeSet<GroupId>,
+        patience: Option<Duration>,
+    ) -> Result<Vec<Vec<u8>>, CommandError> {
+        let (mut replies, mut failure) = (Vec::new(), None);
+        // Each group fails by itself at the deadline, with a better reason.
+        let mut until = self.deadline + PATIENCE;
+        while (replies.is_empty() || !awaited.is_empty())
+            && let Some((group, reply)) = round.next(until).await
+        {
+            let is_needed = awaited.remove(&group) && patience.is_none();
+            match fan_out::error_of(&reply) {
+                // A fault of the request, which all groups will find.
+                Some(error) if reply.starts_with(b"-ERR") || is_needed => return Err(error),
+                Some(error) => failure = failure.or(Some(error)),
+                None => {
+                    until = patience.map_or(until, |it| until.min(Instant::now() + it));
+                    replies.push(reply);
+                }
+            }
+        }
+        match replies.is_empty() {
+            true => Err(failure.unwrap_or(CommandError::UNCERTAIN)),
+            false => Ok(replies),
+        }
+    }
+}
+
+impl Connection {
+    /// Whether the batch may have an `EVALSHA` that runs in one of several groups.
+    #[inline]
+    pub(super) fn may_lack_scripts(&mut self) -> bool {
+        if self.guard.worker.node.core.host().is_none() {
+            return false;
+        }
+        let proposal = &*self.proposal();
+        (0..proposal.request.requests.len()).any(|request| {
+            let name = proposal.request.args(request).get(0);
+            matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
+        }) && self.guard.worker.node.core.routes().is_some()
+    }
+
+    /// Gives groups the scripts that the batch is going to call there, as far as they can be found.
+    pub(super) async fn supply_scripts(&mut self) {
+        let worker = self.guard.worker.clone();
+        let doubtful = self.doubtful_scripts(&worker).into_iter().take(SOUGHT_MAX);
+        all(doubtful.map(|place| supply(&worker, place))).await;
+    }
+
+    fn doubtful_scripts(&self, worker: &Worker) -> BTreeSet<ScriptPlace> {
+        let core = &worker.node.core;
+        let routes = core.routes().filter(|_| self.session.is_authenticated);
+        let (Some(routes), Some(proposal)) = (routes, &self.proposal) else {
+            return BTreeSet::new();
+        };
+        let place_of = |request| {
+            let args = proposal.request.args(request);
+            let command = lookup(args)
+                .ok()
+                .filter(|it| it.name.starts_with("evalsha"))?;
+            let Route::Group(group) = routes.of(&command, args) else {
+                return None;
+            };
+            let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
+            let is_there = match core
+                .group_replicas
+                .get(group)
+                .filter(|it| it.standing().serves())
+            {
+                Some(replica) => replica
+                    .state_unless_held()?
+                    .scripts
+                    .script_may_ask(&place.1)
+                    .is_some(),
+                None => PLACED.with_borrow(|placed| placed.contains(&place)),
+            };
+            let may_run =
+                || !is_open_route(group) && self.session.user.denies(command, args).is_none();
+            (!is_there && may_run()).then_some(place)
+        };
+        (0..proposal.request.requests.len())
+            .filter_map(place_of)
+            .collect()
+    }
+}
+
+/// Makes sure that a group has a script, unless no other has it or something takes too long.
+async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
+    let core = &worker.node.core;
+    if core.seems_lost(group) {
+        return None;
+    }
+    let ask = async |words: &[&[u8]]| {
+        let mut round = Round::begin(core, &BTreeSet::from([group]), words);
+        Some(round.next(Instant::now() + PATIENCE).await?.1)
+    };
+    if ask(&[b"SCRIPT", b"EXISTS", &name]).await? != b"*1\r\n:1\r\n" {
+        let mut others = core.known_groups();
+        others.retain(|other| *other != group && !core.seems_lost(*other));
+        let mut round = Round::begin(core, &others, &[b"_SCRIPTTEXT", &name]);
+        let until = Instant::now() + PATIENCE;
+        let text = loop {
+            if let Some(text) = ReplyRef::bulk(&round.next(until).await?.1) {
+                break text.to_vec();
+            }
+        };
+        ReplyRef::bulk(&ask(&[b"SCRIPT", b"LOAD", &text]).await?)?;
+    }
+    PLACED.with_borrow_mut(|placed| {
+        if placed.len() >= REMEMBERED_MAX {
+            placed.clear();
+        }
+        placed.insert((group, name));
+    });
+    Some(())
+}
+
+/// One request to several groups. Those that have not answered when it is dropped still execute it.
+struct Round {
+    mailbox: Arc<Mailbox>,
+    answered: Vec<Box<Proposal>>,
+    open: usize,
+}
+
+impl Round {
+    fn begin(core: &NodeCore, groups: &BTreeSet<GroupId>, words: &[&[u8]]) -> Self {
+        let mailbox = Arc::<Mailbox>::default();
+        let propose =
+            |group: &GroupId| internal_request::proposal(*group, words, mailbox.clone(), 0);
+        let mut proposals: Vec<_> = groups.iter().flat_map(propose).collect();
+        proposals
+            .iter_mut()
+            .for_each(|it| it.request.note_scripts());
+        let open = proposals.len();
+        core.submit(&mut proposals);
+        Self {
+            mailbox,
+            answered: Vec::new(),
+            open,
+        }
+    }
+
+    /// The next group that answers, with its reply; `None` if none is left, or no time.
+    async fn next(&mut self, until: Instant) -> Option<(GroupId, Vec<u8>)> {
+        self.open = self.open.checked_sub(1)?;
+        if self.answered.is_empty() {
+            let filled = poll_fn(|context| self.mailbox.poll_take(context, &mut self.answered));
+            tokio::time::timeout_at(until.into(), filled).await.ok()?;
+        }
+        let mut proposal = self.answered.pop()?;
+        Some((
+            proposal.request.group,
+            std::mem::take(&mut proposal.outcome.replies),
+        ))
+    }
+}

@@ -1,0 +1,65 @@
+//! The usual wait between two batches: the thread sends the replies and receives the next requests,
+//! together with those of its other connections (`worker::socket_batch`).
+
+use std::future::poll_fn;
+use std::mem;
+use std::task::Poll;
+
+use bailiwick_cluster::attention::Condition;
+
+use crate::connection::{Connection, End, UNLIMITED_BYTES};
+use crate::worker::SocketEvent;
+
+impl Connection {
+    /// Whether nothing is left to do but to send a few replies and to wait for requests.
+    #[inline]
+    pub(crate) fn may_lend_socket(&self) -> bool {
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        proposal.request.buffer.is_empty()
+            && proposal.outcome.replies.len() <= UNLIMITED_BYTES
+            && proposal.outcome.room.bytes() == 0
+            && self.carried_bytes == 0
+            && self.trace.is_none()
+            && !self.guard.client.push_queue.has_pending()
+            && !self.guard.worker.node.attention.has(Condition::Closing)
+    }
+
+    /// Lends the socket until requests have arrived. Returns false if there is something else to do
+    /// before; the replies that were not sent are then in the proposal again.
+    pub(crate) async fn lend_socket(&mut self) -> Result<bool, End> {
+        let (worker, ticket) = (&self.guard.worker, self.guard.ticket);
+        let proposal = self.proposal.as_mut().expect("nothing is under way");
+        if proposal.request.buffer.capacity() > 0 {
+            worker
+                .read_buffers
+                .give(mem::take(&mut proposal.request.buffer));
+        }
+        let mut socket = self.socket.take().expect("the socket is not lent");
+        socket.replies = mem::take(&mut proposal.outcome.replies);
+        socket.database = self.session.database;
+        worker.sockets.lend(socket);
+        // Both wake this task by themselves.
+        let push_queue = &self.guard.client.push_queue;
+        let is_over = || worker.sockets.has_event(ticket) || push_queue.has_pending();
+        poll_fn(|_| match is_over() {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        })
+        .await;
+        let socket = worker.sockets.take_back(ticket);
+        let socket = self.socket.insert(socket.expect("the socket was lent"));
+        proposal.outcome.replies = mem::take(&mut socket.replies);
+        proposal.request.buffer = mem::take(&mut socket.received);
+        match socket.event.take() {
+            Some(SocketEvent::Received(count)) => {
+                // Pushes that arose before the requests arrived come before their replies.
+                if self.guard.client.push_queue.has_pending() {
+                    self.send_pushes().await?;
+                }
+                self.note_received(count).map(|()| true)
+            }
+            Some(SocketEvent::Failed(error)) => Err(error.into()),
+            Some(SocketEvent::Full) | None => Ok(false),
+        }
+    }
+}

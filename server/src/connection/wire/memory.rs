@@ -1,0 +1,99 @@
+//! The connection's part in `maxmemory-clients`: it counts what it holds of requests, and waits for
+//! room where it can. See [`bailiwick_cluster::client_memory`] for the rules.
+//!
+//! Invariant: nothing more is sent to a client that has been evicted, since a reply in its buffer
+//! may stand for a longer one that was dropped.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::client_memory::Reservation;
+
+use crate::connection::routing::reroute;
+use crate::connection::{Connection, End, FLUSH_BYTES, READ_MAX_BYTES};
+
+/// Shortest and longest time between two attempts to reserve memory.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(32);
+/// Room behind a measured reply, so that its buffer need not grow.
+const SLACK_BYTES: usize = 128;
+
+impl Connection {
+    /// Ends the connection if its client has been evicted.
+    #[inline]
+    pub(crate) fn check_evicted(&self) -> Result<(), End> {
+        match self.guard.client.memory.is_evicted() {
+            true => Err(End::Closed),
+            false => Ok(()),
+        }
+    }
+
+    /// Counts the requests that are incomplete or queued, and the watched keys.
+    #[inline]
+    pub(crate) fn count_input(&mut self) -> Result<(), End> {
+        let buffer = &mut self
+            .proposal
+            .as_mut()
+            .expect("nothing is under way")
+            .request
+            .buffer;
+        if buffer.capacity() > 4 * buffer.len().max(READ_MAX_BYTES) {
+            buffer.shrink_to(buffer.len() + READ_MAX_BYTES);
+        }
+        let input_bytes = &self.guard.client.input_bytes;
+        input_bytes.store(buffer.len() as u64, Ordering::Relaxed);
+        let held = buffer.len() + self.parser.held_bytes() + self.session.held_bytes();
+        let promised = self.parser.wanted().min(self.input.bytes());
+        self.input.resize(held.max(promised));
+        self.check_evicted()
+    }
+
+    /// Whether the request in progress is long, and its memory has not been reserved yet.
+    #[inline]
+    pub(crate) fn expects_long_request(&self) -> bool {
+        self.parser.wanted() > self.input.bytes() + FLUSH_BYTES
+    }
+
+    /// Reserves the memory of a long request before more of it is read. Many clients that send
+    /// such requests at once then take turns, instead of evicting each other.
+    pub(crate) async fn wait_to_receive(&mut self) -> Result<(), End> {
+        let bytes = self.parser.wanted() + self.session.held_bytes();
+        let limits = self.guard.worker.node.clients.memory.limits();
+        // One that can never fit is only counted as it arrives: it may be a mere announcement.
+        if bytes > limits.total_bytes / 2 {
+            return Ok(());
+        }
+        self.reserve(&self.input, bytes).await
+    }
+
+    /// Sends the replies so far, and reserves the room that a read has missed.
+    pub(crate) async fn wait_to_reply(&mut self) -> Result<(), End> {
+        let bytes = self.proposal().outcome.room.missing.take() + SLACK_BYTES;
+        let memory = self.guard.client.memory.clone();
+        self.flush().await?;
+        if memory.could_hold(bytes) {
+            let proposal = self.proposal.as_ref().expect("nothing is under way");
+            self.reserve(&proposal.outcome.room, bytes).await?;
+            let replies = &mut self.proposal().outcome.replies;
+            *replies = Vec::new();
+            if replies.try_reserve_exact(bytes).is_ok() {
+                return Ok(());
+            }
+        }
+        memory.give_up(bytes);
+        Err(End::Closed)
+    }
+
+    async fn reserve(&self, reservation: &Reservation, bytes: usize) -> Result<(), End> {
+        let (deadline, mut pause) = (reroute::deadline(&self.guard.worker), FIRST_PAUSE);
+        while !reservation.try_resize(bytes) {
+            if Instant::now() >= deadline {
+                self.guard.client.memory.give_up(0);
+            }
+            self.check_evicted()?;
+            tokio::time::sleep(pause).await;
+            pause = LONGEST_PAUSE.min(2 * pause);
+        }
+        Ok(())
+    }
+}

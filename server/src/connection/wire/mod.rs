@@ -1,0 +1,9 @@
+//! A connection's bytes apart from ordinary requests and replies: how it begins, lends its socket,
+//! counts its memory, and sends pushes or the stream of a replica.
+
+pub(super) mod foreign;
+mod handshake;
+mod lend;
+mod memory;
+pub(super) mod push;
+mod replica;

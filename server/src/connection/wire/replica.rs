@@ -1,0 +1,246 @@
+//! A connection after SYNC or PSYNC: it sends a snapshot and then changes, and takes nothing but
+//! acknowledgements.
+
+use std::future::poll_fn;
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bailiwick_cluster::attention::Condition;
+use bailiwick_frame::{Limits, Parser, Requests};
+use bailiwick_state_machine::commands::lookup;
+use tokio::sync::mpsc;
+use tokio::task::{spawn_blocking, yield_now};
+use tokio::time::{sleep, timeout};
+
+use crate::backup::Snapshot;
+use crate::clients::{ClientFlag, bump};
+use crate::connection::{Connection, End, stream_of};
+use crate::random::random_id;
+use crate::replicas::{FeedReader, ReplicaProgress, SyncStart};
+use crate::worker::READ_BYTES;
+
+/// Number of pieces of the snapshot that may wait for the client.
+const AHEAD: usize = 4;
+/// Maximum size of one write, which must complete within `repl-timeout`.
+const WRITE_BYTES: usize = 64 << 10;
+/// Maximum size of unprocessed requests of a replica.
+const MAX_INPUT_BYTES: usize = 64 << 10;
+/// Interval of the empty lines that a replica gets while its snapshot is prepared.
+const KEEPALIVE: Duration = Duration::from_secs(1);
+/// Interval between two checks, during a shutdown, that the replicas have everything.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+
+impl Connection {
+    /// Serves SYNC, or PSYNC with the offset `next`. The connection only goes on if it is refused.
+    pub(crate) async fn serve_replica(
+        &mut self,
+        request: usize,
+        next: Option<i64>,
+    ) -> Result<(), End> {
+        let node = self.guard.worker.node.clone();
+        let options = *self.session.replica.clone().unwrap_or_default();
+        let progress = ReplicaProgress::new(&options, &self.guard.client.address, next.is_some());
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        let command = lookup(args).map_err(|_| End::Closed)?;
+        if let Some(next) = next.filter(|_| !options.snapshot_only)
+            && let Some(reader) = node.replicas.resume(args.arg(1), next, progress.clone())
+        {
+            let link = ReplicaLink::new(self, Some(&reader));
+            return link.run("+CONTINUE\r\n", None).await;
+        }
+        let id = random_id()?;
+        let (new_id, settings) = (id.clone(), node.settings.load_full());
+        let attach =
+            move || (node.replicas).attach((&node.core, &settings), &options, progress, new_id);
+        let mut start = match spawn_blocking(attach).await.map_err(|_| End::Closed)? {
+            Ok(start) => start,
+            Err(error) => {
+                let mut reply = Vec::new();
+                self.note_failure(command, &error, &mut reply);
+                self.reply_later(&reply);
+                return Ok(());
+            }
+        };
+        let reader = start.reader.take();
+        let reply = match (next, &reader) {
+            (None, _) => String::new(),
+            (_, None) => format!("+FULLRESYNC {id} 0\r\n"),
+            (_, Some(reader)) => format!("+FULLRESYNC {} {}\r\n", reader.feed.id, reader.start),
+        };
+        ReplicaLink::new(self, reader.as_ref())
+            .run(&reply, Some(start))
+            .await
+    }
+}
+
+/// Both directions of a replica's connection.
+struct ReplicaLink<'a> {
+    connection: &'a mut Connection,
+    /// `None` for a client that only wants the snapshot.
+    reader: Option<&'a FeedReader>,
+    input: Vec<u8>,
+    parser: Parser,
+}
+
+impl<'a> ReplicaLink<'a> {
+    fn new(connection: &'a mut Connection, reader: Option<&'a FeedReader>) -> Self {
+        let client = &connection.guard.client;
+        client.set(ClientFlag::Blocked, false);
+        client.set(ClientFlag::Replica, true);
+        Self {
+            connection,
+            reader,
+            input: Vec::new(),
+            parser: Parser::default(),
+        }
+    }
+
+    async fn run(mut self, reply: &str, start: Option<SyncStart>) -> Result<(), End> {
+        let (reader, client) = (self.reader, &self.connection.guard.client.address);
+        tracing::info!(
+            client,
+            snapshot = start.is_some(),
+            "a Redis replica or a backup begins"
+        );
+        let dismissed = async {
+            match reader {
+                Some(reader) => reader.dismissed().await,
+                None => std::future::pending().await,
+            }
+        };
+        let serve = async {
+            self.send(reply.as_bytes()).await?;
+            if let Some(start) = start {
+                self.send_snapshot(start).await?;
+            }
+            self.send_changes(reader.ok_or(End::Closed)?).await
+        };
+        tokio::select! {
+            () = dismissed => Err(End::Closed),
+            ended = serve => ended,
+        }
+    }
+
+    /// Sends the snapshot behind its length, or between two copies of a mark.
+    async fn send_snapshot(&mut self, start: SyncStart) -> Result<(), End> {
+        let (head, mark) = match start.measured {
+            Some(snapshot) => (self.measure(snapshot).await?.to_string(), String::new()),
+            None => ("EOF:".to_owned(), random_id()?),
+        };
+        self.send(format!("${head}{mark}\r\n").as_bytes()).await?;
+        let (sender, mut pieces) = mpsc::channel(AHEAD);
+        let written = spawn_blocking(move || {
+            let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
+            (start.snapshot).write(&mut |piece| sender.blocking_send(piece.to_vec()).map_err(gone))
+        });
+        while let Some(piece) = pieces.recv().await {
+            for part in piece.chunks(WRITE_BYTES) {
+                self.send(part).await?;
+                self.note_alive(false);
+            }
+        }
+        // Without the mark the client knows that the file is incomplete.
+        written.await.map_err(|_| End::Closed)??;
+        // Clients look for the mark at the end of a read, so nothing may follow it before they
+        // have acknowledged it.
+        self.note_alive(mark.is_empty());
+        self.send(mark.as_bytes()).await
+    }
+
+    /// Encodes a snapshot to learn its length, which needs neither memory nor disk.
+    async fn measure(&mut self, snapshot: Snapshot) -> Result<usize, End> {
+        let mut measuring = spawn_blocking(move || {
+            let mut len = 0;
+            let counted = snapshot.write(&mut |piece| {
+                len += piece.len();
+                Ok(())
+            });
+            counted.map(|_| len)
+        });
+        loop {
+            if let Ok(len) = timeout(KEEPALIVE, &mut measuring).await {
+                return Ok(len.map_err(|_| End::Closed)??);
+            }
+            self.send(b"\n").await?;
+            self.note_alive(false);
+        }
+    }
+
+    async fn send_changes(&mut self, reader: &FeedReader) -> Result<(), End> {
+        let node = self.connection.guard.worker.node.clone();
+        let (mut orders, mut out) = (node.shutdown_orders(), Vec::new());
+        loop {
+            let is_closing = node.attention.has(Condition::Closing);
+            let is_last = is_closing && self.is_drained(reader);
+            out.clear();
+            reader.read(&mut out);
+            if is_last && out.is_empty() {
+                return Err(End::Closed);
+            }
+            self.send(&out).await?;
+            self.input.reserve(READ_BYTES);
+            let (stream, input) = (stream_of(&mut self.connection.socket), &mut self.input);
+            tokio::select! {
+                biased;
+                received = poll_fn(|context| stream.poll_receive(context, input)) => match received? {
+                    0 => return Err(End::Closed),
+                    _ => self.take_requests()?,
+                },
+                // Other connections get their turn, and their changes share the next write.
+                () = yield_now(), if !out.is_empty() => {}
+                () = reader.appended() => {}
+                _ = orders.changed() => {}
+                () = sleep(LOOK_EVERY), if is_closing => {}
+            }
+        }
+    }
+
+    /// Whether no client is left to write, and the replicas have confirmed all changes.
+    fn is_drained(&self, reader: &FeedReader) -> bool {
+        let clients = self.connection.guard.worker.node.clients.all();
+        if !clients.iter().all(|client| client.has(ClientFlag::Replica)) {
+            return false;
+        }
+        let offset = reader.feed.request_acks();
+        let is_behind = |it: &ReplicaProgress| it.acknowledges && it.executed < offset;
+        !reader.feed.replicas().iter().any(is_behind)
+    }
+
+    async fn send(&mut self, bytes: &[u8]) -> Result<(), End> {
+        let (guard, before) = (&self.connection.guard, self.input.len());
+        let node = &guard.worker.node;
+        let patience = Duration::from_secs(node.settings.load().repl_timeout_s.into());
+        let stream = stream_of(&mut self.connection.socket);
+        let write = stream.write_and_read(bytes, (&mut self.input, MAX_INPUT_BYTES), |_| true);
+        timeout(patience, write).await.map_err(|_| End::Closed)??;
+        let sent = bytes.len() as u64;
+        node.replicas.sent_bytes.fetch_add(sent, Ordering::Relaxed);
+        bump(&guard.client.sent_bytes, sent);
+        if self.input.len() > before {
+            self.take_requests()?;
+        }
+        Ok(())
+    }
+
+    /// Takes acknowledgements, and the empty lines that a replica sends while it loads.
+    fn take_requests(&mut self) -> Result<(), End> {
+        let (mut requests, limits) = (Requests::default(), Limits::default());
+        let parsed = (self.parser).parse(&mut self.input, &limits, usize::MAX, &mut requests);
+        if let Some(reader) = self.reader {
+            let all = (0..requests.len()).map(|at| requests.args(at, &self.input));
+            reader.note(|progress| all.for_each(|args| progress.note_request(args)));
+        }
+        self.input.drain(..parsed.map_err(|_| End::Closed)?);
+        (self.input.len() < MAX_INPUT_BYTES)
+            .then_some(())
+            .ok_or(End::Closed)
+    }
+
+    fn note_alive(&self, is_online: bool) {
+        if let Some(reader) = self.reader {
+            reader.note(|progress| progress.is_online = is_online);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A connection's history with groups, as far as later requests depend on it.
+
+use std::collections::BTreeSet;
+
+use bailiwick_replication::GroupId;
+
+/// Part of the session.
+#[derive(Clone, Default)]
+pub struct Marks {
+    /// Groups that have answered through another node: the client may have seen newer data than
+    /// this node's copy.
+    pub(crate) ahead: BTreeSet<GroupId>,
+    /// Groups that have logged something for the client.
+    written: BTreeSet<GroupId>,
+}
+
+impl Marks {
+    /// Whether this node's copy of a group may be shown to a client that allows copies. It must not
+    /// be older than what the client has seen.
+    #[must_use]
+    pub fn allow_copy(&self, group: GroupId) -> bool {
+        !self.ahead.contains(&group)
+    }
+
+    /// Notes that a group has logged something for the client, or may have.
+    pub fn note_write(&mut self, group: GroupId) {
+        self.written.insert(group);
+    }
+
+    /// Returns the groups that have logged something for the client.
+    pub fn written(&self) -> impl Iterator<Item = GroupId> {
+        self.written.iter().copied()
+    }
+
+    /// Notes that a group has answered. `was_here` is true if this node had applied everything that
+    /// the answer rests on.
+    pub fn note_answer(&mut self, group: GroupId, was_here: bool) {
+        if !was_here {
+            self.ahead.insert(group);
+        } else {
+            self.ahead.remove(&group);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_an_answer_from_elsewhere_a_copy_is_shown_when_it_is_up_to_date() {
+        let (mut marks, group) = (Marks::default(), GroupId(3));
+        assert!(marks.allow_copy(group));
+        marks.note_answer(group, false);
+        assert!(!marks.allow_copy(group));
+        assert!(marks.allow_copy(GroupId(4)));
+        marks.note_answer(group, true);
+        assert!(marks.allow_copy(group));
+    }
+}

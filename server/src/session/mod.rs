@@ -1,0 +1,257 @@
+//! The state that a connection keeps between requests.
+
+pub(crate) mod marks;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bailiwick_cluster::cluster_file::Port;
+use bailiwick_frame::{ArgRange, Args, Protocol, RequestBuf};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::acl::User;
+use bailiwick_state_machine::state::Watched;
+
+use crate::clients::{Client, ClientFlag};
+use crate::notifications::Mode;
+use crate::pubsub::{Publication, Subscriptions};
+use crate::replicas::ReplicaOptions;
+use marks::Marks;
+
+/// Number of keys that each group has in a database.
+pub type Weights = BTreeMap<GroupId, u64>;
+
+/// Replies to send: `CLIENT REPLY`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReplyMode {
+    /// All.
+    #[default]
+    On,
+    /// None.
+    Off,
+    /// All but the next one.
+    SkipNext,
+    /// All but this one.
+    SkipThis,
+}
+
+/// Bytes that a queued request takes besides its arguments, as counted towards the bound.
+const STEP_BYTES: usize = 64;
+
+/// A transaction that is being queued.
+///
+/// Invariant: its size is within the bound that [`Queued::push`] was given.
+#[derive(Default)]
+pub struct Queued {
+    /// The steps so far; the arguments of node commands are in `arguments` like the others.
+    pub steps: Vec<QueuedStep>,
+    pub arguments: RequestBuf,
+    /// True if a request was refused, so EXEC will be refused, too.
+    pub is_broken: bool,
+}
+
+impl Queued {
+    /// Adds a request. A broken transaction ignores it, since it will not run. If the transaction
+    /// would take more than `max_bytes`, it breaks, drops its contents, and the result is false.
+    #[must_use]
+    pub fn push(
+        &mut self,
+        command: bailiwick_state_machine::commands::CommandRef,
+        args: Args<'_>,
+        max_bytes: usize,
+    ) -> bool {
+        if self.is_broken {
+            return true;
+        }
+        let bytes =
+            args.iter().map(<[u8]>::len).sum::<usize>() + args.len() * size_of::<ArgRange>();
+        if self.held_bytes() + STEP_BYTES + bytes > max_bytes {
+            *self = Self {
+                is_broken: true,
+                ..Self::default()
+            };
+            return false;
+        }
+        let request = self.arguments.push(args.iter());
+        self.steps.push(QueuedStep { command, request });
+        true
+    }
+
+    fn held_bytes(&self) -> usize {
+        let ranges = self.arguments.args_len() * size_of::<ArgRange>();
+        self.arguments.bytes_len() + ranges + self.steps.len() * STEP_BYTES
+    }
+}
+
+/// A request between MULTI and EXEC.
+pub struct QueuedStep {
+    pub command: bailiwick_state_machine::commands::CommandRef,
+    /// Index into the arguments.
+    pub request: usize,
+}
+
+/// The state of one connection.
+pub struct Session {
+    /// The connection as other threads see it.
+    pub client: Arc<Client>,
+    /// Protocol version of the replies.
+    pub protocol: Protocol,
+    /// The selected database.
+    pub database: usize,
+    /// User of the client.
+    pub user: Arc<User>,
+    /// True if the client may run commands.
+    pub is_authenticated: bool,
+    /// The transaction between MULTI and EXEC.
+    pub queued: Option<Queued>,
+    /// Keys watched by WATCH.
+    pub watched: Vec<Watched>,
+    /// The group that reported the state of the watched keys.
+    pub watched_in: Option<GroupId>,
+    /// Replies to send.
+    pub reply_mode: ReplyMode,
+    /// True if reads do not count as accesses: `CLIENT NO-TOUCH`.
+    pub no_touch: bool,
+    /// Port that the client connected to.
+    pub port: Port,
+    /// True if the client is redirected to where keys belong: `ROUTE MODE redirect`.
+    pub redirects_all: bool,
+    /// Number of keys that each group reported when this client last listed keys.
+    pub weights: Weights,
+    /// What the client has announced with REPLCONF.
+    pub replica: Option<Box<ReplicaOptions>>,
+    /// History of the connection with groups.
+    pub marks: Marks,
+    /// Channels and patterns that the client is subscribed to.
+    pub subscriptions: Subscriptions,
+    /// Mode of client-side caching, if the client uses it.
+    pub tracking: Option<Mode>,
+    /// True while the commands of a transaction run.
+    pub runs_transaction: bool,
+    /// Messages that the transaction publishes once it has been applied.
+    pub publications: Vec<Publication>,
+}
+
+impl Session {
+    /// Creates the session of a new connection.
+    #[must_use]
+    pub fn new(client: Arc<Client>, port: Port, user: Arc<User>) -> Self {
+        Self {
+            client,
+            protocol: Protocol::Resp2,
+            database: 0,
+            is_authenticated: user.needs_no_password(),
+            user,
+            queued: None,
+            watched: Vec::new(),
+            watched_in: None,
+            reply_mode: ReplyMode::On,
+            no_touch: false,
+            port,
+            redirects_all: false,
+            replica: None,
+            weights: Weights::new(),
+            marks: Marks::default(),
+            subscriptions: Subscriptions::default(),
+            tracking: None,
+            runs_transaction: false,
+            publications: Vec::new(),
+        }
+    }
+
+    /// Returns the memory of the transaction and of the watched keys.
+    #[must_use]
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        let watched = self
+            .watched
+            .iter()
+            .map(|it| size_of::<Watched>() + it.key.len());
+        watched.sum::<usize>() + self.queued.as_ref().map_or(0, Queued::held_bytes)
+    }
+
+    /// Whether requests need more than to be run, so that the fast path does not apply.
+    #[must_use]
+    pub fn needs_attention(&self) -> bool {
+        !self.is_authenticated
+            || self.queued.is_some()
+            || !matches!(self.reply_mode, ReplyMode::On | ReplyMode::Off)
+            || self.only_listens()
+    }
+
+    /// Whether the client has subscriptions, and its protocol cannot distinguish messages from
+    /// replies.
+    #[must_use]
+    pub fn only_listens(&self) -> bool {
+        self.protocol == Protocol::Resp2 && self.client.has(ClientFlag::Pubsub)
+    }
+
+    /// Whether keys are checked for a redirect.
+    #[must_use]
+    pub fn redirects(&self) -> bool {
+        self.redirects_all || self.port.is_for_clusters()
+    }
+
+    /// Changes the protocol version.
+    pub fn set_protocol(&mut self, protocol: Protocol) {
+        self.protocol = protocol;
+        let number = if protocol == Protocol::Resp3 { 3 } else { 2 };
+        self.client.protocol.store(number, Ordering::Relaxed);
+    }
+
+    /// Changes the user of the client.
+    pub fn set_user(&mut self, user: Arc<User>) {
+        user.name.clone_into(&mut self.client.user.lock());
+        self.user = user;
+    }
+
+    /// Selects a database.
+    pub fn set_database(&mut self, database: usize) {
+        self.database = database;
+        self.client
+            .database
+            .store(database as u32, Ordering::Relaxed);
+    }
+
+    /// Drops the transaction and the watched keys.
+    pub fn discard(&mut self) {
+        self.queued = None;
+        self.client.set(ClientFlag::Multi, false);
+        self.client.queued.store(0, Ordering::Relaxed);
+        self.client.queued_bytes.store(0, Ordering::Relaxed);
+        self.unwatch();
+    }
+
+    /// Drops the watched keys.
+    pub fn unwatch(&mut self) {
+        self.watched.clear();
+        self.watched_in = None;
+        self.client.watched.store(0, Ordering::Relaxed);
+        self.client.set(ClientFlag::Watching, false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bailiwick_state_machine::commands;
+
+    #[test]
+    fn a_transaction_above_its_bound_is_broken_and_lets_go_of_what_it_holds() {
+        let bytes = b"SETk0123456789";
+        let ranges = [(0, 3), (3, 4), (4, 14)].map(|(start, end)| ArgRange { start, end });
+        let args = Args::new(bytes, &ranges);
+        let set = commands::lookup(args).unwrap();
+        let each = STEP_BYTES + bytes.len() + ranges.len() * size_of::<ArgRange>();
+        let mut queued = Queued::default();
+        for _ in 0..3 {
+            assert!(queued.push(set, args, 3 * each));
+        }
+        assert!(!queued.push(set, args, 3 * each));
+        assert!(queued.is_broken && queued.steps.is_empty());
+        assert_eq!(queued.held_bytes(), 0);
+        // This request would fit, but the transaction stays broken.
+        assert!(queued.push(set, args, 3 * each));
+        assert!(queued.is_broken && queued.steps.is_empty());
+    }
+}
