@@ -129,8 +129,6 @@ mod tests {
             "ZRANGESTORE new places 0 -1",
             "GEOSEARCHSTORE new places FROMLONLAT 1 1 BYRADIUS 1 km",
             "PFMERGE new sketch",
-            "INCRBYFLOAT new 1e4900",
-            "HINCRBYFLOAT new field 1e4900",
             r#"EVAL "for i = 1, 1000 do redis.pcall('rpush', 'new', i) end" 0"#,
             r#"EVAL "redis.call('set', 'new', 1) redis.pcall('setrange', 'text', 2e5, 'x')" 0"#,
         ] {

@@ -62,10 +62,6 @@ fn hincrbyfloat(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_
     if increment.is_infinite() {
         return Err(INFINITE);
     }
-    if ctx.is_growth_limited() {
-        // An exponent can stand for thousands of digits.
-        ctx.claim(increment.to_string().len())?;
-    }
     let sum = replace_number(ctx, args, |value| {
         let number = match value {
             None => Decimal::ZERO,

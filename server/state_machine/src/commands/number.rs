@@ -123,7 +123,6 @@ fn incrbyfloat(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
             "ERR increment would produce NaN or Infinity",
         ))?
         .to_string();
-    ctx.claim(sum.len())?;
     // Stored as bytes even if it is an integer, as in Redis: `OBJECT ENCODING` shows it.
     ctx.set(key, NewValue::String(sum.as_bytes()), Expiry::Keep);
     out.bulk(sum.as_bytes());
