@@ -81,6 +81,20 @@ impl<'a> Args<'a> {
         self.ranges.iter().map(move |range| slice(buf, range))
     }
 
+    /// Like [`Args::iter`], with the `N` bytes of the buffer at which each argument begins, if they
+    /// contain it. A copy of a fixed size needs no call.
+    #[inline]
+    pub fn iter_padded<const N: usize>(
+        &self,
+    ) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8; N]>)> + use<'a, N> {
+        let buf = self.buf;
+        self.ranges.iter().map(move |range| {
+            let arg = slice(buf, range);
+            let padded = buf[range.start as usize..].first_chunk();
+            (arg, padded.filter(|_| arg.len() <= N))
+        })
+    }
+
     /// The first `end` arguments; all if there are fewer.
     #[inline]
     pub fn before(&self, end: usize) -> Args<'a> {

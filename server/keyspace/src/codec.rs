@@ -56,16 +56,19 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the number of bytes read.
+    #[inline]
     pub fn at(&self) -> usize {
         self.at
     }
 
     /// Whether all bytes have been read.
+    #[inline]
     pub fn is_done(&self) -> bool {
         self.at == self.bytes.len()
     }
 
     /// Returns all bytes, read or not.
+    #[inline]
     pub fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
@@ -124,20 +127,34 @@ impl<'a> Reader<'a> {
                 self.at += 1;
                 Ok(byte.into())
             }
-            _ => self.long_varint(),
+            _ => {
+                let (value, at) = long_varint(self.bytes, self.at)?;
+                self.at = at;
+                Ok(value)
+            }
         }
     }
 
-    fn long_varint(&mut self) -> Result<u64, DecodeError> {
-        let start = self.at;
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let [byte] = self.array()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(DecodeError::Malformed(start))
+    /// Skips these bytes if they come next.
+    #[inline]
+    pub fn skip_if(&mut self, expected: &[u8]) -> bool {
+        let next = self.bytes.get(self.at..self.at + expected.len());
+        let is_next = next.is_some_and(|next| crate::same_bytes::same_bytes(next, expected));
+        self.at += if is_next { expected.len() } else { 0 };
+        is_next
     }
+}
+
+/// Returns the LEB128 number at `start`, and its end. It is no method, so that a reader can stay in
+/// registers.
+fn long_varint(bytes: &[u8], start: usize) -> Result<(u64, usize), DecodeError> {
+    let mut value = 0u64;
+    for (at, shift) in (start..).zip((0..64).step_by(7)) {
+        let byte = *bytes.get(at).ok_or(DecodeError::Malformed(at))?;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Ok((value, at + 1));
+        }
+    }
+    Err(DecodeError::Malformed(start))
 }

@@ -192,7 +192,7 @@ pub fn find(name: &[u8]) -> Option<CommandRef> {
     find_row(name).filter(|known| !known.has(Flag::Internal))
 }
 
-#[inline]
+#[inline(always)]
 fn find_row(name: &[u8]) -> Option<CommandRef> {
     find_slot(name).map(|slot| slot.known)
 }
@@ -243,7 +243,7 @@ pub fn lookup(args: Args<'_>) -> Result<CommandRef, CommandError> {
 }
 
 /// Like [`lookup`], for requests in a log: finds internal commands, too.
-#[inline]
+#[inline(always)]
 pub fn lookup_logged(args: Args<'_>) -> Result<CommandRef, CommandError> {
     resolve(find_row(args.arg(0)), args)
 }

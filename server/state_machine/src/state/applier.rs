@@ -5,15 +5,15 @@ use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
 use super::{
-    ASK_FOR_DIGEST, Admission, DIGEST_EVERY, EntryHead, Member, PROXIED, ProposalHead, ReadView,
-    State, digest, empty_keyspace, end_reply,
+    ASK_FOR_DIGEST, Admission, DIGEST_EVERY, EntryHead, Member, PROXIED, ProposalHead, Ran,
+    ReadView, State, digest, empty_keyspace, end_reply, not_served_by,
 };
 use crate::author::Author;
 use crate::authority::{Authority, Place};
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
-    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, Outcome, ScriptInput,
-    WriteContext, check_writable, effects, events,
+    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, WriteContext,
+    check_writable, effects, events,
 };
 use crate::configuration::Configuration;
 
@@ -40,6 +40,13 @@ pub(super) struct EntryProgress {
     pub(super) refuses_growth: bool,
     /// What is left of the memory that the leader has allowed.
     pub(super) budget: MemoryBudget,
+}
+
+/// Returns the start of the random sequence of an entry's next writing command.
+#[inline]
+pub(super) fn next_random(head: EntryHead, ordinal: &mut u64) -> u64 {
+    *ordinal += 1;
+    head.seed ^ ordinal.wrapping_mul(0xa076_1d64_78bd_642f)
 }
 
 impl<'a> Applier<'a> {
@@ -114,39 +121,53 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Runs a command and writes its reply, which may be an error. The error is also returned, for
-    /// statistics. A command whose keys are not served is not run. What a command does to the state
-    /// does not depend on the quota of `out`.
+    /// Runs calls of a command, and writes their replies, which may be errors. A call whose keys are
+    /// not served is not run. What a call does to the state does not depend on the quota of `out`.
+    ///
+    /// The calls share one context, which costs as much as a small command. They stop behind one that
+    /// fails, or that may serve a waiter.
     #[inline(always)]
-    pub(super) fn answer(
+    pub(super) fn answer<'r>(
         &mut self,
         command: &Command,
         database: usize,
-        args: Args<'_>,
+        mut calls: impl Iterator<Item = Args<'r>>,
         script: &ScriptInput<'_>,
         out: &mut Encoder<'_>,
-    ) -> Outcome {
+    ) -> Ran {
         let Handler::Write(handler) = command.handler else {
-            return self.view().answer(command, database, args, script, out);
+            let args = calls.next().expect("there is a call");
+            return Ran::once(out, |out| {
+                self.view().answer(command, database, args, script, out)
+            });
         };
-        let (start, key_changes) = (out.position(), &self.counters.key_changes);
-        let first_change = key_changes.is_on().then(|| key_changes.len());
-        let outcome = match self.state.not_served_by(self.head.level, command, args) {
-            Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
-            None => check_writable(self.state.upstream.mode, command),
-        };
-        let outcome = outcome.and_then(|()| {
-            // All steps of a handoff are such commands.
-            if command.has(Flag::Internal) && command.group == Group::Cluster {
-                self.authority_changed |= !self.state.waiters.is_empty();
-            }
-            let context = &mut self.next_write(database, script);
-            effects::run(context, command, handler, args, out)
-        });
-        if let Some(first_change) = first_change {
-            events::name(command, args, key_changes, first_change);
+        // All steps of a handoff are such commands.
+        if command.has(Flag::Internal) && command.group == Group::Cluster {
+            self.authority_changed |= !self.state.waiters.is_empty();
         }
-        end_reply(command, outcome, out, start)
+        let (head, mut ordinal) = (self.head, self.progress.ordinal);
+        let key_changes = &self.counters.key_changes;
+        let (context, mut ran) = (&mut self.write_context(database, script), Ran::NOTHING);
+        for args in calls {
+            (ran.calls, ran.last_start) = (ran.calls + 1, out.position());
+            let first_change = key_changes.is_on().then(|| key_changes.len());
+            let outcome = match not_served_by(context.authority, head.level, command, args) {
+                Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
+                None => check_writable(context.upstream.mode, command).and_then(|()| {
+                    context.random = next_random(head, &mut ordinal);
+                    effects::run(context, command, handler, args, out)
+                }),
+            };
+            if let Some(first_change) = first_change {
+                events::name(command, args, key_changes, first_change);
+            }
+            if outcome.is_err() || out.is_cut() || context.keyspace.awaited.has_touched() {
+                ran.outcome = end_reply(command, outcome, out, ran.last_start);
+                break;
+            }
+        }
+        self.progress.ordinal = ordinal;
+        ran
     }
 
     /// Whether a command is refused for lack of memory. Below [`Level::V6`] only proxied ones are.
@@ -157,15 +178,13 @@ impl<'a> Applier<'a> {
             && (self.is_proxied || self.head.level >= Level::V6)
     }
 
-    /// Creates the context of the entry's next writing command.
+    /// Creates the context of a writing command, without its random sequence.
     #[inline(always)]
-    pub(super) fn next_write<'c>(
+    pub(super) fn write_context<'c>(
         &'c mut self,
         database: usize,
         script: &'c ScriptInput<'c>,
     ) -> WriteContext<'c> {
-        self.progress.ordinal += 1;
-        let spread = self.progress.ordinal.wrapping_mul(0xa076_1d64_78bd_642f);
         WriteContext {
             keyspace: &mut self.state.keyspace,
             authority: &mut self.state.authority,
@@ -176,7 +195,7 @@ impl<'a> Applier<'a> {
             database,
             now_ms: self.head.time_ms,
             level: self.head.level,
-            random: self.head.seed ^ spread,
+            random: 0,
             clock: self.clock,
             counters: self.counters,
             waiters: &mut self.state.waiters,

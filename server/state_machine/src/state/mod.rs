@@ -50,7 +50,7 @@ pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};
 pub use examine::{examine_proposal, is_of_clients, only_removes};
 pub use execute::{
-    Environment, ExecuteError, Executor, LocalClients, ProxiedReply, ReplyLimits, ReplySink,
+    Environment, ExecuteError, Executor, LocalClients, ProxiedReply, Ran, ReplyLimits, ReplySink,
     decode_replies, execute_single,
 };
 pub use handoff::{ExportPosition, Exported};
@@ -161,6 +161,28 @@ pub fn end_reply(
     Err(error)
 }
 
+/// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command
+/// about all keys runs on those that the group has, and waits only while some are frozen.
+#[inline]
+fn not_served_by(
+    authority: &Authority,
+    level: Level,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<NotServed> {
+    if authority.serves_all() || command.keys.are_hidden_at(level, args) {
+        return None;
+    }
+    if level >= Level::V6 && command.concerns_all_keys() {
+        return Some(NotServed::Gone {
+            prefix: Vec::new(),
+            group: None,
+            epoch: 0,
+        });
+    }
+    not_served_of(authority, command, args)
+}
+
 impl State {
     /// Returns the state before the first entry. It has no databases until the genesis item creates
     /// them.
@@ -231,24 +253,7 @@ impl State {
     #[must_use]
     #[inline]
     pub fn not_served(&self, command: &Command, args: Args<'_>) -> Option<NotServed> {
-        self.not_served_by(Level::CURRENT, command, args)
-    }
-
-    /// Like [`State::not_served`], by the rules of this level. Below [`Level::V6`] a command
-    /// about all keys runs on those that the group has, and waits only while some are frozen.
-    #[inline]
-    fn not_served_by(&self, level: Level, command: &Command, args: Args<'_>) -> Option<NotServed> {
-        if self.authority.serves_all() || command.keys.are_hidden_at(level, args) {
-            return None;
-        }
-        if level >= Level::V6 && command.concerns_all_keys() {
-            return Some(NotServed::Gone {
-                prefix: Vec::new(),
-                group: None,
-                epoch: 0,
-            });
-        }
-        not_served_of(&self.authority, command, args)
+        not_served_by(&self.authority, Level::CURRENT, command, args)
     }
 
     /// Creates the context for running a read-only command on this state at this time. The command

@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::Level;
 
-use super::{State, Watched, end_reply, replace_reply};
+use super::{State, Watched, end_reply, not_served_by, replace_reply};
 use crate::authority::NotServed;
 use crate::commands::{
     Command, CommandError, Counters, Handler, NO_MIGRATE, NodeCommand, Outcome, ReadContext,
@@ -95,7 +95,9 @@ impl ReadView<'_> {
             // changed.
             let mut places = watched.iter().map(|it| state.authority.place(&it.key));
             let not_served = places.find_map(NotServed::of).or_else(|| {
-                commands.find_map(|(command, args)| state.not_served_by(level, command, args))
+                commands.find_map(|(command, args)| {
+                    not_served_by(&state.authority, level, command, args)
+                })
             });
             not_served.map_or(Ok(()), |it| Err(TransactionRefusal::NotServed(it)))?;
         }

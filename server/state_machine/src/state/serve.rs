@@ -18,6 +18,7 @@ use bailiwick_frame::Encoder;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
 
+use super::applier::next_random;
 use super::{Applier, ReplyLimits, end_reply};
 use crate::authority::NotServed;
 use crate::commands::{CommandError, CommandRef, Outcome, ScriptInput, lookup_logged, run_waiting};
@@ -118,7 +119,9 @@ impl Applier<'_> {
     ) -> Outcome {
         let key_changes = &self.counters.key_changes;
         let author = key_changes.set_author(id.author());
-        let mut context = self.next_write(waiter.database, &ScriptInput::NONE);
+        let random = next_random(self.head, &mut self.progress.ordinal);
+        let mut context = self.write_context(waiter.database, &ScriptInput::NONE);
+        context.random = random;
         let outcome = run_waiting(&mut context, command, waiter.request(), out);
         key_changes.set_author(author);
         outcome

@@ -13,7 +13,7 @@ use bailiwick_state_machine::commands::key_change::ChangeKind;
 use bailiwick_state_machine::commands::{
     CommandError, Counters, GivenAnswers, Outcome, ScriptInput,
 };
-use bailiwick_state_machine::state::{ReadView, ReplySink, TransactionRefusal, refuse};
+use bailiwick_state_machine::state::{Ran, ReadView, ReplySink, TransactionRefusal, refuse};
 
 use super::encode::is_logged;
 use super::refusal::Refusals;
@@ -178,10 +178,11 @@ impl<'a> ClientReplies<'a> {
                 command,
             } => {
                 let refusal = self.refusals.of(*command);
-                return writer.command(*command, *request, |out| match refusal {
+                let run = |out: &mut Encoder<'_>| match refusal {
                     Some(error) => refuse(error.clone(), out),
                     None => view.answer(command, *database, asked.args(*request), script, out),
-                });
+                };
+                return writer.commands(*command, *request, |out| Ran::once(out, run));
             }
             Item::Transaction(transaction) => match self.refusals.of_transaction(transaction) {
                 Some(error) => {
@@ -216,7 +217,20 @@ impl ReplySink for ClientReplies<'_> {
     }
 
     #[inline(always)]
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
+    fn commands_at_once(&self, wanted: usize) -> usize {
+        let Proposal {
+            request, outcome, ..
+        } = &*self.current;
+        if wanted == 1 || request.wants_ends {
+            return 1;
+        }
+        let next = request.items[outcome.answered..].iter().take(wanted);
+        next.take_while(|item| is_logged(item, self.refusals))
+            .count()
+    }
+
+    #[inline(always)]
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
         let mut writer = self.writer();
         let Item::Command {
             request, command, ..
@@ -224,7 +238,7 @@ impl ReplySink for ClientReplies<'_> {
         else {
             unreachable!("{DIFFERENT}");
         };
-        if !writer.command(command, request, run) {
+        if !writer.commands(command, request, run) {
             self.leave();
         }
     }

@@ -1,5 +1,7 @@
 //! Decoding of the items of entries and proposals.
 
+use std::ops::Range;
+
 use bailiwick_frame::{ArgRange, Args, Protocol};
 use bailiwick_keyspace::WatchState;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
@@ -17,6 +19,9 @@ use crate::configuration::take_members;
 
 /// The last version without group numbers in the log.
 const VERSION_2: u8 = 2;
+
+/// Room for the arguments of the items that are decoded together.
+const USUAL_ARGS: usize = 64;
 
 /// An item of a proposal. The protocol is that of a proxied request, whose reply is kept.
 pub(crate) enum LoggedItem<'a> {
@@ -93,6 +98,8 @@ pub(crate) struct ItemReader<'a> {
     /// The remaining items of the current proposal.
     items: Reader<'a>,
     items_left: u32,
+    /// The position of the last item.
+    item_at: usize,
     ranges: Vec<ArgRange>,
 }
 
@@ -121,7 +128,8 @@ impl<'a> ItemReader<'a> {
             proposals,
             items: Reader::new(&[]),
             items_left: 0,
-            ranges: Vec::new(),
+            item_at: 0,
+            ranges: Vec::with_capacity(USUAL_ARGS),
         })
     }
 
@@ -167,11 +175,51 @@ impl<'a> ItemReader<'a> {
                 false => Err(DecodeError::Malformed(self.items.at())),
             };
         }
-        self.items_left -= 1;
+        (self.items_left, self.item_at) = (self.items_left - 1, self.items.at());
         match self.items.array()? {
             [COMMAND] => Ok(Some(LoggedItem::Command(self.call()?, None))),
             [tag] => self.other_item(tag).map(Some),
         }
+    }
+
+    /// After an item that is this call, reads up to `max` items that differ from it only in the
+    /// arguments behind the name. Returns their number.
+    #[inline(never)]
+    pub(crate) fn read_repeats(
+        &mut self,
+        call: LoggedCall,
+        max: usize,
+    ) -> Result<usize, DecodeError> {
+        let (name, mut items) = (self.ranges[call.first_arg as usize], self.items.clone());
+        let beginning = &items.bytes()[self.item_at..name.end as usize];
+        let (max, mut count) = (max.min(self.items_left as usize), 0);
+        while count < max && items.skip_if(beginning) {
+            self.ranges.push(name);
+            for _ in call.first_arg + 1..call.end_arg {
+                self.ranges.push(argument(&mut items)?);
+            }
+            count += 1;
+        }
+        (self.items, self.items_left) = (items, self.items_left - count as u32);
+        Ok(count)
+    }
+
+    /// Returns the arguments of some of a call and its repeats, which are counted from 1.
+    #[inline]
+    pub(crate) fn repeated_args(
+        &self,
+        call: LoggedCall,
+        calls: Range<usize>,
+    ) -> impl Iterator<Item = Args<'_>> {
+        let (first, each) = (
+            call.first_arg as usize,
+            (call.end_arg - call.first_arg) as usize,
+        );
+        let (mut ranges, bytes) = (
+            &self.ranges[first + calls.start * each..first + calls.end * each],
+            self.proposals.bytes(),
+        );
+        std::iter::from_fn(move || Some(Args::new(bytes, ranges.split_off(..each)?)))
     }
 
     /// Returns the arguments of a call that was read since the last [`ItemReader::forget_args`].
@@ -249,19 +297,26 @@ impl<'a> ItemReader<'a> {
 
     #[inline(always)]
     fn call(&mut self) -> Result<LoggedCall, DecodeError> {
-        let (database, first_arg) = (self.items.length()?, self.ranges.len() as u32);
-        for _ in 0..self.items.length()? {
-            let len = self.items.length()?;
-            let range = self.items.range(len)?;
-            let (start, end) = (range.start as u32, range.end as u32);
-            self.ranges.push(ArgRange { start, end });
+        let mut items = self.items.clone();
+        let (database, first_arg) = (items.length()?, self.ranges.len() as u32);
+        for _ in 0..items.length()? {
+            self.ranges.push(argument(&mut items)?);
         }
+        self.items = items;
         Ok(LoggedCall {
             database,
             first_arg,
             end_arg: self.ranges.len() as u32,
         })
     }
+}
+
+#[inline(always)]
+fn argument(reader: &mut Reader<'_>) -> Result<ArgRange, DecodeError> {
+    let len = reader.length()?;
+    let range = reader.range(len)?;
+    let (start, end) = (range.start as u32, range.end as u32);
+    Ok(ArgRange { start, end })
 }
 
 fn protocol(reader: &mut Reader<'_>) -> Result<Protocol, DecodeError> {

@@ -16,6 +16,9 @@ use super::{
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
 
+/// Size up to which an argument is copied together with the bytes behind it.
+const PADDED_BYTES: usize = 32;
+
 /// Writes one entry: a head and any number of proposals. The buffer is reused from entry to entry,
 /// and holds a complete entry after each proposal.
 pub struct EntryWriter<'a> {
@@ -110,8 +113,16 @@ impl<'a> ProposalWriter<'a> {
             (None, Ok(database @ ..0x80), Ok(count @ ..0x80)) => {
                 self.items += 1;
                 self.out.extend_from_slice(&[COMMAND, database, count]);
-                for arg in args.iter() {
-                    put_bytes(self.out, arg);
+                for (arg, padded) in args.iter_padded::<PADDED_BYTES>() {
+                    let Some(padded) = padded else {
+                        put_bytes(self.out, arg);
+                        continue;
+                    };
+                    let (end, mut field) = (self.out.len() + 1 + arg.len(), [0; 1 + PADDED_BYTES]);
+                    field[0] = arg.len() as u8;
+                    field[1..].copy_from_slice(padded);
+                    self.out.extend_from_slice(&field);
+                    self.out.truncate(end);
                 }
             }
             _ => {

@@ -1,13 +1,16 @@
 //! Runs the items of one proposal.
 
+use std::iter::once;
+
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::LogIndex;
 
 use super::error::EntryFault;
-use super::sink::ReplySink;
+use super::sink::{Ran, ReplySink};
 use crate::commands::{
-    self, Command, CommandError, CommandRef, Counters, LOOK_STEPS, Outcome, ScriptInput, StepBudget,
+    self, Command, CommandError, CommandRef, Counters, Flag, LOOK_STEPS, Outcome, ScriptInput,
+    StepBudget,
 };
 use crate::state::entry::{LoggedCall, LoggedTransaction};
 use crate::state::{
@@ -30,7 +33,15 @@ pub(super) struct Execution<'a> {
     pub(super) confirmed: Option<LogIndex>,
 }
 
-impl Execution<'_> {
+/// Consecutive items that call one command in the same way.
+struct Calls {
+    command: CommandRef,
+    first: LoggedCall,
+    count: usize,
+    protocol: Option<Protocol>,
+}
+
+impl<'a> Execution<'a> {
     /// Runs the items of the current proposal from `first` on. Returns the item before which the
     /// entry has to be suspended, if any.
     pub(super) fn run_items<S: ReplySink>(
@@ -44,78 +55,114 @@ impl Execution<'_> {
         for _ in 0..first {
             self.reader.next_item()?;
         }
-        let (mut at, mut batch) = (first, Vec::with_capacity(LOOK_AHEAD));
+        let (mut at, mut batch) = (first, Vec::new());
         loop {
-            // Several items are decoded at once, so that their keys are fetched together.
-            self.reader.forget_args();
-            while batch.len() < LOOK_AHEAD
-                && let Some(item) = self.reader.next_item()?
-            {
-                let command = match item {
-                    LoggedItem::Command(call, _) => look_up(self.reader.args(call)),
-                    _ => None,
-                };
-                batch.push((item, command));
-            }
-            if batch.is_empty() {
+            let other = self.read_commands(&mut batch)?;
+            if batch.is_empty() && other.is_none() {
                 sink.end_proposal(&self.applier.view());
                 return Ok(None);
             }
-            if batch.len() > 1 {
-                let keys = batch.iter().filter_map(|entry| match *entry {
-                    (LoggedItem::Command(call, _), Some(command)) => {
-                        let key = self.reader.args(call).get(command.likely_key_index())?;
-                        Some((call.database, key))
-                    }
-                    _ => None,
-                });
-                self.applier.state.keyspace.prefetch(keys);
-            }
-            for entry in &batch {
-                match *entry {
-                    (LoggedItem::Command(call, protocol), Some(command)) if !self.is_skipped => {
-                        self.check_database(call.database)?;
-                        if !self.command(command, call, protocol, sink) {
-                            return Ok(Some(at));
-                        }
-                    }
-                    _ => self.other_item(&entry.0, sink)?,
+            for calls in &batch {
+                if !self.commands(calls, sink) {
+                    return Ok(Some(at));
                 }
+                at += calls.count;
+            }
+            if let Some(item) = other {
+                self.other_item(&item, sink)?;
                 at += 1;
             }
-            batch.clear();
         }
     }
 
-    /// Runs a single command; false if the entry has to be suspended before it.
-    #[inline(always)]
-    fn command(
+    /// Decodes the next few commands, and fetches their keys into the cache together. Returns the
+    /// item behind them if that is anything else.
+    fn read_commands(
         &mut self,
-        command: CommandRef,
-        call: LoggedCall,
-        protocol: Option<Protocol>,
-        sink: &mut impl ReplySink,
-    ) -> bool {
-        let (applier, script, args) = (&mut self.applier, &self.script, self.reader.args(call));
-        sink.begin_request(&applier.view(), protocol);
-        applier.is_proxied = protocol.is_some();
-        let mut goes_on = true;
-        if applier.lacks_memory_for(&command) {
-            sink.command(|out| refuse(CommandError::OUT_OF_MEMORY, out));
-        } else if let Some(steps_left) = &mut self.steps_left
-            && command.runs_script()
-        {
-            sink.command(|out| {
-                let call = (&*command, call.database, args);
-                let outcome = run_short_script(applier, call, script, steps_left, out);
-                goes_on = outcome != Err(CommandError::StepBudget);
-                outcome
+        batch: &mut Vec<Calls>,
+    ) -> Result<Option<LoggedItem<'a>>, EntryFault> {
+        self.reader.forget_args();
+        batch.clear();
+        let (mut total, mut other) = (0, None);
+        while total < LOOK_AHEAD && other.is_none() {
+            let (first, protocol) = match self.reader.next_item()? {
+                Some(LoggedItem::Command(call, protocol)) if !self.is_skipped => (call, protocol),
+                None => break,
+                item => {
+                    other = item;
+                    continue;
+                }
+            };
+            self.check_database(first.database)?;
+            let args = self.reader.args(first);
+            let command = look_up(args).ok_or_else(|| unknown(args))?;
+            // Scripts and internal commands change their context, a subcommand has two names, and
+            // effects are recorded item by item.
+            let is_single = command.runs_script()
+                || command.has(Flag::Internal)
+                || !command.parent.is_empty()
+                || self.applier.counters.effects.is_on();
+            let count = match is_single {
+                true => 1,
+                false => 1 + self.reader.read_repeats(first, LOOK_AHEAD - total - 1)?,
+            };
+            batch.push(Calls {
+                command,
+                first,
+                count,
+                protocol,
             });
-        } else {
-            sink.command(|out| applier.answer(&command, call.database, args, script, out));
+            total += count;
         }
-        applier.is_proxied = false;
-        applier.serve();
+        if total > 1 {
+            let (mut keys, mut len) = ([(0, &[][..]); LOOK_AHEAD], 0);
+            for calls in &*batch {
+                let index = calls.command.likely_key_index();
+                for args in self.reader.repeated_args(calls.first, 0..calls.count) {
+                    keys[len] = (calls.first.database, args.get(index).unwrap_or_default());
+                    len += 1;
+                }
+            }
+            self.applier
+                .state
+                .keyspace
+                .prefetch(keys[..len].iter().copied());
+        }
+        Ok(other)
+    }
+
+    /// Runs single commands; false if the entry has to be suspended before them.
+    #[inline(always)]
+    fn commands(&mut self, calls: &Calls, sink: &mut impl ReplySink) -> bool {
+        let (applier, script) = (&mut self.applier, &self.script);
+        let (command, database) = (&*calls.command, calls.first.database);
+        let (mut done, mut goes_on) = (0, true);
+        while done < calls.count {
+            sink.begin_request(&applier.view(), calls.protocol);
+            let end = done + sink.commands_at_once(calls.count - done);
+            let all = self.reader.repeated_args(calls.first, done..end);
+            applier.is_proxied = calls.protocol.is_some();
+            sink.commands(|out| {
+                let ran = if applier.lacks_memory_for(command) {
+                    Ran::once(out, |out| refuse(CommandError::OUT_OF_MEMORY, out))
+                } else if let Some(steps_left) = &mut self.steps_left
+                    && command.runs_script()
+                {
+                    let call = (command, database, self.reader.args(calls.first));
+                    let ran = Ran::once(out, |out| {
+                        run_short_script(applier, call, script, steps_left, out)
+                    });
+                    goes_on = ran.outcome != Err(CommandError::StepBudget);
+                    ran
+                } else {
+                    applier.answer(command, database, all, script, out)
+                };
+                done += ran.calls;
+                ran
+            });
+            applier.is_proxied = false;
+            applier.serve();
+        }
         goes_on
     }
 
@@ -127,11 +174,11 @@ impl Execution<'_> {
     ) -> Result<(), EntryFault> {
         let applier = &mut self.applier;
         match *item {
-            LoggedItem::Command(_, protocol) if self.is_skipped => {
+            // Only those of a skipped entry come here.
+            LoggedItem::Command(_, protocol) => {
                 sink.begin_request(&applier.view(), protocol);
-                sink.command(|out| refuse(SKIPPED, out));
+                sink.commands(|out| Ran::once(out, |out| refuse(SKIPPED, out)));
             }
-            LoggedItem::Command(call, _) => return Err(unknown(self.reader.args(call))),
             LoggedItem::Transaction(ref transaction, protocol) => {
                 sink.begin_request(&applier.view(), protocol);
                 self.transaction(transaction, protocol, sink)?;
@@ -225,7 +272,9 @@ impl Execution<'_> {
                     let (command, args) = commands.next().expect("each was looked up");
                     if S::WANTS_READS || command.is_write() {
                         let run = |out: &mut Encoder<'_>| {
-                            applier.answer(&command, call.database, args, script, out)
+                            applier
+                                .answer(&command, call.database, once(args), script, out)
+                                .outcome
                         };
                         sink.step(|out| as_step(out, run));
                     }
@@ -284,7 +333,9 @@ fn run_short_script(
     let counts = [hits, misses, expired, expired_fields, changes].map(|it| (it, it.get()));
     let (progress, mark) = (applier.progress, effects.mark());
     let budget = StepBudget::new(LOOK_STEPS);
-    let outcome = applier.answer(command, database, args, &script.within(&budget), out);
+    let outcome = applier
+        .answer(command, database, once(args), &script.within(&budget), out)
+        .outcome;
     *steps_left = steps_left.saturating_sub(budget.spent_steps());
     if outcome == Err(CommandError::StepBudget) {
         // The script has undone the rest itself.

@@ -37,7 +37,7 @@ use bailiwick_replication::LogIndex;
 pub use error::ExecuteError;
 pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
 pub use single::execute_single;
-pub use sink::{LocalClients, ReplySink};
+pub use sink::{LocalClients, Ran, ReplySink};
 
 use super::applier::EntryProgress;
 use super::{Admission, Applier, EntryName, ItemReader, Origin, State, commands_of};

@@ -17,7 +17,7 @@
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes};
 
-use super::ReplySink;
+use super::{Ran, ReplySink};
 use crate::authority::NotServed;
 use crate::commands::{Calls, CommandError, Outcome};
 use crate::state::{ReadView, TransactionRefusal};
@@ -163,8 +163,9 @@ impl ReplySink for KeptReplies<'_> {
         self.protocol = protocol.unwrap_or(Protocol::Resp2);
     }
 
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
-        let (outcome, reply) = self.reply_of(self.limits.room(self.replies.len()), run);
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
+        let (outcome, reply) =
+            self.reply_of(self.limits.room(self.replies.len()), |out| run(out).outcome);
         let kept = match outcome {
             Ok(()) => ProxiedReply::Done(&reply),
             Err(CommandError::NotServed(not_served)) => ProxiedReply::NotServed(*not_served),

@@ -3,7 +3,7 @@
 use bailiwick_frame::{Encoder, Protocol};
 use bailiwick_keyspace::AccessPolicy;
 
-use super::{Environment, Executor, LocalClients, ReplySink};
+use super::{Environment, Executor, LocalClients, Ran, ReplySink};
 use crate::commands::{Counters, Outcome, ScriptInput};
 use crate::state::{EntryHead, EntryWriter, Origin, ProposalWriter, State};
 
@@ -52,7 +52,7 @@ impl LocalClients for SingleClient {
 }
 
 impl ReplySink for &mut SingleClient {
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
-        self.outcome = run(&mut Encoder::new(&mut self.replies, self.protocol));
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
+        self.outcome = run(&mut Encoder::new(&mut self.replies, self.protocol)).outcome;
     }
 }

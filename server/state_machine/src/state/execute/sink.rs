@@ -10,6 +10,32 @@ const DISCARDED_BYTES: usize = 4096;
 /// The same while Redis replicas follow, since some effects are taken from replies.
 const RECORDED_BYTES: usize = 32 << 20;
 
+/// Calls of one command that have run, of which only the last can have failed.
+pub struct Ran {
+    pub calls: usize,
+    /// The position at which the reply of the last call begins.
+    pub last_start: usize,
+    pub outcome: Outcome,
+}
+
+impl Ran {
+    pub(crate) const NOTHING: Self = Self {
+        calls: 0,
+        last_start: 0,
+        outcome: Ok(()),
+    };
+
+    /// Makes one call.
+    #[inline]
+    pub fn once(out: &mut Encoder<'_>, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) -> Self {
+        Self {
+            calls: 1,
+            last_start: out.position(),
+            outcome: run(out),
+        }
+    }
+}
+
 /// The clients of this node that wait for the log.
 pub trait LocalClients {
     /// Returns the sink for a new proposal, if its clients wait here.
@@ -27,9 +53,15 @@ pub trait ReplySink {
     /// A request is next: a command, a transaction or an expiry. `protocol` is that of a proxied one.
     fn begin_request(&mut self, _view: &ReadView<'_>, _protocol: Option<Protocol>) {}
 
-    /// Answers a single command. If that fails with
+    /// Returns how many of the next commands, from 1 to `wanted`, may have their replies written
+    /// at once.
+    fn commands_at_once(&self, _wanted: usize) -> usize {
+        1
+    }
+
+    /// Answers calls of one command. If one fails with
     /// [`StepBudget`](crate::commands::CommandError::StepBudget), the entry is suspended before it.
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome);
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran);
 
     /// Notes that expired keys were removed, which has no reply.
     fn expired(&mut self) {}
@@ -42,7 +74,7 @@ pub trait ReplySink {
 
     /// Answers a command of the transaction.
     fn step(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
-        self.command(run);
+        self.commands(|out| Ran::once(out, run));
     }
 
     /// Adds a reply that the client's node has logged with the transaction.
@@ -81,8 +113,12 @@ impl<'a> DiscardedReplies<'a> {
 impl ReplySink for DiscardedReplies<'_> {
     const WANTS_READS: bool = false;
 
+    fn commands_at_once(&self, wanted: usize) -> usize {
+        wanted
+    }
+
     #[inline(always)]
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
         self.buffer.clear();
         self.buffer.shrink_to(DISCARDED_BYTES);
         // A command that fails here fails on every replica.

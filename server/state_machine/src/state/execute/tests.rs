@@ -4,7 +4,7 @@ use bailiwick_frame::{ArgRange, Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
 
 use super::*;
-use crate::commands::{self, Outcome};
+use crate::commands::{self};
 use crate::state::testing::with_words;
 use crate::state::{
     DIGEST_EVERY, EntryHead, EntryWriter, FrozenState, Member, ProposalWriter, Restorer, Watched,
@@ -101,8 +101,10 @@ impl LocalClients for SecondProposal {
 }
 
 impl ReplySink for &mut SecondProposal {
-    fn command(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
-        run(&mut Encoder::new(&mut self.replies, Protocol::Resp2)).expect("succeeds");
+    fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
+        run(&mut Encoder::new(&mut self.replies, Protocol::Resp2))
+            .outcome
+            .expect("succeeds");
     }
 }
 

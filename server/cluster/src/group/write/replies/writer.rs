@@ -6,7 +6,7 @@ use std::time::Instant;
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, ScriptInput};
-use bailiwick_state_machine::state::{ReadView, TransactionRefusal, as_step, replace_reply};
+use bailiwick_state_machine::state::{Ran, ReadView, TransactionRefusal, as_step, replace_reply};
 
 use super::DIFFERENT;
 use crate::proposal::{
@@ -25,14 +25,14 @@ impl<'a> ReplyWriter<'a> {
         &self.asked.items[self.outcome.answered]
     }
 
-    /// Answers a single command. False if it has to be run again: it is a read that has found no
+    /// Answers calls of one command. False if there is one that has to be run again: it is a read that has found no
     /// room, or a script that takes too long for this thread.
     #[inline(always)]
-    pub(super) fn command(
+    pub(super) fn commands(
         &mut self,
         command: CommandRef,
         request: usize,
-        run: impl FnOnce(&mut Encoder<'_>) -> Outcome,
+        run: impl FnOnce(&mut Encoder<'_>) -> Ran,
     ) -> bool {
         self.timer.start(command, Some(request), self.outcome);
         let ProposalOutcome {
@@ -41,12 +41,18 @@ impl<'a> ReplyWriter<'a> {
             answered,
             ..
         } = &mut *self.outcome;
-        let (start, quota) = (
-            replies.len(),
-            room.quota(*answered >= self.asked.repeatable_from),
-        );
+        let quota = room.quota(*answered >= self.asked.repeatable_from);
         let out = &mut Encoder::limited(replies, self.asked.protocol, &quota);
-        match run(out) {
+        let Ran {
+            calls,
+            last_start: start,
+            outcome,
+        } = run(out);
+        *answered += calls - 1;
+        if let Some((timing, _)) = &mut self.timer.running {
+            timing.calls += calls as u64 - 1;
+        }
+        match outcome {
             Ok(()) => {}
             Err(CommandError::StepBudget) => {
                 out.rewind(start);

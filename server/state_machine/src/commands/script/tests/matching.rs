@@ -230,7 +230,8 @@ const FEW_STEPS: u64 = 300_000;
 
 /// Runs a script that may make few steps; false if it would make more.
 fn makes_few_steps(mut fixture: Fixture, script: &str) -> bool {
-    let run = |it: &mut Fixture| call(it, &["EVAL_RO", script, "0"]);
+    let run =
+        |it: &mut Fixture| call(it, &["EVAL_RO", script, "0"]).map_err(|error| error.to_string());
     fixture.within(FEW_STEPS, run).is_some_and(|reply| {
         assert_eq!(reply, Ok("\"done\"".to_owned()), "{script}");
         true
