@@ -28,6 +28,7 @@ mod members;
 mod memory;
 mod network;
 mod reach;
+mod reference;
 mod refusals;
 mod replies;
 mod ring;

@@ -12,6 +12,7 @@ mod crates;
 mod docs;
 mod names;
 mod settings;
+mod troubleshooting;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -228,3 +228,27 @@ fn every_row_is_complete() {
         );
     }
 }
+
+/// Our own commands are those whose `since` is a version of Bailiwick; Redis's begin at 1.0.0.
+#[test]
+fn the_manual_has_exactly_our_own_commands_with_their_syntax() {
+    let page = include_str!("../../../../../docs/reference/commands.md");
+    let tables = page
+        .split("\n\n")
+        .filter(|it| it.starts_with("| command |"));
+    let mut documented: Vec<String> = tables
+        .flat_map(|table| table.lines().filter_map(|row| row.split('`').nth(1)))
+        .map(|usage| usage.replace("\\|", "|"))
+        .collect();
+    let mut own: Vec<String> = all()
+        .flat_map(|command| command.subcommands.iter().chain([command]))
+        .filter(|command| command.since.starts_with("0.") && command.subcommands.is_empty())
+        .map(|command| {
+            let name = command.full_name().replace('|', " ").to_uppercase();
+            format!("{name} {}", command.syntax).trim_end().to_owned()
+        })
+        .collect();
+    documented.sort();
+    own.sort();
+    assert_eq!(documented, own);
+}
