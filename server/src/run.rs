@@ -13,6 +13,7 @@ mod gate;
 mod membership;
 mod own_entry;
 
+use bailiwick_cluster::service::Service;
 use bailiwick_cluster::threads;
 use std::io;
 use std::path::Path;
@@ -27,8 +28,8 @@ use bailiwick_cluster::cluster_node::{ClusterNode, OwnPorts};
 use bailiwick_cluster::group::{
     self, Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
 };
-use bailiwick_cluster::joining::{JoinError, ROSTER_SERVICE};
-use bailiwick_cluster::open::{self, OPEN_REPORT_SERVICE, OPEN_SERVICE};
+use bailiwick_cluster::joining::JoinError;
+use bailiwick_cluster::open::{self};
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
 
@@ -42,9 +43,8 @@ use crate::logging::Logging;
 use crate::memory::MemoryThread;
 use crate::node::{Node, Shutdown, thresholds};
 use crate::open_files::Demand;
-use crate::pubsub::PUBSUB_SERVICE;
 use crate::random::{random_bytes, random_id};
-use crate::status::{STATUS_SERVICE, StatusService};
+use crate::status::StatusService;
 use crate::systemd::SystemdReporter;
 use crate::tls::{Tls, TlsError, peers};
 use crate::{greeting, http, open_files, signals, traces, worker};
@@ -319,12 +319,12 @@ fn start_member(
     let cluster_node = ClusterNode::new(
         &host,
         vec![
-            (PUBSUB_SERVICE, node.pubsub.clone()),
-            (ROSTER_SERVICE, membership.start_roster(node, &host)),
-            (acl::USERS_SERVICE, user_service),
-            (STATUS_SERVICE, status),
-            (OPEN_SERVICE, node.open_prefixes.clone()),
-            (OPEN_REPORT_SERVICE, node.open_prefixes.clone()),
+            (Service::PubSub, node.pubsub.clone()),
+            (Service::Roster, membership.start_roster(node, &host)),
+            (Service::Users, user_service),
+            (Service::Status, status),
+            (Service::Open, node.open_prefixes.clone()),
+            (Service::OpenReport, node.open_prefixes.clone()),
         ],
     );
     node.pubsub.join_ring(&cluster_node.overlay);

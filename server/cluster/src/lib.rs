@@ -34,6 +34,7 @@ pub mod proposal;
 pub mod proxy;
 pub mod reporter;
 pub mod routing;
+pub mod service;
 pub mod text_file;
 pub mod threads;
 pub mod thresholds;

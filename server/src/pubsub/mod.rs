@@ -42,7 +42,7 @@ use bailiwick_replication::{GroupId, NodeId};
 pub use exchange::{Exchange, SubscriptionAck};
 pub use message::{Message, Publication, Push, limit_of};
 pub use subscriptions::{SubscriptionKind, SubscriptionTable, Subscriptions};
-pub use wire::{PUBSUB_SERVICE, TrackingNote};
+pub use wire::TrackingNote;
 
 use crate::clients::Client;
 use crate::config::OutputBufferLimits;

@@ -17,18 +17,15 @@
 //! Numbers are LEB128; names and payloads follow their lengths. `begins` is 1 if the changes start
 //! from an empty interest, as they do in each session.
 
-use bailiwick_cluster::group::NODE_SERVICES;
+use bailiwick_cluster::service::Service;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_replication::link::{Class, Frame};
-use bailiwick_replication::{ConfigurationId, GroupId};
+use bailiwick_replication::GroupId;
+use bailiwick_replication::link::Frame;
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
 use bytes::Bytes;
 
 use super::{Message, SubscriptionKind};
-
-/// The kind of node service that carries these messages.
-pub const PUBSUB_SERVICE: ConfigurationId = ConfigurationId(3);
 
 const PUBLISH: u8 = 1;
 const INTEREST: u8 = 2;
@@ -155,12 +152,7 @@ pub(super) fn heard(version: u64, bytes: u64) -> Bytes {
 
 /// Wraps a payload in a frame.
 pub(super) fn frame(payload: Bytes) -> Frame {
-    Frame {
-        class: Class::Ordered,
-        group: NODE_SERVICES,
-        configuration: PUBSUB_SERVICE,
-        payload,
-    }
+    Service::PubSub.frame(payload)
 }
 
 pub(super) fn decode(payload: &[u8]) -> Result<PeerMessage<'_>, DecodeError> {

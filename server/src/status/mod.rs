@@ -13,10 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{NODE_SERVICES, NodeServices};
+use bailiwick_cluster::group::NodeServices;
 use bailiwick_cluster::node_key::PublicKey;
-use bailiwick_replication::link::{Class, Frame, Hello};
-use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
+use bailiwick_cluster::service::Service;
+use bailiwick_replication::link::{Frame, Hello};
+use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -24,9 +25,6 @@ use serde_json::Value;
 pub(crate) use report::{listed_prefixes, own_id, prefix_id};
 
 use crate::node::Node;
-
-/// The node service number of status reports.
-pub(crate) const STATUS_SERVICE: ConfigurationId = ConfigurationId(7);
 
 const REQUEST: u8 = 1;
 const REPORT: u8 = 2;
@@ -140,12 +138,7 @@ fn answer(node: &Node, state: &Mutex<StatusState>) {
 
 /// Sends a message; false if there is no link. One is then opened for the next round.
 fn send(node: &Node, to: NodeId, kind: u8, content: &[u8]) -> bool {
-    let frame = Frame {
-        class: Class::Ordered,
-        group: NODE_SERVICES,
-        configuration: STATUS_SERVICE,
-        payload: [&[kind], content].concat().into(),
-    };
+    let frame = Service::Status.frame([&[kind], content].concat().into());
     node.core.host().is_some_and(|host| {
         host.links().need(to);
         host.links().send(to, frame)

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bailiwick_cluster::group::NODE_SERVICES;
+use bailiwick_cluster::service::NODE_SERVICES;
 use bailiwick_replication::link::{Class, Frame};
 use fastrand::Rng;
 

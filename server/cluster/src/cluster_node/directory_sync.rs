@@ -8,23 +8,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bailiwick_replication::link::{Class, Frame, Hello};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_replication::link::{Frame, Hello};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members};
-use super::{DIRECTORY_SERVICE, GOSSIP_SERVICE, OwnPorts, earlier_runs};
+use super::{OwnPorts, earlier_runs};
 use crate::cluster_file::Address;
 use crate::directory::membership::{NodeFacts, ReplicaFacts};
 use crate::directory::record::GroupRecord;
 use crate::directory::{Directory, flood};
-use crate::group::{Founding, Group, GroupConfig, Host, NODE_SERVICES, clock};
+use crate::group::{Founding, Group, GroupConfig, Host, clock};
 use crate::group_replicas::GroupReplicas;
 use crate::node_key::NodeKey;
 use crate::overlay::{Overlay, OverlayWorker};
 use crate::proxy::Proxy;
+use crate::service::Service;
 
 /// Maximum time between two turns.
 const TICK: Duration = Duration::from_millis(50);
@@ -232,18 +233,13 @@ impl SyncWorker<'_> {
                 Some(hello) if hello.level >= Level::V6 => payload,
                 _ => flood::for_released(payload),
             };
-            self.send_as(DIRECTORY_SERVICE, to, payload);
+            self.send_as(Service::Directory, to, payload);
         }
     }
 
     /// Sends a message. If it is lost with the link, its content is found missing later.
-    fn send_as(&self, service: ConfigurationId, to: NodeId, payload: Bytes) {
-        let frame = Frame {
-            class: Class::Ordered,
-            group: NODE_SERVICES,
-            configuration: service,
-            payload,
-        };
+    fn send_as(&self, service: Service, to: NodeId, payload: Bytes) {
+        let frame = service.frame(payload);
         self.directory_sync.host.links().send(to, frame);
     }
 
@@ -265,7 +261,7 @@ impl SyncWorker<'_> {
                 .cluster_members
                 .turn(facts, is_mesh, now, fastrand::u64(..))
         {
-            self.send_as(GOSSIP_SERVICE, to, payload);
+            self.send_as(Service::Gossip, to, payload);
         }
     }
 

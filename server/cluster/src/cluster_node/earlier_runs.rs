@@ -5,16 +5,13 @@
 //! requests to may be the last to remember, so their members tell it. The message is the highest
 //! known incarnation as a little-endian u64, and goes to nodes of level 7 and above.
 
-use bailiwick_replication::link::{Class, Frame};
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::state::{Origins, PROXIED};
 
 use super::ClusterMembers;
-use crate::group::{Host, NODE_SERVICES};
+use crate::group::Host;
 use crate::group_replicas::GroupReplicas;
-
-/// The node service number of these messages.
-pub(super) const INCARNATION_SERVICE: ConfigurationId = ConfigurationId(16);
+use crate::service::Service;
 
 /// Compares the incarnations of this node and of the linked ones with what is known of them here.
 pub(super) fn check(host: &Host, members: &ClusterMembers, group_replicas: &GroupReplicas) {
@@ -30,12 +27,7 @@ pub(super) fn check(host: &Host, members: &ClusterMembers, group_replicas: &Grou
     }
     for (hello, (_, known)) in linked.iter().zip(&nodes) {
         if *known > hello.incarnation && hello.level >= Level::V7 {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: INCARNATION_SERVICE,
-                payload: known.to_le_bytes().to_vec().into(),
-            };
+            let frame = Service::Incarnation.frame(known.to_le_bytes().to_vec().into());
             host.links().send(hello.node, frame);
         }
     }

@@ -17,29 +17,23 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
+use bailiwick_replication::{GroupId, NodeId};
 
 use crate::cluster_file::{Address, TlsAddresses};
 use crate::directory::keys::KeyRing;
 use crate::directory::membership::NodeFacts;
 use crate::directory::record::{DirectoryMember, GroupRecord};
 use crate::directory::{Directory, ROOT_GROUP};
-use crate::group::proxy_message::PROXY_SERVICE;
 use crate::group::{Host, NodeServices, clock};
 use crate::group_replicas::GroupReplicas;
 use crate::node_key::{NodeKey, PublicKey};
-use crate::overlay::{NEIGHBOUR_SERVICE, Overlay, RING_SERVICE};
+use crate::overlay::Overlay;
 use crate::proxy::{Groups, Proxy, Timeouts};
+use crate::service::Service;
 use crate::threads::spawn_early;
-use crate::trace::{TRACE_SERVICE, TraceNotice};
+use crate::trace::TraceNotice;
 pub use cluster_members::ClusterMembers;
 use directory_sync::{DirectorySync, SyncEvent};
-use earlier_runs::INCARNATION_SERVICE;
-
-/// The node service number of the directory's records.
-pub const DIRECTORY_SERVICE: ConfigurationId = ConfigurationId(2);
-/// The node service number of gossip.
-const GOSSIP_SERVICE: ConfigurationId = ConfigurationId(4);
 
 /// This node's addresses for clients, where flags may have set them and not the cluster's file.
 #[derive(Clone, Debug, Default)]
@@ -62,17 +56,14 @@ pub struct ClusterNode {
     pub overlay: Arc<Overlay>,
     host: Arc<Host>,
     directory_sync: Arc<DirectorySync>,
-    /// Services of the layer above, by their numbers.
-    others: Vec<(ConfigurationId, Arc<dyn NodeServices>)>,
+    /// Services of the layer above.
+    others: Vec<(Service, Arc<dyn NodeServices>)>,
 }
 
 impl ClusterNode {
-    /// Each of `others` is told about links, and gets the messages with its service
-    /// number. Nothing runs before [`ClusterNode::start`].
-    pub fn new(
-        host: &Arc<Host>,
-        others: Vec<(ConfigurationId, Arc<dyn NodeServices>)>,
-    ) -> Arc<Self> {
+    /// Each of `others` is told about links, and gets the messages of its service.
+    /// Nothing runs before [`ClusterNode::start`].
+    pub fn new(host: &Arc<Host>, others: Vec<(Service, Arc<dyn NodeServices>)>) -> Arc<Self> {
         let (cluster, key) = (host.cluster(), host.key().clone());
         let mut keys = KeyRing::new();
         for node in &cluster.nodes {
@@ -179,22 +170,31 @@ impl NodeServices for ClusterNode {
         let (mut requests, mut records) = (Vec::new(), Vec::new());
         let (mut gossip, mut ring, mut others) = (Vec::new(), Vec::new(), Vec::new());
         for frame in frames {
-            match frame.configuration {
-                PROXY_SERVICE => requests.push(frame),
-                DIRECTORY_SERVICE => records.push(frame.payload),
-                GOSSIP_SERVICE => gossip.push(frame.payload),
-                RING_SERVICE | NEIGHBOUR_SERVICE => ring.push(frame),
-                INCARNATION_SERVICE => {
+            // Frames of unknown services come from a newer version, which does not depend on us.
+            let Some(service) = Service::of(&frame) else {
+                continue;
+            };
+            match service {
+                Service::Proxy => requests.push(frame),
+                Service::Directory => records.push(frame.payload),
+                Service::Gossip => gossip.push(frame.payload),
+                Service::Ring | Service::Neighbour => ring.push(frame),
+                Service::Incarnation => {
                     let event = SyncEvent::EarlierRun(frame.payload);
                     self.directory_sync.push(event);
                 }
                 // At once, because a notice has to arrive before its requests.
-                TRACE_SERVICE => match TraceNotice::decode(&frame.payload) {
+                Service::Trace => match TraceNotice::decode(&frame.payload) {
                     Some(notice) if notice.reads => self.proxy.trace_reads(from, &notice),
                     Some(notice) => self.host.trace_writes(from, notice),
                     None => {}
                 },
-                _ => others.push(frame),
+                Service::PubSub
+                | Service::Users
+                | Service::Status
+                | Service::Open
+                | Service::OpenReport
+                | Service::Roster => others.push(frame),
             }
         }
         if !ring.is_empty() {
@@ -203,12 +203,11 @@ impl NodeServices for ClusterNode {
         if !requests.is_empty() {
             self.proxy.received(from, requests);
         }
-        // Frames of unknown services come from a newer version, which does not depend on us.
-        for (number, service) in &self.others {
-            let own = others.extract_if(.., |frame| frame.configuration == *number);
+        for (service, receiver) in &self.others {
+            let own = others.extract_if(.., |frame| frame.configuration == service.id());
             let own: Vec<Frame> = own.collect();
             if !own.is_empty() {
-                service.received(from, own);
+                receiver.received(from, own);
             }
         }
         if !records.is_empty() {

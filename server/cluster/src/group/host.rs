@@ -27,11 +27,11 @@ use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::recovery::report_cuts;
 use super::order::replica::inbox::{Event, Inbox};
-use super::proxy_message::PROXY_SERVICE;
-use super::{Group, NODE_SERVICES, RecoverError};
+use super::{Group, RecoverError};
 use crate::cluster_file::Cluster;
 use crate::node_key::{KeyError, NodeKey, PublicKey};
 use crate::peer_keys::PeerKeys;
+use crate::service::{NODE_SERVICES, Service};
 use crate::threads;
 use incarnation::LinkRefusals;
 
@@ -468,7 +468,7 @@ impl FrameRouter {
         if group == NODE_SERVICES {
             if let Some(early) = &mut *self.early.lock() {
                 // Requests are sent again, to a member that is ready.
-                frames.retain(|frame| frame.configuration != PROXY_SERVICE);
+                frames.retain(|frame| frame.configuration != Service::Proxy.id());
                 if !frames.is_empty() {
                     early.hold(from, group, frames);
                 }

@@ -78,8 +78,6 @@ use order::local::alone::{Alone, ONLY_NODE};
 
 /// The group that owns the empty prefix.
 pub const ROOT_GROUP: GroupId = GroupId(0);
-/// The group number for messages between nodes that concern no group. No group has it.
-pub const NODE_SERVICES: GroupId = GroupId(u32::MAX);
 /// The configuration under which a group keeps its log.
 pub const FIRST_CONFIGURATION: ConfigurationId = ConfigurationId(0);
 

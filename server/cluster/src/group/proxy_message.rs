@@ -16,17 +16,12 @@
 //! malformed message is refused as a whole. If a READ asks for more than a message holds, DONE has
 //! the first outcomes only, and the asker sends the other requests again, as another READ.
 
+use crate::service::Service;
 use bailiwick_frame::Protocol;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged, put_varint};
-use bailiwick_replication::link::{Class, Frame};
-use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
+use bailiwick_replication::link::Frame;
+use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
-
-use super::NODE_SERVICES;
-
-/// The node service number of proxying; it takes the place of the configuration in a group's
-/// frames.
-pub const PROXY_SERVICE: ConfigurationId = ConfigurationId(1);
 
 /// A message between an asking node and a serving one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -96,12 +91,7 @@ impl ProxyMessage {
     /// The message as a frame.
     #[must_use]
     pub fn frame(&self) -> Frame {
-        Frame {
-            class: Class::Ordered,
-            group: NODE_SERVICES,
-            configuration: PROXY_SERVICE,
-            payload: self.encode(),
-        }
+        Service::Proxy.frame(self.encode())
     }
 
     fn encode(&self) -> Bytes {

@@ -25,4 +25,4 @@ pub use calls::ask_to_join;
 pub use exchange::RosterExchange;
 pub use roster::{Roster, RosterRow};
 pub use seed::{JoinError, LoneNode, Seed};
-pub use service::{ROSTER_SERVICE, RosterConfig, RosterService};
+pub use service::{RosterConfig, RosterService};

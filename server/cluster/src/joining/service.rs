@@ -11,20 +11,18 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::link::{Class, Frame, Hello, IncomingCall, LinkState};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_replication::link::{Frame, Hello, IncomingCall, LinkState};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use parking_lot::Mutex;
 
 use super::{Roster, RosterExchange, RosterRow, Seed};
 use crate::attention::Condition;
 use crate::cluster_file::{Address, Cluster};
-use crate::group::{Host, NODE_SERVICES, NodeServices, ROOT_GROUP};
+use crate::group::{Host, NodeServices, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::node_key::PublicKey;
+use crate::service::Service;
 use crate::threads;
-
-/// The node service number of the roster.
-pub const ROSTER_SERVICE: ConfigurationId = ConfigurationId(10);
 
 /// Maximum time between two looks at the root group and the links.
 const TICK: Duration = Duration::from_millis(250);
@@ -125,12 +123,7 @@ impl RosterService {
             state.exchange.merge(correction.as_slice());
         }
         for (to, payload) in state.exchange.take_messages() {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: ROSTER_SERVICE,
-                payload,
-            };
+            let frame = Service::Roster.frame(payload);
             // What a link loses is found missing in its next session.
             self.host.links().send(to, frame);
         }

@@ -32,7 +32,6 @@ mod settings;
 mod supervisor;
 
 pub use record_file::stored_prefixes;
-pub use replica::{OPEN_REPORT_SERVICE, OPEN_SERVICE};
 pub use report::{Figure, OpenReport};
 pub use service::OpenService;
 pub use settings::{OpenNode, OpenOptions, OpenSettings};

@@ -6,8 +6,8 @@
 //!
 //! ```text
 //! message = content | tag u64           the tag is a hash of prefix and instance
-//! content = a frame of the engine       OPEN_SERVICE
-//!         | question | [report]         OPEN_REPORT_SERVICE; without a report it asks for one
+//! content = a frame of the engine       Service::Open
+//!         | question | [report]         Service::OpenReport; without a report it asks for one
 //! ```
 
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ use std::time::{Duration, Instant};
 use bailiwick_frame::ReplyRef;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_open::{Engine, Link, Now};
-use bailiwick_replication::link::{Class, Frame};
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::link::Frame;
+use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::authority::OpenRecord;
 use bailiwick_state_machine::commands::CommandError;
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -28,14 +28,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::batch;
 use super::replica_state::OpenState;
 use super::report::OpenReport;
+use crate::group::Host;
 use crate::group::clock::{boot_ns, clock_ms};
-use crate::group::{Host, NODE_SERVICES};
 use crate::proposal::{Proposal, deliver};
-
-/// The node service number of the engines' messages.
-pub const OPEN_SERVICE: ConfigurationId = ConfigurationId(8);
-/// The node service number of reports about open prefixes.
-pub const OPEN_REPORT_SERVICE: ConfigurationId = ConfigurationId(9);
+use crate::service::Service;
 
 const TICK: Duration = Duration::from_millis(20);
 /// More keys than this would push each other out of the cache.
@@ -126,7 +122,7 @@ impl OpenReplica {
         for id in members.iter().map(|member| NodeId(member.id)) {
             if id == self.host.me().node {
                 reports.insert(id, OpenReport::of(&self.state.lock().engine, id));
-            } else if self.send(OPEN_REPORT_SERVICE, id, content.clone()) {
+            } else if self.send(Service::OpenReport, id, content.clone()) {
                 asked.push(id);
             }
         }
@@ -198,7 +194,7 @@ impl OpenReplica {
             } = &mut *state;
             engine.drain_frames(&mut |to, content| {
                 *sent_ns = now_ns;
-                self.send(OPEN_SERVICE, NodeId(to), content);
+                self.send(Service::Open, NodeId(to), content);
             });
         }
         let has_unwritten = state.has_unwritten();
@@ -219,7 +215,7 @@ impl OpenReplica {
         state.engine.set_time(now());
         match event {
             OpenEvent::Link(node, link) => state.engine.set_link(node.0, link),
-            OpenEvent::Message(from, frame) if frame.configuration == OPEN_SERVICE => {
+            OpenEvent::Message(from, frame) if frame.configuration == Service::Open.id() => {
                 state.engine.receive(from.0, &frame.payload)
             }
             OpenEvent::Message(from, frame) => {
@@ -230,7 +226,7 @@ impl OpenReplica {
                 if reader.is_done() {
                     let mut content = frame.payload.to_vec();
                     OpenReport::of(&state.engine, self.host.me().node).put(&mut content);
-                    self.send(OPEN_REPORT_SERVICE, from, content);
+                    self.send(Service::OpenReport, from, content);
                 } else if let Some(report) = OpenReport::take(&mut reader) {
                     state.reports.insert(from, (question, report));
                 }
@@ -238,14 +234,9 @@ impl OpenReplica {
         }
     }
 
-    fn send(&self, service: ConfigurationId, to: NodeId, mut content: Vec<u8>) -> bool {
+    fn send(&self, service: Service, to: NodeId, mut content: Vec<u8>) -> bool {
         content.extend(self.tag.to_le_bytes());
-        let frame = Frame {
-            class: Class::Ordered,
-            group: NODE_SERVICES,
-            configuration: service,
-            payload: content.into(),
-        };
+        let frame = service.frame(content.into());
         let understands = self
             .host
             .linked(to)

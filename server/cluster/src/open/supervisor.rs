@@ -19,12 +19,13 @@ use super::duty::OpenDuties;
 use super::journal::Journal;
 use super::journal_writer::JournalWriter;
 use super::record_file;
-use super::replica::{OPEN_SERVICE, OpenReplica, now};
+use super::replica::{OpenReplica, now};
 use super::service::OpenService;
 use super::settings::OpenSettings;
 use crate::attention::Condition;
 use crate::cluster_node::ClusterNode;
 use crate::node_core::NodeCore;
+use crate::service::Service;
 use crate::threads;
 
 /// Interval between turns, and the same on a node without open prefixes.
@@ -287,7 +288,10 @@ impl OpenSupervisor {
             .records()
             .filter_map(|(_, record)| OpenSettings::of(record));
         let nodes: Vec<_> = all.flat_map(|it| it.nodes).map(|node| node.id).collect();
-        self.cluster_node.host().links().keep(OPEN_SERVICE, &nodes);
+        self.cluster_node
+            .host()
+            .links()
+            .keep(Service::Open.id(), &nodes);
     }
 
     fn apply_limits(&self) {

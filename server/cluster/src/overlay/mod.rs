@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
-use bailiwick_replication::{ConfigurationId, NodeId};
+use bailiwick_replication::NodeId;
 use bailiwick_ring::{Id, Position, Table};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -30,10 +30,7 @@ pub(crate) use worker::OverlayWorker;
 
 use crate::directory::record::Topic;
 use crate::group::NodeServices;
-
-/// The node service numbers of the ring's own messages, and of notes between neighbours.
-pub(crate) const RING_SERVICE: ConfigurationId = ConfigurationId(11);
-pub(crate) const NEIGHBOUR_SERVICE: ConfigurationId = ConfigurationId(12);
+use crate::service::Service;
 
 /// Maximum number of requests that wait for the ring's thread. Further ones fail.
 const REQUESTS_MAX: usize = 1 << 14;
@@ -62,7 +59,7 @@ pub enum WantedRecords {
 enum OverlayRequest {
     Fetch(WantedRecords, oneshot::Sender<()>),
     Trace(Position, mpsc::Sender<Vec<NodeId>>),
-    TellAll(ConfigurationId, Vec<u8>, mpsc::Sender<()>),
+    TellAll(Service, Vec<u8>, mpsc::Sender<()>),
 }
 
 /// A node's ring, for any thread.
@@ -72,11 +69,11 @@ pub struct Overlay {
     requests: Mutex<Vec<OverlayRequest>>,
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
     interest: OnceLock<Arc<dyn InterestExchange>>,
-    services: Vec<(ConfigurationId, Arc<dyn NodeServices>)>,
+    services: Vec<(Service, Arc<dyn NodeServices>)>,
 }
 
 impl Overlay {
-    pub(crate) fn new(me: NodeId, services: Vec<(ConfigurationId, Arc<dyn NodeServices>)>) -> Self {
+    pub(crate) fn new(me: NodeId, services: Vec<(Service, Arc<dyn NodeServices>)>) -> Self {
         Self {
             table: Mutex::new(Table::among(Id(me.0), 1, &[])),
             is_partial: AtomicBool::new(false),
@@ -130,7 +127,7 @@ impl Overlay {
 
     /// Calls [`NodeServices::heard`] of a service on all other nodes. Blocks, and returns whether
     /// all have confirmed in time.
-    pub fn tell_all(&self, service: ConfigurationId, message: Vec<u8>, timeout: Duration) -> bool {
+    pub fn tell_all(&self, service: Service, message: Vec<u8>, timeout: Duration) -> bool {
         let (sender, done) = mpsc::channel();
         self.request(OverlayRequest::TellAll(service, message, sender));
         done.recv_timeout(timeout).is_ok()

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_replication::link::{Class, Frame, Hello, LinkState, Links};
-use bailiwick_replication::{ConfigurationId, Level, NodeId};
+use bailiwick_replication::link::{Hello, LinkState, Links};
+use bailiwick_replication::{Level, NodeId};
 use bailiwick_ring::{Config, Id, Message, Ring};
 use bytes::Bytes;
 
 use super::note::Note;
-use super::{NEIGHBOUR_SERVICE, RING_SERVICE};
-use crate::group::{Host, NODE_SERVICES};
+use crate::group::Host;
+use crate::service::Service;
 
 /// Maximum size of the messages that wait for one link; it may be exceeded by one message.
 const WAITING_BYTES_MAX: usize = 1 << 20;
@@ -89,7 +89,7 @@ impl Transport {
         let (node, id) = (hello.node, Id(hello.node.0));
         self.sessions.insert(node, *hello);
         for message in self.unsent.remove(&node).unwrap_or_default().messages {
-            self.send(node, RING_SERVICE, message);
+            self.send(node, Service::Ring, message);
         }
         if hello.level < Level::V6 {
             self.ring.fail(id);
@@ -128,7 +128,7 @@ impl Transport {
 
     /// Sends a note to a node, if it is linked.
     pub(super) fn tell(&self, to: NodeId, note: &Note) {
-        self.send(to, NEIGHBOUR_SERVICE, note.encode().into());
+        self.send(to, Service::Neighbour, note.encode().into());
     }
 
     /// Sends the ring's messages, and asks for the links that it needs.
@@ -138,7 +138,7 @@ impl Transport {
                 self.used_ms.insert(NodeId(to), self.ring_ms);
             }
             let message = Bytes::from(message.encode());
-            if self.send(NodeId(to), RING_SERVICE, message.clone()) {
+            if self.send(NodeId(to), Service::Ring, message.clone()) {
                 continue;
             }
             let unsent = self.unsent.entry(NodeId(to)).or_default();
@@ -161,16 +161,11 @@ impl Transport {
         kept.extend(self.ring.awaited().map(|(id, _)| NodeId(id.0)));
         kept.sort_unstable();
         kept.dedup();
-        self.links.keep(RING_SERVICE, &kept);
+        self.links.keep(Service::Ring.id(), &kept);
     }
 
-    fn send(&self, to: NodeId, service: ConfigurationId, payload: Bytes) -> bool {
-        let frame = Frame {
-            class: Class::Ordered,
-            group: NODE_SERVICES,
-            configuration: service,
-            payload,
-        };
+    fn send(&self, to: NodeId, service: Service, payload: Bytes) -> bool {
+        let frame = service.frame(payload);
         let session = self
             .sessions
             .get(&to)

@@ -14,13 +14,14 @@ use super::note::{Note, decode_records};
 use super::records::RecordSync;
 use super::resolver::Resolver;
 use super::transport::Transport;
-use super::{Overlay, OverlayRequest, RING_SERVICE};
+use super::{Overlay, OverlayRequest};
 use crate::cluster_file::Cluster;
 use crate::directory::flood::FloodMode;
 use crate::directory::membership::{Bulletins, NodeFacts};
 use crate::directory::record::SignedRecord;
 use crate::directory::{Directory, Scope};
 use crate::group::{DirectoryMode, Host};
+use crate::service::Service;
 
 /// Time between two rounds of repairs.
 const ROUND_MS: u64 = 1000;
@@ -117,7 +118,7 @@ impl OverlayWorker {
 
     /// Handles a frame of either service. One that cannot be decoded counts as lost.
     pub(crate) fn receive(&mut self, from: NodeId, frame: &Frame) {
-        if frame.configuration != RING_SERVICE {
+        if frame.configuration != Service::Ring.id() {
             self.take_from_neighbour(from, &frame.payload);
         } else if let Some(message) = Message::decode(&frame.payload) {
             self.net.ring.receive(Id(from.0), message);
@@ -175,7 +176,7 @@ impl OverlayWorker {
                     .insert(self.net.ring.look_up(key, Vec::new()), path);
             }
             OverlayRequest::TellAll(service, message, done) => {
-                let note = Note::Service(service.0.into(), message).encode();
+                let note = Note::Service(service as u64, message).encode();
                 self.tellers.insert(self.net.ring.gather(&note), done);
             }
         }
@@ -242,7 +243,7 @@ impl OverlayWorker {
                     .overlay
                     .services
                     .iter()
-                    .find(|(it, _)| u64::from(it.0) == number);
+                    .find(|(it, _)| *it as u64 == number);
                 service.inspect(|(_, service)| service.heard(origin, &message));
             }
             _ => {}

@@ -18,7 +18,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 pub use context::{SpanContext, Traceparent};
-pub use notice::{TRACE_SERVICE, TraceNotice};
+pub use notice::TraceNotice;
 pub use span::{AttributeValue, Span, SpanKind};
 
 /// Maximum number of spans that wait for the exporter.

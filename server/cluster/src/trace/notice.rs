@@ -9,14 +9,11 @@
 use std::num::NonZeroU64;
 
 use bailiwick_keyspace::codec::{Reader, put_tagged};
-use bailiwick_replication::{ConfigurationId, GroupId};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::Origin;
 use bytes::Bytes;
 
 use super::SpanContext;
-
-/// The node service number of notices.
-pub const TRACE_SERVICE: ConfigurationId = ConfigurationId(6);
 
 const READS: u8 = 1;
 const WRITES: u8 = 2;

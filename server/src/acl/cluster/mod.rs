@@ -31,7 +31,7 @@ use super::change::apply_edits;
 use super::definitions::{self, Definitions};
 use crate::clock;
 use exchange::TableExchange;
-pub use service::{USERS_SERVICE, UserService};
+pub use service::UserService;
 
 /// Age from which a table counts as late. Its version is the time when it was made.
 const LATE_MS: u64 = 3000;

@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_cluster::service::Service;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::user_table::UserTable;
 use parking_lot::MutexGuard;
 
-use super::{ClusterUsers, USERS_SERVICE};
+use super::ClusterUsers;
 use crate::acl::UserChange;
 use crate::acl::change::first_table;
 use crate::acl::definitions::{self, Definitions};
@@ -127,7 +128,7 @@ impl ClusterUsers {
             let mut message = Vec::new();
             table.put(&mut message);
             node.overlay
-                .tell_all(USERS_SERVICE, message, SPREAD_TIMEOUT);
+                .tell_all(Service::Users, message, SPREAD_TIMEOUT);
         }
     }
 

@@ -4,18 +4,16 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::attention::Condition;
-use bailiwick_cluster::group::{Host, NODE_SERVICES, NodeServices, ROOT_GROUP};
+use bailiwick_cluster::group::{Host, NodeServices, ROOT_GROUP};
 use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::open;
+use bailiwick_cluster::service::Service;
 use bailiwick_keyspace::codec::Reader;
-use bailiwick_replication::link::{Class, Frame, Hello};
-use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
+use bailiwick_replication::link::{Frame, Hello};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::user_table::UserTable;
 
 use super::{ClusterUsers, UsersState};
-
-/// The node service number of the cluster's users.
-pub const USERS_SERVICE: ConfigurationId = ConfigurationId(5);
 
 /// Maximum time between two looks at the root group; shorter while clients wait for the start.
 const TICK: Duration = Duration::from_millis(100);
@@ -169,12 +167,7 @@ impl ClusterUsers {
             return;
         };
         for (to, payload) in state.exchange.take_messages(with_tables) {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: USERS_SERVICE,
-                payload,
-            };
+            let frame = Service::Users.frame(payload);
             // What a link loses is sent again in its next session.
             host.links().send(to, frame);
         }

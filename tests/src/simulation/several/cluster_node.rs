@@ -7,20 +7,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_node::DIRECTORY_SERVICE;
 use bailiwick_cluster::cluster_node::publisher::RecordPublisher;
 use bailiwick_cluster::directory::record::GroupRecord;
 use bailiwick_cluster::directory::{Directory, View};
-use bailiwick_cluster::group::NODE_SERVICES;
-use bailiwick_cluster::group::proxy_message::{PROXY_SERVICE, ProxyMessage, RequestBatch};
+use bailiwick_cluster::group::proxy_message::{ProxyMessage, RequestBatch};
 use bailiwick_cluster::group::wakeups::WakeReason;
 use bailiwick_cluster::node_key::NodeKey;
 use bailiwick_cluster::proposal::{Mailbox, Proposal};
 use bailiwick_cluster::proxy::proxy_handler::{self, ProxyHandler};
 use bailiwick_cluster::proxy::{Groups, RequestSender, Timeouts};
+use bailiwick_cluster::service::Service;
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_replication::consensus::Member as MemberId;
-use bailiwick_replication::link::{Class, Frame};
+use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::ReadView;
@@ -132,12 +131,7 @@ impl SimClusterNode {
         }
         self.publisher.tick(moment.clock, random);
         for (to, payload) in self.publisher.take_messages() {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: DIRECTORY_SERVICE,
-                payload,
-            };
+            let frame = Service::Directory.frame(payload);
             out.frames.push((to.0, frame));
         }
         if self.publisher.has_news() {
@@ -197,11 +191,11 @@ impl SimClusterNode {
                     out.frames.push((served.to.0, message.frame()));
                 }
             }
-            Delivery::Frame { from, frame } if frame.configuration == DIRECTORY_SERVICE => {
+            Delivery::Frame { from, frame } if frame.configuration == Service::Directory.id() => {
                 self.publisher.receive(NodeId(from), &frame.payload);
             }
             Delivery::Frame { from, frame } => {
-                assert_eq!(frame.configuration, PROXY_SERVICE);
+                assert_eq!(frame.configuration, Service::Proxy.id());
                 let message = ProxyMessage::decode(&frame.payload);
                 let message = message.map_err(|error| format!("node {from} sends {error}"))?;
                 match message {

@@ -4,11 +4,10 @@
 //! recorded messages, and repeats records that were valid once. A directory may refuse these or
 //! have newer records, but its statements on prefixes must not get worse.
 
-use bailiwick_cluster::cluster_node::DIRECTORY_SERVICE;
 use bailiwick_cluster::directory::Outcome;
 use bailiwick_cluster::directory::record::{DirectoryMember, GroupRecord, PrefixRecord, Record};
-use bailiwick_cluster::group::NODE_SERVICES;
-use bailiwick_replication::link::{Class, Frame};
+use bailiwick_cluster::service::Service;
+use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
 use bytes::Bytes;
 use fastrand::Rng;
@@ -34,7 +33,7 @@ pub(super) struct Forger {
 impl Forger {
     /// Records a message.
     pub(super) fn note(&mut self, frame: &Frame, rng: &mut Rng) {
-        if frame.configuration == DIRECTORY_SERVICE && rng.u32(..8) == 0 {
+        if frame.configuration == Service::Directory.id() && rng.u32(..8) == 0 {
             if self.messages.len() == MAX_KEPT {
                 self.messages.swap_remove(rng.usize(..MAX_KEPT));
             }
@@ -170,12 +169,7 @@ impl World {
             let at = self.rng.usize(..payload.len());
             payload[at] ^= 1 << self.rng.u32(..8);
         }
-        let frame = Frame {
-            class: Class::Ordered,
-            group: NODE_SERVICES,
-            configuration: DIRECTORY_SERVICE,
-            payload: payload.into(),
-        };
+        let frame = Service::Directory.frame(payload.into());
         let from = self.any_node();
         self.deliver_to_cluster_node(victim, Delivery::Frame { from, frame });
     }

@@ -6,13 +6,13 @@
 //! Invariants: a node that asks again gets the same number, and in the end all rosters are equal.
 
 use bailiwick_cluster::cluster_file::{Address, Listen, NodeEntry};
-use bailiwick_cluster::group::{NODE_SERVICES, ROOT_GROUP};
+use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::handoff::Answer;
-use bailiwick_cluster::joining::{ROSTER_SERVICE, Roster, RosterExchange, RosterRow};
+use bailiwick_cluster::joining::{Roster, RosterExchange, RosterRow};
 use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::routing::internal_request::Reply;
+use bailiwick_cluster::service::Service;
 use bailiwick_replication::NodeId;
-use bailiwick_replication::link::{Class, Frame};
 
 use super::internal_requests::Purpose;
 use super::{ClusterEvent, World};
@@ -119,12 +119,7 @@ impl World {
         let correction = exchange.roster().correction(&own);
         exchange.merge(correction.as_slice());
         for (to, payload) in exchange.take_messages() {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: ROSTER_SERVICE,
-                payload,
-            };
+            let frame = Service::Roster.frame(payload);
             self.send_frame(node, to.0, frame);
         }
     }

@@ -46,9 +46,9 @@ mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use bailiwick_cluster::group::NODE_SERVICES;
-use bailiwick_cluster::joining::{ROSTER_SERVICE, RosterExchange};
+use bailiwick_cluster::joining::RosterExchange;
 use bailiwick_cluster::proposal::Proposal;
+use bailiwick_cluster::service::{NODE_SERVICES, Service};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Authority;
@@ -216,7 +216,7 @@ impl Case for Several {
 
     fn hear(world: &mut World, from: u64, to: u64, frame: Frame) {
         let group = frame.group;
-        if group == NODE_SERVICES && frame.configuration == ROSTER_SERVICE {
+        if group == NODE_SERVICES && frame.configuration == Service::Roster.id() {
             return world.with_roster(to, |it| it.receive(NodeId(from), &frame.payload));
         }
         if group == NODE_SERVICES {

@@ -8,16 +8,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use bailiwick_replication::link::{Class, Frame};
 use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::state::{PROXIED, proposals_of};
 use bytes::Bytes;
 
 use crate::group::clock::boot_ns;
 use crate::group::order::replica::inbox::Event;
-use crate::group::{Host, NODE_SERVICES, Shared};
+use crate::group::{Host, Shared};
 use crate::proposal::Proposal;
-use crate::trace::{Span, SpanKind, TRACE_SERVICE, TraceNotice, Tracer};
+use crate::service::Service;
+use crate::trace::{Span, SpanKind, TraceNotice, Tracer};
 
 /// Maximum number of open traces of a replica. Further writes get no spans here.
 const MAX_OPEN: usize = 1024;
@@ -177,12 +177,7 @@ impl Host {
     /// Sends a notice ahead of the requests that it concerns, unless the node is too old for it.
     pub(crate) fn send_trace_notice(&self, to: NodeId, notice: &TraceNotice) {
         if let Some(hello) = self.linked(to).filter(|it| it.level > Level::V5) {
-            let frame = Frame {
-                class: Class::Ordered,
-                group: NODE_SERVICES,
-                configuration: TRACE_SERVICE,
-                payload: notice.encode(),
-            };
+            let frame = Service::Trace.frame(notice.encode());
             self.links.send_in(hello.session, to, frame);
         }
     }
