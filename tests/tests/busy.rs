@@ -172,6 +172,7 @@ fn a_long_script_that_began_on_the_thread_of_connections_leaves_it() {
 
 #[test]
 fn short_and_long_scripts_run_once_and_as_the_log_replays_them() {
+    let _core = bailiwick_harness::cores::take();
     const DRAWS: &str = "redis.call('rpush', 'drawn', math.random(1e9)) \
         local count = redis.call('incr', KEYS[1]) for i = 1, ARGV[1] do end return count";
     let launch = Launch::bailiwick().unwrap();
@@ -331,6 +332,7 @@ fn a_node_ends_although_a_script_reads() {
 
 #[test]
 fn a_group_of_three_says_that_it_is_busy_through_any_node() {
+    let _core = bailiwick_harness::cores::take();
     for is_leader in [false, true] {
         let options = Options::direct(3).with("--busy-reply-threshold", THRESHOLD);
         let cluster = Cluster::start(&options.with("--threads", "1")).unwrap();
@@ -358,6 +360,7 @@ fn a_group_of_three_says_that_it_is_busy_through_any_node() {
 
 #[test]
 fn a_busy_group_says_so_to_clients_of_other_nodes_and_holds_up_no_other_group() {
+    let _core = bailiwick_harness::cores::take();
     let layout = Layout::three(1).with("--busy-reply-threshold", THRESHOLD);
     let world = World::start(&layout).unwrap();
     let [mut runner, mut near, mut far] =

@@ -7,11 +7,13 @@ const STEPS: usize = 300;
 
 #[test]
 fn random_commands_get_the_replies_that_redis_gives_in_resp2() {
+    let _core = bailiwick_harness::cores::take();
     compare(1..121, Protocol::Resp2);
 }
 
 #[test]
 fn random_commands_get_the_replies_that_redis_gives_in_resp3() {
+    let _core = bailiwick_harness::cores::take();
     compare(1001..1121, Protocol::Resp3);
 }
 

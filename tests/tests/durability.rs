@@ -13,6 +13,7 @@ use bailiwick_tests::kill::{Ending, KillPlan, run};
 
 #[test]
 fn kill_under_load_loses_nothing_that_was_acknowledged() {
+    let _core = bailiwick_harness::cores::take();
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let summary = run(&KillPlan {
@@ -414,6 +415,7 @@ fn a_full_disk_refuses_writes_until_there_is_room_and_reads_go_on() {
 
 #[test]
 fn a_disk_of_little_more_than_three_times_the_data_takes_endless_overwriting() {
+    let _core = bailiwick_harness::cores::take();
     let holder = directory().unwrap();
     let mount = holder.path().join("mount");
     fs::create_dir(&mount).unwrap();

@@ -89,6 +89,7 @@ fn travel(here: &mut Client, there: &mut Client) -> usize {
 
 #[test]
 fn values_travel_between_redis_and_bailiwick() {
+    let _core = bailiwick_harness::cores::take();
     let ours = bailiwick();
     for settings in [&[][..], &LARGE_BLOCKS] {
         let theirs = redis(settings);
@@ -120,6 +121,7 @@ fn values_travel_between_redis_and_bailiwick() {
 
 #[test]
 fn large_values_travel_in_every_representation() {
+    let _core = bailiwick_harness::cores::take();
     let ours = bailiwick();
     for settings in [&[][..], &LARGE_BLOCKS] {
         let theirs = redis(settings);

@@ -258,6 +258,7 @@ fn all_replicas_do_the_same_whatever_scripts_draw() {
 
 #[test]
 fn a_group_survives_a_script_without_end() {
+    let _core = bailiwick_harness::cores::take();
     let cluster = Cluster::start(&Options::direct(3)).unwrap();
     let leader = cluster.wait_for_leader().unwrap();
     let mut client = cluster.connect(leader).unwrap();
@@ -626,6 +627,7 @@ fn text_of_a_script_forges_no_line_of_the_log_or_of_info() {
 
 #[test]
 fn no_random_script_ends_the_process() {
+    let _core = bailiwick_harness::cores::take();
     let mut tally = FuzzTally::default();
     for seed in 0..15 {
         // A crash leaves no report of the test, so this must bypass its capture of the output.

@@ -3,6 +3,7 @@
 //! `SIMULATION_FIRST_SEED` and `SIMULATION_SEEDS` choose other seeds; `cargo run --release -p
 //! bailiwick-tests --bin simulate` runs any number of them.
 
+mod fuzzing;
 mod simulation_of_groups;
 
 use std::time::Instant;

@@ -382,6 +382,43 @@ mod tests {
         }
     }
 
+    /// Corrects the checksums, which would hide all other checks.
+    fn seal(mut bytes: &mut [u8]) {
+        while let Some(header) = bytes.first_chunk().map(Header::read)
+            && let Some((frame, rest)) =
+                bytes.split_at_mut_checked(HEADER_BYTES + header.payload_bytes)
+        {
+            let crc = crc(&frame[..CRC_AT], &frame[HEADER_BYTES..]);
+            frame[CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_le_bytes());
+            bytes = rest;
+        }
+    }
+
+    #[test]
+    fn fuzzed_frames_decode_the_same_in_pieces() {
+        let samples = Class::ALL.map(|class| {
+            let (mut bytes, last) = (Vec::new(), frame(class, vec![2; 9]));
+            let tag = (last.group, last.configuration);
+            put(&mut bytes, class as u8, MORE, tag, &[1; 20]);
+            encode_ping(&mut bytes, 5);
+            encode_whole(&mut bytes, &last);
+            encode_pong(&mut bytes, 6);
+            bytes
+        });
+        bailiwick_harness::mutation::fuzz(&samples, |bytes| {
+            let mut bytes = bytes.to_vec();
+            seal(&mut bytes);
+            let [whole, pieces] = [usize::MAX, 5].map(|piece| {
+                let mut decoder = Decoder::new(32);
+                let items = bytes.chunks(piece).map(|bytes| feed(&mut decoder, bytes));
+                let items: Result<Vec<_>, _> = items.collect();
+                items.map(|items| items.into_iter().flatten().collect::<Vec<_>>())
+            });
+            assert_eq!(whole, pieces);
+            whole.is_ok_and(|items| !items.is_empty())
+        });
+    }
+
     #[test]
     fn an_urgent_frame_fits_between_the_fragments_of_another() {
         let (big, urgent) = (

@@ -4,6 +4,8 @@
 //! [`server`] starts Bailiwick and Redis, [`cluster`] several nodes, with a network between them
 //! ([`relay`]) and disks ([`disk`], [`slow_disk`]) that can be made to fail, and [`regions`] clusters
 //! of several regions. [`client`] speaks the protocol, and [`lines`] does so in lines of text.
+//! [`cores`] limits the tests that compute, [`seeds`] chooses the seeds of random tests, and
+//! [`mutation`] fuzzes parsers.
 //!
 //! This crate knows the `bailiwick` program only from outside: its arguments, files, output and
 //! protocol. So it does not depend on the crates of the server, and is built without them.
@@ -15,8 +17,10 @@
 pub mod child;
 pub mod client;
 pub mod cluster;
+pub mod cores;
 pub mod disk;
 pub mod lines;
+pub mod mutation;
 pub mod ports;
 pub mod regions;
 pub mod relay;

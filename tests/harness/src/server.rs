@@ -91,6 +91,8 @@ pub fn directory() -> Result<Directory> {
 #[derive(Clone, Debug)]
 pub struct Launch {
     kind: Kind,
+    /// Another Bailiwick program than the one under test.
+    program: Option<PathBuf>,
     directory: Directory,
     data: PathBuf,
     /// The address, if it is known before the start.
@@ -129,6 +131,7 @@ impl Launch {
     pub fn bailiwick_in(directory: &Directory) -> Self {
         Self {
             kind: Kind::Bailiwick,
+            program: None,
             data: directory.path().join("data"),
             address: None,
             directory: directory.clone(),
@@ -166,6 +169,7 @@ impl Launch {
         let directory = directory()?;
         Ok(Self {
             kind: Kind::Redis,
+            program: None,
             data: directory.path().to_owned(),
             address: Some(Address::Unix(directory.path().join("socket"))),
             directory,
@@ -178,6 +182,13 @@ impl Launch {
     #[must_use]
     pub fn at(mut self, address: SocketAddr) -> Self {
         self.address = Some(Address::Tcp(address));
+        self
+    }
+
+    /// Chooses another Bailiwick program, or with `None` the one under test.
+    #[must_use]
+    pub fn program(mut self, program: Option<PathBuf>) -> Self {
+        self.program = program;
         self
     }
 
@@ -260,7 +271,11 @@ impl Launch {
 
     fn command(&self) -> Result<Command> {
         let program = match self.kind {
-            Kind::Bailiwick | Kind::Member => bailiwick_program()?.into_os_string(),
+            Kind::Bailiwick | Kind::Member => self
+                .program
+                .clone()
+                .map_or_else(bailiwick_program, Ok)?
+                .into_os_string(),
             Kind::Redis => REDIS_SERVER.into(),
         };
         let mut words = self.prefix.iter().cloned().chain([program]);

@@ -88,6 +88,7 @@ fn what_scripts_call_is_counted_by_the_node_of_their_client_alone() {
 
 #[test]
 fn copies_are_current_when_all_has_been_told_however_fast_keys_change() {
+    let _core = bailiwick_harness::cores::take();
     const KEYS: usize = 8;
     let cluster = Cluster::start(&Options::direct(3)).unwrap();
     let nodes: Vec<u32> = cluster.nodes().collect();

@@ -14,10 +14,12 @@ fn chaos(nodes: u32, seed: u64, seconds: u64) {
 
 #[test]
 fn three_nodes_under_all_faults_stay_linearizable_and_equal() {
+    let _core = bailiwick_harness::cores::take();
     chaos(3, 31, 20);
 }
 
 #[test]
 fn five_nodes_under_all_faults_stay_linearizable_and_equal() {
+    let _core = bailiwick_harness::cores::take();
     chaos(5, 77, 15);
 }

@@ -237,6 +237,7 @@ fn overwrite(cluster: &Cluster, node: u32, megabytes: usize) {
 
 #[test]
 fn small_disks_take_endless_overwriting_and_a_follower_that_was_full_catches_up() {
+    let _core = bailiwick_harness::cores::take();
     let options = Options {
         disk_mb: 56,
         ..Options::direct(3).with("--disk-reserve", "8mb")

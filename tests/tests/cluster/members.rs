@@ -251,71 +251,59 @@ fn changes_that_make_no_sense_are_refused_with_a_reason() {
     expect(&cluster, 1, "SET x 1", &Value::ok());
 }
 
-/// Number of attempts at a test that fails if the machine stalls for a moment.
-const TRIES: u32 = 4;
+/// Election period of the tests of who leads: so long that a busy machine causes no election.
+const PERIOD: Duration = Duration::from_millis(750);
+
+fn with_rare_elections(nodes: u32) -> Options {
+    Options::direct(nodes)
+        .with("--election-period", &PERIOD.as_millis().to_string())
+        .with("--request-timeout", "50000")
+}
 
 #[test]
 fn a_new_member_does_not_take_the_lead() {
     let mut cluster = Cluster::start(&Options {
         group: vec![1],
-        ..Options::direct(2)
+        ..with_rare_elections(2)
     })
     .unwrap();
-    let led = |cluster: &Cluster| cluster.output(2).matches("this node leads").count();
-    for _ in 0..TRIES {
-        let before = led(&cluster);
-        // Long enough for the leader to learn that the node has all entries.
-        std::thread::sleep(Duration::from_secs(1));
-        // It joins after the leader has begun without it.
-        cluster.stop(2).unwrap();
-        let mut client = connect(&cluster, 1);
-        let order = ["GROUP", "ADD", "root", "2"];
-        client.send(&request(order)).unwrap();
-        std::thread::sleep(Duration::from_millis(800));
-        cluster.cont(2).unwrap();
-        assert_eq!(client.read().unwrap(), Value::ok());
-        std::thread::sleep(Duration::from_secs(2));
-        if led(&cluster) == before {
-            return;
-        }
-        expect(&cluster, 1, "GROUP REMOVE root 2", &Value::ok());
-    }
-    panic!("it leads each time that it has joined");
+    // Long enough for the leader to learn that the node has all entries.
+    std::thread::sleep(4 * PERIOD);
+    // It joins after the leader has begun without it, and has stopped waiting for it.
+    cluster.stop(2).unwrap();
+    let mut client = connect(&cluster, 1);
+    let order = ["GROUP", "ADD", "root", "2"];
+    client.send(&request(order)).unwrap();
+    std::thread::sleep(PERIOD * 13 / 2);
+    cluster.cont(2).unwrap();
+    assert_eq!(client.read().unwrap(), Value::ok());
+    // Its election clock is slow for four periods.
+    std::thread::sleep(10 * PERIOD);
+    let output = cluster.output(2);
+    assert!(!output.contains("this node leads"), "{output}");
 }
 
 #[test]
 fn a_new_member_that_has_to_lead_gives_way_to_one_that_has_served() {
+    // A member is new for five seconds only, which is too short for slower elections.
     let mut cluster = Cluster::start(&Options {
         group: vec![1],
-        ..Options::direct(3)
+        ..Options::direct(3).with("--election-period", "250")
     })
     .unwrap();
     std::thread::sleep(Duration::from_secs(11));
-    for _ in 0..TRIES {
-        for node in [2, 3] {
-            expect(&cluster, 1, &format!("GROUP ADD root {node}"), &Value::ok());
-            cluster.set_in_group(node, true);
-            cluster.wait_until_ready(node).unwrap();
-        }
-        // Before that the others may not know yet that there are three members.
-        cluster.wait_for_agreement().unwrap();
-        cluster.stop(1).unwrap();
-        wait_until("a new member leads", || cluster.leader().is_some()).unwrap();
-        cluster.cont(1).unwrap();
-        let back = Instant::now();
-        while back.elapsed() < Duration::from_secs(8) {
-            if cluster.leader() == Some(1) {
-                return;
-            }
-            std::thread::sleep(Duration::from_millis(100));
-        }
-        for node in [2, 3] {
-            let order = format!("GROUP REMOVE root {node}");
-            expect(&cluster, 1, &order, &Value::ok());
-            cluster.set_in_group(node, false);
-        }
+    let _core = bailiwick_harness::cores::take();
+    for node in [2, 3] {
+        expect(&cluster, 1, &format!("GROUP ADD root {node}"), &Value::ok());
+        cluster.set_in_group(node, true);
+        cluster.wait_until_ready(node).unwrap();
     }
-    panic!("new members keep the lead");
+    // Before that the others may not know yet that there are three members.
+    cluster.wait_for_agreement().unwrap();
+    cluster.stop(1).unwrap();
+    wait_until("a new member leads", || cluster.leader().is_some()).unwrap();
+    cluster.cont(1).unwrap();
+    wait_until("node 1 leads again", || cluster.leader() == Some(1)).unwrap();
 }
 
 #[test]
@@ -323,9 +311,7 @@ fn a_member_that_the_file_prefers_leads_again_when_it_has_served_a_while() {
     let options = Options {
         tables: "[[group]]\nname = \"b\"\nnodes = [1, 2, 3]\npriority = [2]\n".to_owned(),
         group: vec![1, 2, 3],
-        // On a busy machine members would take over leadership from each other, whichever was
-        // chosen.
-        ..Options::direct(3).with("--election-period", "500")
+        ..with_rare_elections(3)
     };
     let mut cluster = Cluster::start(&options).unwrap();
     let leads = |cluster: &Cluster, node: u32| {
@@ -342,10 +328,7 @@ fn a_member_that_the_file_prefers_leads_again_when_it_has_served_a_while() {
     assert!(!leads(&cluster, 2), "it has just come back");
     wait_until("node 2 leads again", || leads(&cluster, 2)).unwrap();
     // An operator's order takes precedence.
-    let stays = (0..TRIES).any(|_| {
-        expect(&cluster, 1, "GROUP TRANSFER b 3", &Value::ok());
-        std::thread::sleep(Duration::from_secs(12));
-        leads(&cluster, 3)
-    });
-    assert!(stays, "the file's word counts more");
+    expect(&cluster, 1, "GROUP TRANSFER b 3", &Value::ok());
+    std::thread::sleep(Duration::from_secs(12));
+    assert!(leads(&cluster, 3), "the file's word counts more");
 }

@@ -68,6 +68,7 @@ fn figure(cluster: &Cluster, node: u32, section: &str, name: &str) -> u64 {
 
 #[test]
 fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
+    let _core = bailiwick_harness::cores::take();
     let cluster = shared_by_two_groups("noeviction");
     let mut client = cluster.connect(3).unwrap();
     let stored = for_keys(&mut client, "SET", "a:", 0..1800);
@@ -99,6 +100,7 @@ fn a_group_refuses_writes_when_the_node_of_a_follower_is_full() {
 
 #[test]
 fn an_idle_group_gives_up_its_cold_keys_for_a_busy_one() {
+    let _core = bailiwick_harness::cores::take();
     let cluster = shared_by_two_groups("allkeys-lfu");
     let mut client = cluster.connect(3).unwrap();
     for_keys(&mut client, "SET", "a:", 0..1900);
@@ -120,6 +122,7 @@ fn an_idle_group_gives_up_its_cold_keys_for_a_busy_one() {
 
 #[test]
 fn open_prefixes_share_the_limit_and_are_counted() {
+    let _core = bailiwick_harness::cores::take();
     let cluster = Cluster::start(&limited(1, "noeviction")).unwrap();
     let (mut client, mut lines) = (cluster.connect(1).unwrap(), cluster.lines(1));
     assert_eq!(lines.call("PREFIX CREATE o: OPEN"), "+OK");

@@ -10,7 +10,7 @@
 //! `cluster_port` clients that follow redirects, `spread` requests that concern several groups,
 //! `encodings` settings of all groups, `users` those of the cluster; `chaos` combines all kinds of
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
-//! `replies` long replies and their order with pushes.
+//! `replies` long replies and their order with pushes, `upgrade` nodes of the released build.
 
 mod blocking;
 mod caching;
@@ -38,6 +38,7 @@ mod serving;
 mod spread;
 mod starting;
 mod survivor;
+mod upgrade;
 mod users;
 
 use bailiwick_harness::client::{Client, Value};

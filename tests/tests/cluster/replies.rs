@@ -49,6 +49,7 @@ fn last_reply(client: &mut Client, lines: &[&str]) -> Option<Value> {
 
 #[test]
 fn replies_take_bounded_memory_on_every_way() {
+    let _core = bailiwick_harness::cores::take();
     let (cluster, nodes) = with_long_values();
     for node in nodes {
         for key in ["k", "o:k"] {
@@ -105,6 +106,7 @@ fn alone(limit: &str) -> (Server, Lines) {
 
 #[test]
 fn clients_that_do_not_read_are_evicted_unless_they_are_exempt() {
+    let _core = bailiwick_harness::cores::take();
     let (server, mut admin) = alone("64mb");
     // More than the buffers of a socket take.
     let many = format!("MGET{}", " k".repeat(20));
@@ -140,6 +142,7 @@ fn queued_requests_and_messages_count_towards_the_limit_of_all_clients() {
 
 #[test]
 fn clients_that_read_take_turns_when_their_replies_do_not_fit_together() {
+    let _core = bailiwick_harness::cores::take();
     let (server, mut admin) = alone("8mb");
     thread::scope(|scope| {
         for _ in 0..8 {

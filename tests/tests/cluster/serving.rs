@@ -140,6 +140,7 @@ fn a_big_value_passes_through_a_follower() {
 /// Each keeps the threads of all members busy for longer than an election period.
 #[test]
 fn huge_values_do_not_unseat_leaders_and_reach_a_member_that_was_down() {
+    let _core = bailiwick_harness::cores::take();
     let options = Options::direct(3).with("--request-timeout", "60000");
     let mut cluster = Cluster::start(&options).unwrap();
     let leader = cluster.wait_for_lasting_leader().unwrap();

@@ -11,6 +11,7 @@ use super::{SCRATCH, script, start};
 
 #[test]
 fn the_console_works_and_foreign_pages_change_nothing() {
+    let _core = bailiwick_harness::cores::take();
     let mut command = script("browser.mjs");
     // The browser may keep the processors from the nodes for a while.
     let mut layout = Layout::three(1)

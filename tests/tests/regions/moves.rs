@@ -22,10 +22,12 @@ fn run(seed: u64, kills: bool, rounds: usize) {
 
 #[test]
 fn a_prefix_moves_under_load_and_nobody_hears_an_error() {
+    let _core = bailiwick_harness::cores::take();
     run(1, false, 4);
 }
 
 #[test]
 fn a_prefix_moves_while_leaders_on_both_sides_are_killed() {
+    let _core = bailiwick_harness::cores::take();
     run(2, true, 4);
 }

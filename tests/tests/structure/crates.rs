@@ -1,8 +1,9 @@
 //! Rules for whole crates.
 
 use std::fs;
+use std::path::PathBuf;
 
-use super::{code, source_folder};
+use super::{CRATES, code, source_folder, sources};
 
 /// Cargo does not look for test programs here, so a file that none declares would never run.
 #[test]
@@ -17,6 +18,19 @@ fn every_file_of_tests_is_part_of_a_program() {
             is_program || declared.contains(&format!("mod {name};")),
             "declare {} in main.rs",
             path.display()
+        );
+    }
+}
+
+#[test]
+fn crates_without_unsafe_code_forbid_it() {
+    for name in CRATES.into_iter().chain(["tests/open"]) {
+        let folder = source_folder(name);
+        let is_used = |file: &PathBuf| code(file).contains("unsafe ");
+        let is_forbidden = code(&folder.join("lib.rs")).contains("#![forbid(unsafe_code)]");
+        assert!(
+            is_forbidden || sources(&folder).iter().any(is_used),
+            "add #![forbid(unsafe_code)] to {name}"
         );
     }
 }

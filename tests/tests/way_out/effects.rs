@@ -84,6 +84,7 @@ fn assert_same(master: &Server, replica: &Server, what: &str) {
 
 #[test]
 fn random_commands_have_the_same_result_on_a_replica() {
+    let _core = bailiwick_harness::cores::take();
     let (master, mut replica) = (node(), None);
     for seed in seeds(12, 200) {
         let mut clients = [(); 2].map(|()| master.connect().unwrap());

@@ -244,3 +244,22 @@ fn a_rewrite_keeps_every_byte_of_a_value_or_refuses() {
         );
     }
 }
+
+#[test]
+fn fuzzed_directives_are_applied_or_refused_and_can_be_written_again() {
+    let mut samples: Vec<_> = include_str!("recorded.conf").lines().collect();
+    samples.extend([
+        "user app on >\"a \\x41\" ~app:* %R~other:* &news +@read -keys (+set ~x)",
+        "rename-command FLUSHALL ''\r\n# comment\nsave 60 1\nsave \"\"",
+    ]);
+    let folder = Folder::with("");
+    let settings = defaults(folder.0.path(), false);
+    bailiwick_harness::mutation::fuzz(&samples, |mut text| {
+        for words in text.split(|byte| *byte == b'\n').filter_map(syntax::split) {
+            let line = syntax::join("name", words.iter().map(Vec::as_slice));
+            assert_eq!(syntax::split(&line).unwrap()[1..], words);
+        }
+        let mut reader = DirectiveReader::new(settings.clone());
+        reader.read(&mut text, Path::new("redis.conf")).is_ok()
+    });
+}

@@ -74,6 +74,8 @@ pub struct Options {
     pub joined: bool,
     /// True if nodes have a `sentinel-port`.
     pub sentinel: bool,
+    /// The program of the nodes until their [upgrade](Cluster::upgrade).
+    pub program: Option<PathBuf>,
 }
 
 impl Options {
@@ -96,6 +98,7 @@ impl Options {
             http: false,
             joined: false,
             sentinel: false,
+            program: None,
         }
     }
 
@@ -204,6 +207,7 @@ impl Cluster {
                     .args(layout.joining_flags(node)),
                 false => Launch::member_in(&own, &file, node, address),
             };
+            let launch = launch.program(options.program.clone());
             let through = options.through.get(&node).into_iter().flatten();
             let mut launch = launch.args(&options.arguments).through(through);
             if let Some(redirecting) = layout.redirecting.get(&node)
@@ -415,6 +419,16 @@ impl Cluster {
     pub fn restart(&mut self, node: u32) -> Result<()> {
         self.spawn(node)?;
         self.wait_until_ready(node)
+    }
+
+    /// Like [`restart`](Self::restart), with the program under test from now on.
+    ///
+    /// # Errors
+    /// The node does not start.
+    pub fn upgrade(&mut self, node: u32) -> Result<()> {
+        let launch = &mut self.member_mut(node).launch;
+        *launch = launch.clone().program(None);
+        self.restart(node)
     }
 
     /// Waits until a node takes commands.

@@ -64,7 +64,8 @@ impl Cluster {
         let start = Instant::now();
         let (mut leader, mut since) = (self.wait_for_leader()?, Instant::now());
         while since.elapsed() < LASTING {
-            thread::sleep(POLL);
+            // Every cluster starts with this, and asking more often would keep a core busy.
+            thread::sleep(10 * POLL);
             if self.leader() != Some(leader) {
                 (leader, since) = (self.wait_for_leader()?, Instant::now());
             }

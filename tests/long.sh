@@ -1,0 +1,92 @@
+# shellcheck shell=bash
+# The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
+
+PARTS=(change upgrade seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
+
+# The last release.
+RELEASED_COMMIT=226e82a
+
+long_run() {
+    local part
+    for part in "$@"; do
+        [[ " ${PARTS[*]} " == *" $part "* ]] || fail "there is no part $part, only ${PARTS[*]}"
+    done
+    [ $# -gt 0 ] || set -- "${PARTS[@]}"
+    install_programs valgrind:valgrind git:git
+    mkdir -p "${CARGO_TARGET_DIR:-target}/tmp"
+    target=$(realpath "${CARGO_TARGET_DIR:-target}")
+    for part in "$@"; do
+        "long_$part"
+    done
+}
+
+long_change() {
+    check_change
+}
+
+# BAILIWICK_RELEASED_BIN names the released program, if it has been built already.
+long_upgrade() {
+    local program=${BAILIWICK_RELEASED_BIN-} sources=$target/tmp/$RELEASED_COMMIT
+    if [ -z "$program" ]; then
+        mkdir -p "$sources"
+        git archive "$RELEASED_COMMIT" | tar -x -C "$sources"
+        step cargo build --locked --manifest-path "$sources/Cargo.toml" --target-dir "$sources/target"
+        program=$sources/target/debug/bailiwick
+    fi
+    program=$(realpath -e "$program")
+    build
+    BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade::
+}
+
+long_seeds() {
+    build
+    export SIMULATION_SEEDS=many
+    step cargo_test --lib --test simulation --test engine -- --skip fuzzed_
+    step cargo_test --test system -- random_commands_
+    unset SIMULATION_SEEDS
+}
+
+long_valgrind_keyspace() {
+    under_valgrind -p bailiwick-keyspace --lib
+}
+
+long_valgrind_scripts() {
+    under_valgrind -p bailiwick-state-machine --lib script::
+}
+
+# Valgrind only knows the blocks of the system's allocator. Unit tests use that one, and through it
+# so does Lua; the node's mimalloc would hide a use after free.
+under_valgrind() {
+    local runner='["valgrind", "--quiet", "--error-exitcode=99", "--exit-on-first-error=yes"]'
+    PROPTEST_CASES=4 step cargo test --locked --config "target.'cfg(unix)'.runner = $runner" "$@"
+}
+
+long_parsers() {
+    SIMULATION_SEEDS=many step cargo_test --lib --test simulation -- --nocapture fuzzed_
+    PROPTEST_CASES=50000 step cargo_test --lib -- parser::tests::any_split arbitrary_bytes \
+        tampered_values any_bytes_are_answered
+}
+
+long_scripts() {
+    build
+    step "$target/debug/fuzz_scripts" --seconds 180 --file "$target/tmp/fuzz_scripts.lua"
+}
+
+long_pressure() {
+    if ! unshare --mount true 2>/dev/null; then
+        say 'NOT CHECKED: pressure, since this user may not mount file systems'
+        return
+    fi
+    build
+    step "$target/debug/pressure" --rounds 12
+}
+
+# What optimising in one piece or aborting on panics could break: Lua's long jumps, the allocator,
+# the ciphers, recovery, failover. BAILIWICK_DIST_BIN names the program, if it has been built already.
+long_dist() {
+    local program=${BAILIWICK_DIST_BIN:-$target/dist/bailiwick}
+    [ -n "${BAILIWICK_DIST_BIN-}" ] || step cargo build --locked --profile dist
+    program=$(realpath -e "$program")
+    BAILIWICK_BIN=$program step cargo_test --test system -- protocol:: tls::as_redis:: \
+        scripts_get_the_replies no_random_script_ends kill_under_load_loses cluster::failures::
+}
