@@ -72,10 +72,10 @@ fn command(addresses: &[SocketAddr], socket: &str, has_password: bool) -> Option
     let ways = addresses.iter().map(at);
     let way = ways.min_by_key(String::len).or_else(|| {
         let quoted = format!("-s '{}'", socket.replace('\'', "'\\''"));
-        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
+        let is_safe = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
         match socket {
             "" => None,
-            plain if plain.bytes().all(is_plain) => Some(format!("-s {plain}")),
+            safe if safe.bytes().all(is_safe) => Some(format!("-s {safe}")),
             _ => Some(quoted),
         }
     })?;

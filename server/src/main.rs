@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use bailiwick::config::{self, Startup};
 use bailiwick::daemon::Daemon;
-use bailiwick::transfer::{self, Completion};
+use bailiwick::import_export::{self, Completion};
 use bailiwick::{demo, logging, run};
 
 /// Small allocations and releases make up much of a write. The system's allocator is slower at them
@@ -33,9 +33,9 @@ fn main() -> ExitCode {
                 std::process::exit(1);
             }
         },
-        Ok(Startup::Import(args)) => report("import", transfer::import(&args)),
-        Ok(Startup::Follow(args)) => report("follow", transfer::follow(&args)),
-        Ok(Startup::Export(args)) => report("export", transfer::export(&args)),
+        Ok(Startup::Import(args)) => report("import", import_export::import(&args)),
+        Ok(Startup::Follow(args)) => report("follow", import_export::follow(&args)),
+        Ok(Startup::Export(args)) => report("export", import_export::export(&args)),
         Ok(Startup::Print(text)) => {
             // A reader that closes the pipe early, such as `head`, is not a failure.
             let _ = io::stdout().write_all(text.as_bytes());
@@ -58,7 +58,7 @@ fn abort_on_panic() {
     }));
 }
 
-fn report(command: &str, outcome: Result<Completion, transfer::Error>) -> ExitCode {
+fn report(command: &str, outcome: Result<Completion, import_export::Error>) -> ExitCode {
     match outcome {
         Ok(Completion::Whole) => ExitCode::SUCCESS,
         Ok(Completion::Partial) => ExitCode::from(EXIT_PARTIAL),

@@ -484,7 +484,7 @@ fn finish(node: &Node) {
     }
     // From here on, nothing waits for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);
-    node.follower.close();
+    node.following.close();
     node.handoffs.close();
     let group_replicas = node.core.group_replicas.all();
     let of_cluster: Vec<&GroupReplica> = group_replicas

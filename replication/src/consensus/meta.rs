@@ -185,8 +185,8 @@ impl Meta {
     /// Encodes the record.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let is_plain = !self.has_marks && self.owes.is_none() && !self.begins_anew;
-        let mut out = vec![if is_plain { VERSION_1 } else { VERSION }];
+        let is_basic = !self.has_marks && self.owes.is_none() && !self.begins_anew;
+        let mut out = vec![if is_basic { VERSION_1 } else { VERSION }];
         out.extend_from_slice(&self.configuration.id.0.to_le_bytes());
         out.extend_from_slice(&self.configuration.begins_after.0.to_le_bytes());
         out.push(self.configuration.members.len() as u8);
@@ -199,7 +199,7 @@ impl Meta {
         for number in [self.decided, self.trimmed, self.end] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        if !is_plain {
+        if !is_basic {
             out.extend_from_slice(&self.trimmed_mark.to_number().to_le_bytes());
             put_ballot(&mut out, self.source_round);
             put_ballot(&mut out, self.owes);

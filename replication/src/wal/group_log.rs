@@ -62,7 +62,7 @@ impl Wal {
         let floor = old_floor.max(write.compact.unwrap_or_default());
         let has_entries = !write.entries.is_empty();
         if has_entries {
-            self.assert_follows(region, floor, write.first);
+            self.assert_no_gap(region, floor, write.first);
             self.admit(group, &write.entries, uses_reserve)?;
         }
         let mut scratch = self.take_scratch();
@@ -167,7 +167,7 @@ impl Wal {
     }
 
     /// Asserts that entries from `first` on leave no gap behind those above the floor.
-    pub(super) fn assert_follows(&self, region: u64, floor: LogIndex, first: LogIndex) {
+    pub(super) fn assert_no_gap(&self, region: u64, floor: LogIndex, first: LogIndex) {
         assert!(first > floor, "append at {first}, compacted up to {floor}");
         match self.present(region, floor) {
             Some((oldest, last)) => {

@@ -208,7 +208,7 @@ impl Wal {
             return if sync { self.sync() } else { Ok(()) };
         }
         let floor = self.floor(region);
-        self.assert_follows(region, floor, first);
+        self.assert_no_gap(region, floor, first);
         self.admit(group, entries, uses_reserve)?;
         let mut scratch = self.take_scratch();
         if self.begins_at_or_below(region, floor) {

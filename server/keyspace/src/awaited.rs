@@ -28,7 +28,7 @@ pub struct Awaited {
 struct Mark {
     waiting: usize,
     /// Number of waiters that also need to know when the key's value changes or the key is removed.
-    following: usize,
+    watching: usize,
     is_touched: bool,
 }
 
@@ -53,19 +53,19 @@ impl Awaited {
         keys.is_some_and(|keys| keys.contains_key(key))
     }
 
-    /// Adds a waiter for this key: for it to be set or, if `follows`, for any change of it.
-    pub fn add(&mut self, database: usize, key: &[u8], follows: bool) {
+    /// Adds a waiter for this key: for it to be set or, if `watches`, for any change of it.
+    pub fn add(&mut self, database: usize, key: &[u8], watches: bool) {
         let keys = self.keys.entry(database).or_default();
         let mark = match keys.get_mut(key) {
             Some(mark) => mark,
             None => keys.entry(key.into()).or_default(),
         };
         mark.waiting += 1;
-        mark.following += usize::from(follows);
+        mark.watching += usize::from(watches);
     }
 
     /// Removes a waiter that was added with these arguments.
-    pub fn remove(&mut self, database: usize, key: &[u8], follows: bool) {
+    pub fn remove(&mut self, database: usize, key: &[u8], watches: bool) {
         let Some(keys) = self.keys.get_mut(&database) else {
             return;
         };
@@ -73,7 +73,7 @@ impl Awaited {
             return;
         };
         mark.waiting -= 1;
-        mark.following -= usize::from(follows);
+        mark.watching -= usize::from(watches);
         if mark.waiting > 0 {
             return;
         }
@@ -111,7 +111,7 @@ impl Awaited {
 
     /// Records that all keys of a database were removed.
     pub(super) fn note_cleared(&mut self) {
-        self.mark_if(|mark| mark.following > 0);
+        self.mark_if(|mark| mark.watching > 0);
     }
 
     /// Whether any key has been touched.
@@ -151,7 +151,7 @@ impl Awaited {
     fn mark(&mut self, database: usize, key: &[u8], is_set: bool) {
         let keys = self.keys.get_mut(&database);
         if let Some(mark) = keys.and_then(|keys| keys.get_mut(key))
-            && (is_set || mark.following > 0)
+            && (is_set || mark.watching > 0)
             && !std::mem::replace(&mut mark.is_touched, true)
         {
             self.touched.push((database, key.into()));

@@ -61,7 +61,7 @@ impl Hash {
             && let Fields::Packed(packed) = &self.0
         {
             let mut expiring = Packed::default();
-            small::plain(packed.view())
+            small::stored_fields(packed.view())
                 .for_each(|field| small::push_expiring(&mut expiring, field));
             self.0 = Fields::Expiring(expiring.into_tight());
         }

@@ -70,7 +70,7 @@ fn parse(args: Args<'_>) -> Result<ReplicaOf, CommandError> {
 fn carry_out(node: &Arc<Node>, order: ReplicaOf, consent: Consent, client: &str) -> Outcome {
     let host: Arc<dyn FollowHost> = node.clone();
     let masters = match &order {
-        ReplicaOf::NoOne if node.follower.is_active(&host) => Vec::new(),
+        ReplicaOf::NoOne if node.following.is_active(&host) => Vec::new(),
         ReplicaOf::NoOne => {
             return node
                 .core
@@ -100,7 +100,7 @@ fn carry_out(node: &Arc<Node>, order: ReplicaOf, consent: Consent, client: &str)
         ?consent,
         "REPLICAOF names the servers to follow"
     );
-    let done = node.follower.order(&host, masters, consent);
+    let done = node.following.order(&host, masters, consent);
     done.map_err(|error| {
         tracing::warn!(client, %error, "REPLICAOF is answered with an error");
         CommandError::composed(format!("ERR {error}"))

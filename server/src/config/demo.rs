@@ -139,8 +139,8 @@ fn is_name(name: &str) -> bool {
 fn milliseconds(text: &str) -> Option<u64> {
     let number = text.strip_suffix("ms").unwrap_or(text);
     // The standard library would accept a sign.
-    let is_plain = number.bytes().all(|byte| byte.is_ascii_digit());
-    number.parse().ok().filter(|_| is_plain)
+    let is_digits = number.bytes().all(|byte| byte.is_ascii_digit());
+    number.parse().ok().filter(|_| is_digits)
 }
 
 fn refused(flag: &'static str, value: Option<&String>, expected: String) -> ConfigError {

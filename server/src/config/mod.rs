@@ -20,6 +20,8 @@ mod file;
 mod flags;
 mod follow;
 mod http;
+mod import_export;
+mod import_export_tls;
 mod inert;
 mod inert_rows;
 mod joining;
@@ -34,8 +36,6 @@ mod subcommand;
 mod table;
 mod tls;
 mod traces;
-mod transfer;
-mod transfer_tls;
 mod tuning;
 mod value;
 mod words;
@@ -50,6 +50,8 @@ pub use error::ConfigError;
 pub use file::replace as replace_file;
 pub use follow::{FollowSettings, master_address};
 pub use http::{HttpSettings, HttpTls};
+pub use import_export::{ExportArgs, FollowArgs, ImportArgs};
+pub use import_export_tls::TlsArgs;
 pub use joining::{JoinSettings, SECRET_VARIABLE};
 pub use parameter::{Changes, Get, Parameter, Section, Set, all, find};
 pub use process::ProcessSettings;
@@ -62,8 +64,6 @@ pub use settings::{
 pub use store::{Reloaded, Store};
 pub use tls::{CertificateUser, ClientAuth, TlsSettings};
 pub use traces::{Ratio, TraceEndpoint};
-pub use transfer::{ExportArgs, FollowArgs, ImportArgs};
-pub use transfer_tls::TlsArgs;
 pub use tuning::tuning;
 pub use value::{Invalid, Kind};
 
@@ -98,13 +98,25 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     match arguments.peek().and_then(|word| word.to_str()) {
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
         Some("import") => {
-            return subcommand::parse(transfer::import(), arguments, transfer::read_import);
+            return subcommand::parse(
+                import_export::import(),
+                arguments,
+                import_export::read_import,
+            );
         }
         Some("export") => {
-            return subcommand::parse(transfer::export(), arguments, transfer::read_export);
+            return subcommand::parse(
+                import_export::export(),
+                arguments,
+                import_export::read_export,
+            );
         }
         Some("follow") => {
-            return subcommand::parse(transfer::follow(), arguments, transfer::read_follow);
+            return subcommand::parse(
+                import_export::follow(),
+                arguments,
+                import_export::read_follow,
+            );
         }
         _ => {}
     }

@@ -37,10 +37,10 @@ impl Value for Option<TraceEndpoint> {
         if text.is_empty() {
             return Ok(None);
         }
-        let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic());
+        let is_printable = text.bytes().all(|byte| byte.is_ascii_graphic());
         let rest = text
             .strip_prefix("http://")
-            .filter(|_| is_plain)
+            .filter(|_| is_printable)
             .ok_or(INVALID)?;
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         let address = host.parse().or_else(|_| format!("{host}:80").parse());

@@ -205,8 +205,8 @@ pub(super) fn enumerate(words: &[impl Borrow<str>]) -> String {
 /// Parses a decimal integer. It is as strict as Redis: no `+` sign, spaces or leading zeros.
 fn parse_decimal(text: &str) -> Result<i64, Invalid> {
     let number: i64 = text.parse().map_err(|_| Invalid::Integer)?;
-    let plain = itoa::Buffer::new().format(number) == text;
-    if plain {
+    let is_canonical = itoa::Buffer::new().format(number) == text;
+    if is_canonical {
         Ok(number)
     } else {
         Err(Invalid::Integer)

@@ -1,4 +1,4 @@
-//! [`GroupClient`]: requests of a follower to groups. All of them may be repeated.
+//! [`GroupClient`]: requests of a following node to groups. All of them may be repeated.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct GroupClient {
 
 impl GroupClient {
     pub(super) fn send(&self, group: GroupId, words: &[&[u8]]) -> Result<SentRequest> {
-        let _open = self.host.follower().log_gate.read();
+        let _open = self.host.following().log_gate.read();
         let core = self.host.core();
         if core.attention.has(Condition::Closing) {
             return fail("the node is shutting down");

@@ -2,7 +2,7 @@
 //!
 //! A `session` speaks PSYNC over a `link`. `snapshot` and `decoder` turn what arrives into batches
 //! of commands; `takeover` and `aof` do the same for files. The `feeder` applies each batch exactly
-//! once, in the groups that `plan` chooses, and logs the `progress` with it. [`Follower`] starts and
+//! once, in the groups that `plan` chooses, and logs the `progress` with it. [`Following`] starts and
 //! stops all this, by the rules of `switch`.
 //!
 //! Not done here: serving other servers as their master.
@@ -11,7 +11,7 @@ mod aof;
 mod decoder;
 mod discover;
 mod feeder;
-mod follower;
+mod following;
 mod groups;
 mod link;
 mod plan;
@@ -34,13 +34,13 @@ use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_state_machine::commands::Published;
 
 pub use discover::{check_reachable, masters_of};
-pub use follower::Follower;
+pub use following::Following;
 pub use progress::Master;
 pub use status::{LinkPhase, MasterStatus};
 pub use switch::Consent;
 
 use crate::config::Settings;
-use crate::transfer;
+use crate::import_export;
 
 /// Size at which a batch is sent to the log.
 const BATCH_BYTES: usize = 256 << 10;
@@ -56,8 +56,8 @@ const RESHARDING: &str =
 pub trait FollowHost: Send + Sync {
     /// The node's groups.
     fn core(&self) -> &NodeCore;
-    /// The node's follower.
-    fn follower(&self) -> &Follower;
+    /// The node's part in following.
+    fn following(&self) -> &Following;
     /// The settings in force.
     fn settings(&self) -> Arc<Settings>;
     /// Makes the setting `replicaof` show this master.
@@ -93,10 +93,10 @@ impl From<DecodeError> for FollowError {
     }
 }
 
-impl From<transfer::Error> for FollowError {
-    fn from(error: transfer::Error) -> Self {
+impl From<import_export::Error> for FollowError {
+    fn from(error: import_export::Error) -> Self {
         Self(match error {
-            transfer::Error::Checksum { file } => {
+            import_export::Error::Checksum { file } => {
                 format!("{} is damaged: its checksum is wrong", file.display())
             }
             other => other.to_string(),

@@ -13,7 +13,7 @@ use bailiwick_keyspace::rdb::file::Item;
 
 use super::{FollowError, Result, aof};
 use crate::config::Settings;
-use crate::transfer::Source;
+use crate::import_export::Source;
 
 /// The files to load, in order.
 pub(super) struct RedisFiles {

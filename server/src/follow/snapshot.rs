@@ -10,7 +10,7 @@ use bailiwick_state_machine::upstream::put_command;
 
 use super::decoder::Shard;
 use super::{BATCH_BYTES, Result, UNIT_MAX_BYTES, fail};
-use crate::transfer::{self, Source, shown_key};
+use crate::import_export::{self, Source, shown_key};
 
 /// Maximum number of skipped values that are named.
 const NAMED_MAX: u64 = 20;
@@ -55,7 +55,7 @@ pub(super) fn examine(
         }
         offset
     };
-    let mut read = || -> std::result::Result<bool, transfer::Error> {
+    let mut read = || -> std::result::Result<bool, import_export::Error> {
         let (mut source, mut asked_at) = (open(path)?, 0);
         while let Some(offset) = source.next(&mut note)? {
             if offset - asked_at >= BATCH_BYTES as u64 {
@@ -75,15 +75,17 @@ pub(super) fn examine(
             )
         })),
         Ok(false) => fail("cancelled"),
-        Err(transfer::Error::TooLarge { what, .. }) => Ok(Some(what)),
-        Err(transfer::Error::Content { what, .. }) if !matches!(what, FileError::Malformed) => {
+        Err(import_export::Error::TooLarge { what, .. }) => Ok(Some(what)),
+        Err(import_export::Error::Content { what, .. })
+            if !matches!(what, FileError::Malformed) =>
+        {
             Ok(Some(what.to_string()))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn open(path: &Path) -> std::result::Result<Source, transfer::Error> {
+fn open(path: &Path) -> std::result::Result<Source, import_export::Error> {
     Ok(Source::open(path)?.with_limit(UNIT_MAX_BYTES))
 }
 

@@ -16,7 +16,7 @@ use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 use super::decoder::Shard;
 use super::feeder::Feeder;
-use super::follower::client_for;
+use super::following::client_for;
 use super::redis_files::{RedisFiles, in_file, modified_at};
 use super::{FollowError, FollowHost, Master, aof, fail, snapshot, switch};
 use crate::backup::is_foreign;

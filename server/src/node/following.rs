@@ -1,4 +1,4 @@
-//! What the node offers to its [`Follower`].
+//! What the node offers to its [`Following`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use bailiwick_state_machine::commands::Published;
 
 use super::Node;
 use crate::config::Settings;
-use crate::follow::{FollowError, FollowHost, Follower};
+use crate::follow::{FollowError, FollowHost, Following};
 
 impl Node {
     /// Begins to follow a Redis server if the settings say so, or if the node did before its start.
@@ -19,7 +19,7 @@ impl Node {
         if let Some(master) = wanted.take_if(|it| self.node_at(it).is_some()) {
             tracing::warn!(%master, "the setting replicaof is ignored: this is a node of the same cluster");
         }
-        self.follower.start(&(self.clone() as _), wanted)
+        self.following.start(&(self.clone() as _), wanted)
     }
 
     /// Returns the node of this cluster that serves clients at an address. May look up names.
@@ -49,8 +49,8 @@ impl FollowHost for Node {
         &self.core
     }
 
-    fn follower(&self) -> &Follower {
-        &self.follower
+    fn following(&self) -> &Following {
+        &self.following
     }
 
     fn settings(&self) -> Arc<Settings> {

@@ -49,7 +49,7 @@ use crate::backup::Saves;
 use crate::clients::{Client, Clients, bump};
 use crate::clock::{now_ms, now_us};
 use crate::config;
-use crate::follow::Follower;
+use crate::follow::Following;
 use crate::latency::Latency;
 use crate::logging::Logging;
 use crate::notifications::Notifications;
@@ -119,7 +119,7 @@ pub struct Node {
     /// `CLIENT PAUSE`.
     pub pause: Pause,
     /// Following Redis servers.
-    pub follower: Follower,
+    pub following: Following,
     /// The last count of keys by size.
     pub key_sizes: KeySizes,
     /// Slow commands.
@@ -289,7 +289,7 @@ impl Node {
             notifications,
             pubsub,
             pause: Pause::default(),
-            follower: Follower::default(),
+            following: Following::default(),
             latency: Mutex::default(),
             errors: Mutex::default(),
             saves: Arc::default(),

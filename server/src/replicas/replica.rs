@@ -60,10 +60,10 @@ impl ReplicaOptions {
 
 /// The host becomes part of a line of INFO.
 fn host(text: &str) -> Result<String, CommandError> {
-    let is_plain = text
+    let is_host_name = text
         .bytes()
         .all(|byte| byte.is_ascii_graphic() && byte != b',');
-    let host = (is_plain && text.len() <= MAX_HOST_BYTES).then(|| text.to_owned());
+    let host = (is_host_name && text.len() <= MAX_HOST_BYTES).then(|| text.to_owned());
     host.ok_or(CommandError::text("ERR REPLCONF ip-address is not a host"))
 }
 

@@ -101,7 +101,7 @@ impl<C: Case> Simulation<C> {
                     replica.durable(),
                     replica.trimmed(),
                     running.stuck.is_some(),
-                    description.transfer,
+                    description.download,
                     replica.wanted_checkpoint(),
                 );
                 let state = running.shared.state();

@@ -159,8 +159,8 @@ impl FromStr for Address {
         let (host, port) = text.rsplit_once(':').ok_or(NoAddress::NoPort)?;
         let host = parse_host(host)?;
         // The standard library accepts a sign as part of a number.
-        let is_plain = port.bytes().all(|byte| byte.is_ascii_digit());
-        let number = if is_plain { port.parse().ok() } else { None };
+        let is_digits = port.bytes().all(|byte| byte.is_ascii_digit());
+        let number = if is_digits { port.parse().ok() } else { None };
         match number {
             Some(port) if port > 0 => Ok(Self { host, port }),
             _ => Err(NoAddress::Port),

@@ -20,7 +20,7 @@ use bailiwick_replication::link::{Frame, Hello};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::cluster_file::{Address, TlsAddresses};
-use crate::directory::keys::KeyRing;
+use crate::directory::keys::KeyPins;
 use crate::directory::membership::NodeFacts;
 use crate::directory::record::{DirectoryMember, GroupRecord};
 use crate::directory::{Directory, ROOT_GROUP};
@@ -65,7 +65,7 @@ impl ClusterNode {
     /// Nothing runs before [`ClusterNode::start`].
     pub fn new(host: &Arc<Host>, others: Vec<(Service, Arc<dyn NodeServices>)>) -> Arc<Self> {
         let (cluster, key) = (host.cluster(), host.key().clone());
-        let mut keys = KeyRing::new();
+        let mut keys = KeyPins::new();
         for node in &cluster.nodes {
             node.key.into_iter().for_each(|key| keys.give(node.id, key));
         }

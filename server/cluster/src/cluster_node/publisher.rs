@@ -319,7 +319,7 @@ mod tests {
     use bailiwick_state_machine::state::execute_single;
 
     use super::*;
-    use crate::directory::keys::KeyRing;
+    use crate::directory::keys::KeyPins;
     use crate::directory::record::SignedRecord;
 
     const GROUP: GroupId = GroupId(1);
@@ -375,7 +375,7 @@ mod tests {
     #[test]
     fn a_record_that_loses_its_author_is_signed_anew_although_the_group_does_not_change() {
         let anchor = group(ROOT_GROUP, 1, &[1]);
-        let directory = Arc::new(Directory::new(anchor, KeyRing::new()));
+        let directory = Arc::new(Directory::new(anchor, KeyPins::new()));
         let mut publisher = RecordPublisher::new(id(2), Arc::new(key(2)), directory, 0);
         publisher.introduce();
         offer(&mut publisher, Record::Key(key(1).public()), 1);
@@ -395,7 +395,7 @@ mod tests {
     #[test]
     fn a_member_of_before_makes_known_what_the_leader_cannot() {
         let anchor = group(ROOT_GROUP, 1, &[1, 2]);
-        let directory = Arc::new(Directory::new(anchor, KeyRing::new()));
+        let directory = Arc::new(Directory::new(anchor, KeyPins::new()));
         let mut publisher = RecordPublisher::new(id(2), Arc::new(key(2)), directory, 0);
         publisher.introduce();
         let mut state = State::empty();

@@ -1,7 +1,7 @@
 //! The public keys of all nodes.
 //!
 //! A key belongs to a node *with its data directory*: a node that has lost the directory counts as
-//! a different one to the groups, and has a new key. [`KeyRing`] *pins* keys: the first key
+//! a different one to the groups, and has a new key. [`KeyPins`] *pins* keys: the first key
 //! introduced for a node and disk stays, and a node that later presents another one is an impostor.
 //! A key given in the cluster's file is binding for all disks of that node.
 //!
@@ -32,14 +32,14 @@ pub enum Introduced {
 
 /// The public keys of nodes. Invariant: `pinned.len() <= KEYS_MAX`, and no pin contradicts `given`.
 #[derive(Debug, Default)]
-pub struct KeyRing {
+pub struct KeyPins {
     pinned: HashMap<DirectoryMember, PublicKey>,
     /// Keys from the cluster's file.
     given: HashMap<NodeId, PublicKey>,
 }
 
-impl KeyRing {
-    /// Creates a ring without keys.
+impl KeyPins {
+    /// Starts without keys.
     pub fn new() -> Self {
         Self::default()
     }
@@ -114,28 +114,28 @@ mod tests {
 
     #[test]
     fn the_first_key_of_a_node_and_disk_stays() {
-        let mut ring = KeyRing::new();
-        assert_eq!(ring.introduce(member(1, 7), public(1)), Introduced::New);
-        assert_eq!(ring.introduce(member(1, 7), public(1)), Introduced::Known);
+        let mut pins = KeyPins::new();
+        assert_eq!(pins.introduce(member(1, 7), public(1)), Introduced::New);
+        assert_eq!(pins.introduce(member(1, 7), public(1)), Introduced::Known);
         assert_eq!(
-            ring.introduce(member(1, 7), public(2)),
+            pins.introduce(member(1, 7), public(2)),
             Introduced::Conflict(public(1))
         );
-        assert_eq!(ring.introduce(member(1, 8), public(2)), Introduced::New);
-        assert_eq!(ring.get(member(1, 7)), Some(public(1)));
+        assert_eq!(pins.introduce(member(1, 8), public(2)), Introduced::New);
+        assert_eq!(pins.get(member(1, 7)), Some(public(1)));
     }
 
     #[test]
     fn the_clusters_file_binds_all_disks_of_a_node() {
-        let mut ring = KeyRing::new();
-        ring.introduce(member(1, 7), public(9));
-        ring.give(NodeId(1), public(1));
-        assert_eq!(ring.get(member(1, 7)), Some(public(1)));
+        let mut pins = KeyPins::new();
+        pins.introduce(member(1, 7), public(9));
+        pins.give(NodeId(1), public(1));
+        assert_eq!(pins.get(member(1, 7)), Some(public(1)));
         assert_eq!(
-            ring.introduce(member(1, 7), public(9)),
+            pins.introduce(member(1, 7), public(9)),
             Introduced::Conflict(public(1))
         );
-        assert_eq!(ring.introduce(member(1, 8), public(1)), Introduced::New);
-        assert_eq!(ring.get(member(2, 1)), None);
+        assert_eq!(pins.introduce(member(1, 8), public(1)), Introduced::New);
+        assert_eq!(pins.get(member(2, 1)), None);
     }
 }

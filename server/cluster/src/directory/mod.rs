@@ -43,7 +43,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::node_key::{NodeKey, PublicKey};
-use keys::{Introduced, KeyRing};
+use keys::{Introduced, KeyPins};
 pub use open_prefixes::{OpenPrefixes, is_open_route};
 use pending_records::{PendingRecords, Waiting};
 use record::{DirectoryMember, GroupRecord, Record, RecordError, SignedRecord};
@@ -140,7 +140,7 @@ impl Directory {
     /// # Panics
     ///
     /// If the anchor is not the root group's.
-    pub fn new(anchor: GroupRecord, keys: KeyRing) -> Self {
+    pub fn new(anchor: GroupRecord, keys: KeyPins) -> Self {
         assert!(anchor.id == ROOT_GROUP, "the anchor is group {}", anchor.id);
         let mut view = View::new();
         view.set_group(Arc::new(anchor.clone()));

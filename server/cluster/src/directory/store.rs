@@ -32,7 +32,7 @@ use bailiwick_keyspace::PrefixMap;
 use bailiwick_replication::GroupId;
 
 use super::digest::DigestTree;
-use super::keys::{Introduced, KeyRing};
+use super::keys::{Introduced, KeyPins};
 use super::record::{DirectoryMember, GroupRecord, Record, SignedRecord, Topic};
 use super::view::ROOT_GROUP;
 use crate::node_key::PublicKey;
@@ -123,7 +123,7 @@ struct Stored {
 #[derive(Debug)]
 pub struct Store {
     anchor: GroupRecord,
-    keys: KeyRing,
+    keys: KeyPins,
     /// The root group's records, each newer than the previous one.
     history: Vec<SignedRecord>,
     topics: BTreeMap<(u64, Topic), Stored>,
@@ -146,7 +146,7 @@ impl Store {
     }
 
     /// Creates a store that trusts `anchor`, a configuration of the root group, and the given keys.
-    pub fn new(anchor: GroupRecord, keys: KeyRing) -> Self {
+    pub fn new(anchor: GroupRecord, keys: KeyPins) -> Self {
         Self {
             anchor,
             keys,
@@ -258,7 +258,7 @@ impl Store {
     }
 
     /// The public keys of nodes.
-    pub fn keys(&self) -> &KeyRing {
+    pub fn keys(&self) -> &KeyPins {
         &self.keys
     }
 

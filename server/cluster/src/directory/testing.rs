@@ -3,7 +3,7 @@
 
 use bailiwick_replication::{GroupId, NodeId};
 
-use super::keys::KeyRing;
+use super::keys::KeyPins;
 use super::record::{DirectoryMember, GroupRecord, PrefixRecord, Record, SignedRecord};
 use super::{Directory, Outcome};
 use crate::node_key::NodeKey;
@@ -73,7 +73,7 @@ pub(super) fn prefix_record(
 }
 
 pub(super) fn directory() -> Directory {
-    Directory::new(group(0, 1, &[1, 2, 3]), KeyRing::new())
+    Directory::new(group(0, 1, &[1, 2, 3]), KeyPins::new())
 }
 
 /// Nodes 1 to 9 have keys; group 1 has nodes 4 to 6, group 2 nodes 7 to 9.

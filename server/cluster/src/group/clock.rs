@@ -124,7 +124,7 @@ impl GroupClock {
 
     /// Makes the time follow a clock that shows `guide_us`; returns by how many milliseconds it
     /// jumped forward.
-    pub fn follow(&self, guide_us: i64, now: u64) -> i64 {
+    pub fn steer(&self, guide_us: i64, now: u64) -> i64 {
         let guide_ns = guide_us.saturating_mul(1000);
         let mut leap_ns = 0;
         self.change(|course| {
@@ -153,7 +153,7 @@ impl GroupClock {
                 ahead_ns: 0,
             }));
         } else {
-            self.follow(time_us, now);
+            self.steer(time_us, now);
         }
     }
 
@@ -185,9 +185,9 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
 
     /// The time `seconds` after the start, if the wall clock is `wall_ms` ahead then.
-    fn follow(clock: &GroupClock, seconds: u64, wall_ms: i64) -> i64 {
+    fn steer(clock: &GroupClock, seconds: u64, wall_ms: i64) -> i64 {
         let now = seconds * SECOND;
-        clock.follow((1_000_000 + seconds as i64 * 1000 + wall_ms) * 1000, now);
+        clock.steer((1_000_000 + seconds as i64 * 1000 + wall_ms) * 1000, now);
         clock.now_ms(now) - 1_000_000
     }
 
@@ -207,10 +207,10 @@ mod tests {
     #[test]
     fn a_clock_that_is_set_back_does_not_stop_the_time() {
         let clock = GroupClock::default();
-        assert_eq!(follow(&clock, 0, 2 * HOUR_MS), 2 * HOUR_MS);
-        assert_eq!(follow(&clock, 1, 0), 2 * HOUR_MS + 1000);
+        assert_eq!(steer(&clock, 0, 2 * HOUR_MS), 2 * HOUR_MS);
+        assert_eq!(steer(&clock, 1, 0), 2 * HOUR_MS + 1000);
         // A second takes a hundredth longer.
-        assert_eq!(follow(&clock, 2, 0), 2 * HOUR_MS + 1990);
+        assert_eq!(steer(&clock, 2, 0), 2 * HOUR_MS + 1990);
         assert_eq!(
             clock.now_ms(102 * SECOND),
             1_000_000 + 2 * HOUR_MS + 100_990
@@ -220,10 +220,10 @@ mod tests {
     #[test]
     fn in_the_end_the_time_is_that_of_the_clock() {
         let clock = GroupClock::default();
-        follow(&clock, 0, 3000);
-        follow(&clock, 1, 0);
-        assert_eq!(follow(&clock, 302, 0), 302_000);
-        assert_eq!(follow(&clock, 400, 0), 400_000);
+        steer(&clock, 0, 3000);
+        steer(&clock, 1, 0);
+        assert_eq!(steer(&clock, 302, 0), 302_000);
+        assert_eq!(steer(&clock, 400, 0), 400_000);
     }
 
     #[test]
@@ -236,7 +236,7 @@ mod tests {
             if random.u8(..) == 0 {
                 wall_ms = random.i64(1_000_000..1_010_000);
             }
-            clock.follow((wall_ms + now as i64 / MS) * 1000, now);
+            clock.steer((wall_ms + now as i64 / MS) * 1000, now);
             let time = clock.now_us(now);
             assert!(time >= last, "{time} after {last}");
             last = time;

@@ -61,7 +61,7 @@ pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
 pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
 pub use order::member::{
-    Change, Description, Member, MemberDescription, MemberOptions, Survey, TransferProgress, Work,
+    Change, Description, DownloadProgress, Member, MemberDescription, MemberOptions, Survey, Work,
 };
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;

@@ -210,11 +210,11 @@ impl RosterService {
 fn ask(peer: &Address, own: &LinkSecurity, request: &[u8]) -> Result<Card, JoinError> {
     let reply = link::call(&peer.to_string(), own, request)?;
     // Control characters could forge lines of logs and replies.
-    let plain = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
+    let printable = |text| String::from_utf8_lossy(text).replace(char::is_control, " ");
     match reply.payload.as_slice() {
         [DONE, card @ ..] => take_card(card, &reply).ok_or_else(malformed),
-        [UNAVAILABLE, text @ ..] => Err(JoinError::Unavailable(plain(text))),
-        [REFUSED, text @ ..] => Err(JoinError::Refused(plain(text))),
+        [UNAVAILABLE, text @ ..] => Err(JoinError::Unavailable(printable(text))),
+        [REFUSED, text @ ..] => Err(JoinError::Refused(printable(text))),
         _ => Err(malformed()),
     }
 }

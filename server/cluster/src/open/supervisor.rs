@@ -45,7 +45,7 @@ struct OpenSupervisor {
     running: BTreeMap<GroupId, RunningReplica>,
     /// The version of each prefix's record that is on disk, and the one that is carried out.
     saved: BTreeMap<Vec<u8>, u64>,
-    followed: BTreeMap<GroupId, u64>,
+    adopted: BTreeMap<GroupId, u64>,
     /// The version that was carried out last, in this run or an earlier one.
     known: BTreeMap<Vec<u8>, u64>,
 }
@@ -78,7 +78,7 @@ pub fn start(
         cluster_node: cluster_node.clone(),
         running: BTreeMap::new(),
         saved: BTreeMap::new(),
-        followed: BTreeMap::new(),
+        adopted: BTreeMap::new(),
         known: BTreeMap::new(),
     };
     let databases = record_file::read_databases(cluster_node.host().data().path());
@@ -91,7 +91,7 @@ pub fn start(
         supervisor.saved.insert(record.prefix, record.version);
     }
     supervisor.known = supervisor.saved.clone();
-    supervisor.follow_directory()?;
+    supervisor.adopt_directory()?;
     threads::spawn("open-prefixes", move || supervisor.run())
 }
 
@@ -99,7 +99,7 @@ impl OpenSupervisor {
     fn run(mut self) {
         let mut duties = OpenDuties::default();
         while !self.node.attention.has(Condition::Ended) {
-            if let Err(error) = self.follow_directory() {
+            if let Err(error) = self.adopt_directory() {
                 tracing::error!(%error, "this node cannot follow a change; trying again");
                 thread::sleep(RETRY);
             }
@@ -122,14 +122,14 @@ impl OpenSupervisor {
     }
 
     /// Follows all records. The failure of one prefix does not hold up the others.
-    fn follow_directory(&mut self) -> io::Result<()> {
+    fn adopt_directory(&mut self) -> io::Result<()> {
         let (view, mut outcome) = (self.cluster_node.directory.snapshot(), Ok(()));
         if view.open().records().next().is_some() {
             self.keep_databases();
         }
         for (route, record) in view.open().records() {
-            if self.followed.get(route) != Some(&record.version)
-                && let Err(error) = self.follow(*route, record)
+            if self.adopted.get(route) != Some(&record.version)
+                && let Err(error) = self.adopt(*route, record)
             {
                 let (prefix, directory) = (record.prefix.escape_ascii(), self.directory_of(record));
                 outcome = Err(io::Error::other(format!(
@@ -156,7 +156,7 @@ impl OpenSupervisor {
         }
     }
 
-    fn follow(&mut self, route: GroupId, record: &Arc<OpenRecord>) -> io::Result<()> {
+    fn adopt(&mut self, route: GroupId, record: &Arc<OpenRecord>) -> io::Result<()> {
         let (host, settings) = (self.cluster_node.host(), OpenSettings::of(record));
         if settings.is_none() && record.stage != OpenStage::Closed {
             return Err(io::Error::other(
@@ -179,7 +179,7 @@ impl OpenSupervisor {
                     .as_ref()
                     .is_some_and(|it| running.configure(record, it))
             {
-                self.note_followed(route, record);
+                self.note_adopted(route, record);
                 return Ok(());
             }
             if !running.retire(if settings.is_some() {
@@ -199,12 +199,12 @@ impl OpenSupervisor {
                 .add(route, &record.prefix, running.replica.clone());
             self.running.insert(route, running);
         }
-        self.note_followed(route, record);
+        self.note_adopted(route, record);
         Ok(())
     }
 
-    fn note_followed(&mut self, route: GroupId, record: &OpenRecord) {
-        self.followed.insert(route, record.version);
+    fn note_adopted(&mut self, route: GroupId, record: &OpenRecord) {
+        self.adopted.insert(route, record.version);
         self.known.insert(record.prefix.clone(), record.version);
     }
 

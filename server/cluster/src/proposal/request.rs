@@ -136,7 +136,7 @@ impl ProposalRequest {
 
     /// Whether it consists only of single commands that read.
     #[must_use]
-    pub fn is_plain_read(&self) -> bool {
+    pub fn only_reads(&self) -> bool {
         let reads = |item: &Item| match item {
             Item::Command { command, .. } => matches!(command.handler, Handler::Read(_)),
             Item::Transaction(_) | Item::Expire(_) => false,

@@ -209,7 +209,7 @@ mod tests {
 
     use super::*;
     use crate::directory::Directory;
-    use crate::directory::keys::KeyRing;
+    use crate::directory::keys::KeyPins;
     use crate::directory::record::{DirectoryMember, GroupRecord};
 
     fn cluster(rest: &str) -> Cluster {
@@ -236,7 +236,7 @@ mod tests {
             hash_seed: 0,
             databases: 1,
         };
-        let directory = Directory::new(root, KeyRing::new());
+        let directory = Directory::new(root, KeyPins::new());
         directory.learn_prefix(prefix, 2, Some(GroupId(owner)));
         directory.snapshot()
     }

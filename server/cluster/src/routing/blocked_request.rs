@@ -84,7 +84,7 @@ pub enum WaitStep {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WaitEvent {
     /// The wake-up was rung.
-    Rung(WakeReason),
+    Woken(WakeReason),
     /// The timeout has passed.
     TimeOut,
     /// `CLIENT UNBLOCK` was called.
@@ -298,13 +298,13 @@ impl BlockedRequest {
     /// Handles an event that the request was waiting for.
     pub fn happened(&mut self, event: WaitEvent, context: &impl BlockingContext) -> WaitStep {
         match event {
-            WaitEvent::Rung(WakeReason::Done(reply)) => {
+            WaitEvent::Woken(WakeReason::Done(reply)) => {
                 self.is_settled = true;
                 WaitStep::Reply(reply.to_vec())
             }
-            WaitEvent::Rung(WakeReason::Again) => self.ask(context),
-            WaitEvent::Rung(WakeReason::Lost) => self.uncertain(),
-            WaitEvent::Rung(WakeReason::Look) => self.ask_again(context),
+            WaitEvent::Woken(WakeReason::Again) => self.ask(context),
+            WaitEvent::Woken(WakeReason::Lost) => self.uncertain(),
+            WaitEvent::Woken(WakeReason::Look) => self.ask_again(context),
             WaitEvent::Look => {
                 // A node that is no longer a member may have missed that the request was served.
                 self.is_doubtful |= self.doing == WaitOperation::Looking && !self.is_kept;

@@ -252,9 +252,9 @@ impl NodeCore {
         let group_replicas = self.group_replicas.all();
         let root = group_replicas.get(&ROOT_GROUP);
         let has_all = |root: &Arc<Group>| root.standing().takes_part() && root.serves_all();
-        let is_plain =
+        let is_trivial =
             view.prefix_count() == 1 && view.open().is_empty() && root.is_some_and(has_all);
-        (!is_plain).then(|| Routes::new(view))
+        (!is_trivial).then(|| Routes::new(view))
     }
 }
 

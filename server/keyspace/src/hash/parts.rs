@@ -114,7 +114,8 @@ impl Restore for Hash {
             _ if *layout != Layout::of_anything(layout.seed) => return None,
             PACKED_EXPIRING => {
                 Fields::Expiring(packed().map(Packed::into_tight).filter(|packed| {
-                    small::plain(packed.view()).all(|stored| field_expiry::is_valid(stored.value))
+                    small::stored_fields(packed.view())
+                        .all(|stored| field_expiry::is_valid(stored.value))
                 })?)
             }
             LARGE_EXPIRING => restore_large(parts, layout.seed, true)?,

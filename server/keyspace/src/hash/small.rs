@@ -6,14 +6,14 @@ use crate::packed::{Packed, PackedRef};
 use crate::{embedded, field_expiry};
 
 /// Returns the fields of a hash without expiries.
-pub(super) fn plain(packed: PackedRef<'_>) -> impl Iterator<Item = HashField<'_>> {
+pub(super) fn stored_fields(packed: PackedRef<'_>) -> impl Iterator<Item = HashField<'_>> {
     let mut parts = packed.iter();
     std::iter::from_fn(move || Some(HashField::new(parts.next()?, parts.next()?, None)))
 }
 
 /// Returns the fields of a hash with expiries.
 pub(super) fn expiring(packed: PackedRef<'_>) -> impl Iterator<Item = HashField<'_>> {
-    plain(packed).map(|stored| decode(stored.name, stored.value))
+    stored_fields(packed).map(|stored| decode(stored.name, stored.value))
 }
 
 /// Returns a field's value, followed by its expiry.

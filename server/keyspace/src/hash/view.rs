@@ -64,9 +64,10 @@ impl<'a> HashRef<'a> {
     /// Calls `visit` with up to `count` fields, starting at number `from`.
     pub fn visit_fields(self, from: usize, count: usize, visit: impl FnMut(HashField<'a>)) {
         match self.0 {
-            FieldsRef::Packed(packed) => {
-                small::plain(packed).skip(from).take(count).for_each(visit)
-            }
+            FieldsRef::Packed(packed) => small::stored_fields(packed)
+                .skip(from)
+                .take(count)
+                .for_each(visit),
             FieldsRef::Expiring(packed) => small::expiring(packed)
                 .skip(from)
                 .take(count)

@@ -192,7 +192,7 @@ fn take<'a>(opcode: u8, bytes: &'a [u8], input: &mut Input<'a>) -> Result<Item<'
         EXPIRE_TIME_MS => Item::ExpireAt(i64::from_le_bytes(input.take()?)),
         EXPIRE_TIME => Item::ExpireAt(1000 * i64::from(i32::from_le_bytes(input.take()?))),
         SELECT_DB => match input.any_length()? {
-            Length::Plain(database) => Item::Select(database),
+            Length::Number(database) => Item::Select(database),
             Length::Special(_) => return Err(Stop::Malformed),
         },
         END => Item::End,

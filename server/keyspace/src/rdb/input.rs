@@ -49,7 +49,7 @@ pub(super) struct Input<'a> {
 
 /// A length, or a code in its place.
 pub(super) enum Length {
-    Plain(u64),
+    Number(u64),
     /// A string in another format follows.
     Special(u8),
 }
@@ -103,10 +103,10 @@ impl<'a> Input<'a> {
         let first = self.byte()?;
         let low = u64::from(first & 0x3f);
         Ok(match first >> 6 {
-            0 => Length::Plain(low),
-            1 => Length::Plain(low << 8 | u64::from(self.byte()?)),
-            2 if first == 0x80 => Length::Plain(u32::from_be_bytes(self.take()?).into()),
-            2 if first == 0x81 => Length::Plain(u64::from_be_bytes(self.take()?)),
+            0 => Length::Number(low),
+            1 => Length::Number(low << 8 | u64::from(self.byte()?)),
+            2 if first == 0x80 => Length::Number(u32::from_be_bytes(self.take()?).into()),
+            2 if first == 0x81 => Length::Number(u64::from_be_bytes(self.take()?)),
             3 => Length::Special(first & 0x3f),
             _ => return Err(Stop::Malformed),
         })
@@ -114,7 +114,7 @@ impl<'a> Input<'a> {
 
     pub(super) fn length(&mut self) -> Result<u64, Stop> {
         match self.any_length()? {
-            Length::Plain(len) => Ok(len),
+            Length::Number(len) => Ok(len),
             Length::Special(_) => Err(Stop::Malformed),
         }
     }
@@ -132,8 +132,8 @@ impl<'a> Input<'a> {
     /// Parses a string in any format.
     pub(super) fn string(&mut self) -> Result<Cow<'a, [u8]>, Stop> {
         let number = match self.any_length()? {
-            Length::Plain(len) if len > STRING_MAX_BYTES => return Err(Stop::Malformed),
-            Length::Plain(len) => return self.bytes(len).map(Cow::Borrowed),
+            Length::Number(len) if len > STRING_MAX_BYTES => return Err(Stop::Malformed),
+            Length::Number(len) => return self.bytes(len).map(Cow::Borrowed),
             Length::Special(INT_8) => i8::from_le_bytes(self.take()?).into(),
             Length::Special(INT_16) => i16::from_le_bytes(self.take()?).into(),
             Length::Special(INT_32) => i32::from_le_bytes(self.take()?),
@@ -146,7 +146,7 @@ impl<'a> Input<'a> {
     /// Skips a string without decoding it.
     pub(super) fn skip_string(&mut self) -> Result<(), Stop> {
         let len = match self.any_length()? {
-            Length::Plain(len) => len,
+            Length::Number(len) => len,
             Length::Special(INT_8) => 1,
             Length::Special(INT_16) => 2,
             Length::Special(INT_32) => 4,

@@ -13,7 +13,7 @@ use crate::list::{Element, End, PackLimit};
 use crate::{Aggregate, Hash, Layout, List, Member, Set, SortedSet};
 
 /// Formats of a list node.
-const NODE_PLAIN: u64 = 1;
+const NODE_SINGLE: u64 = 1;
 const NODE_PACKED: u64 = 2;
 
 /// Parses a value of this type.
@@ -89,7 +89,7 @@ fn take_nodes(input: &mut Input<'_>, limit: PackLimit) -> Result<List, Stop> {
         let form = input.length()?;
         let block = input.string()?;
         match form {
-            NODE_PLAIN => {
+            NODE_SINGLE => {
                 let mut writer = listpack::Writer::default();
                 writer.push_bytes(&block);
                 blocks.push(Cow::Owned(writer.finish()));

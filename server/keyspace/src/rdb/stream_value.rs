@@ -22,10 +22,10 @@ const ENTRIES_MAX_BYTES: usize = 4 << 30;
 
 /// Creates a stream for a keyspace with these thresholds; `None` if the stream is invalid.
 #[must_use]
-pub fn from_plain(plain: &stream::RdbStream, thresholds: &Thresholds) -> Option<Stream> {
+pub fn from_rdb(rdb: &stream::RdbStream, thresholds: &Thresholds) -> Option<Stream> {
     let mut value = Stream::default();
     let mut room = ENTRIES_MAX_BYTES;
-    for entry in plain.nodes.iter().flatten() {
+    for entry in rdb.nodes.iter().flatten() {
         let id = id(entry.id);
         if id <= value.last_id() {
             return None;
@@ -36,29 +36,29 @@ pub fn from_plain(plain: &stream::RdbStream, thresholds: &Thresholds) -> Option<
         room = room.checked_sub(bytes.sum())?;
         value.append(id, &pairs, thresholds);
     }
-    if id(plain.last_id) < value.top_id() {
+    if id(rdb.last_id) < value.top_id() {
         return None;
     }
     value.set_last_id(
-        id(plain.last_id),
-        Some(plain.entries_added),
-        Some(id(plain.max_deleted_id)),
+        id(rdb.last_id),
+        Some(rdb.entries_added),
+        Some(id(rdb.max_deleted_id)),
     );
-    for (name, group) in &plain.groups {
-        value.add_group(name, group_from_plain(group)?);
+    for (name, group) in &rdb.groups {
+        value.add_group(name, group_from_rdb(group)?);
     }
     Some(value)
 }
 
-fn group_from_plain(plain: &stream::RdbGroup) -> Option<Group> {
-    let mut group = Group::new(id(plain.last_id), plain.entries_read);
-    for (name, consumer) in &plain.consumers {
+fn group_from_rdb(rdb: &stream::RdbGroup) -> Option<Group> {
+    let mut group = Group::new(id(rdb.last_id), rdb.entries_read);
+    for (name, consumer) in &rdb.consumers {
         let slot = group.see_consumer(name, consumer.seen_at_ms);
         if let Some(active_ms) = consumer.active_at_ms {
             group.note_active(slot, active_ms);
         }
     }
-    for (at, pending) in &plain.pending {
+    for (at, pending) in &rdb.pending {
         let pending = Pending {
             consumer: group.slot(&pending.consumer)?,
             delivered_ms: pending.delivered_at_ms,
@@ -73,7 +73,7 @@ fn group_from_plain(plain: &stream::RdbGroup) -> Option<Group> {
 pub(super) fn put(value: &Stream, with_active: bool, out: &mut impl Sink) {
     put_length(value.len().div_ceil(NODE_ENTRIES) as u64, out.buffer());
     let mut first = None;
-    for node in plain_nodes(value) {
+    for node in rdb_nodes(value) {
         first.get_or_insert(node[0].id);
         stream::put_node(&node, out.buffer());
     }
@@ -85,11 +85,11 @@ pub(super) fn put(value: &Stream, with_active: bool, out: &mut impl Sink) {
     );
 }
 
-fn plain_nodes(value: &Stream) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
+fn rdb_nodes(value: &Stream) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
     let mut entries = value.range(StreamId::MIN, StreamId::MAX).map(|entry| {
         let pairs = entry.pairs();
         stream::RdbStreamEntry {
-            id: plain_id(entry.id),
+            id: rdb_id(entry.id),
             fields: pairs
                 .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
                 .collect(),
@@ -105,33 +105,33 @@ fn without_nodes(value: &Stream) -> stream::RdbStream {
     let groups = value.groups();
     stream::RdbStream {
         nodes: Vec::new(),
-        last_id: plain_id(value.last_id()),
-        max_deleted_id: plain_id(value.max_deleted_id()),
+        last_id: rdb_id(value.last_id()),
+        max_deleted_id: rdb_id(value.max_deleted_id()),
         entries_added: value.entries_added(),
         groups: groups
-            .map(|(name, group)| (name.to_vec(), group_to_plain(group)))
+            .map(|(name, group)| (name.to_vec(), group_to_rdb(group)))
             .collect(),
     }
 }
 
-fn group_to_plain(group: &Group) -> stream::RdbGroup {
+fn group_to_rdb(group: &Group) -> stream::RdbGroup {
     let consumers = group.consumers().map(|consumer| {
-        let plain = stream::RdbConsumer {
+        let rdb = stream::RdbConsumer {
             seen_at_ms: consumer.seen_ms,
             active_at_ms: consumer.active_ms,
         };
-        (consumer.name().to_vec(), plain)
+        (consumer.name().to_vec(), rdb)
     });
     let pending = group.pending_from(StreamId::MIN).map(|(id, pending)| {
-        let plain = stream::RdbPending {
+        let rdb = stream::RdbPending {
             consumer: group.consumer(pending.consumer).name().to_vec(),
             delivered_at_ms: pending.delivered_ms,
             deliveries: pending.deliveries,
         };
-        (plain_id(id), plain)
+        (rdb_id(id), rdb)
     });
     stream::RdbGroup {
-        last_id: plain_id(group.last_id),
+        last_id: rdb_id(group.last_id),
         entries_read: group.entries_read,
         pending: pending.collect(),
         consumers: consumers.collect::<BTreeMap<_, _>>(),
@@ -142,6 +142,6 @@ fn id((ms, seq): Id) -> StreamId {
     StreamId { ms, seq }
 }
 
-fn plain_id(id: StreamId) -> Id {
+fn rdb_id(id: StreamId) -> Id {
     (id.ms, id.seq)
 }

@@ -55,10 +55,10 @@ impl DigestStyle {
         }
         if score.fract() == 0.0 {
             // Unlike replies, digests write integers with an exponent from eight zeros on.
-            let plain = score.to_string();
-            return match plain.ends_with("00000000") {
+            let decimal = score.to_string();
+            return match decimal.ends_with("00000000") {
                 true => format!("{score:e}").replace('e', "e+").into(),
-                false => plain.into(),
+                false => decimal.into(),
             };
         }
         let mut text = Vec::new();

@@ -305,11 +305,11 @@ fn consensus(overview: &Overview<'_>, lines: &mut Lines) {
     lines.field("lease_left_ms", lease_left_ms);
     lines.field("is_stranger", u8::from(description.is_stranger));
     lines.field("held_entries", description.held_entries);
-    if let Some(transfer) = &description.transfer {
-        lines.field("transfer_source", transfer.source);
-        lines.field("transfer_checkpoint", transfer.index);
-        lines.field("transfer_received_bytes", transfer.received_bytes);
-        lines.field("transfer_total_bytes", transfer.total_bytes);
+    if let Some(download) = &description.download {
+        lines.field("transfer_source", download.source);
+        lines.field("transfer_checkpoint", download.index);
+        lines.field("transfer_received_bytes", download.received_bytes);
+        lines.field("transfer_total_bytes", download.total_bytes);
     }
 }
 

@@ -151,7 +151,7 @@ fn unknown(node: NodeId, leader: Option<NodeId>) -> Description {
         lease_left_ms: Some(0),
         end: LogIndex::ZERO,
         trimmed: LogIndex::ZERO,
-        transfer: None,
+        download: None,
         is_stranger: false,
         held_entries: 0,
     }

@@ -19,7 +19,7 @@ use crate::node::Node;
 const SLAVE_PRIORITY: u32 = 100;
 
 pub(crate) fn role(context: &mut NodeContext<'_>) -> NodeOutcome {
-    if let Some(master) = master::shown(&context.node.follower.masters()) {
+    if let Some(master) = master::shown(&context.node.following.masters()) {
         master::write_role(master, &mut context.encoder());
         return Ok(Flow::Continue);
     }
@@ -63,7 +63,7 @@ fn write_role(overview: &Overview<'_>, out: &mut Encoder<'_>) {
 
 /// Writes the section Replication of INFO.
 pub(crate) fn section(node: &Node, overview: &Overview<'_>, lines: &mut Lines) {
-    let masters = node.follower.masters();
+    let masters = node.following.masters();
     let followed = master::shown(&masters);
     if let Some(master) = followed {
         master::write_fields(master, node.settings.load().follow.is_read_only, lines);
@@ -107,16 +107,16 @@ fn upstream(overview: &Overview<'_>, lines: &mut Lines) {
     let is_up = master(overview).is_some();
     let heard_ms = master(overview).and_then(|master| master.last_contact_ms);
     let heard_s = heard_ms.map_or(-1, |ms| (ms / 1000) as i64);
-    let transfer = overview.description.transfer;
+    let download = overview.description.download;
     lines.field("master_host", host);
     lines.field("master_port", port);
     lines.field("master_link_status", if is_up { "up" } else { "down" });
     lines.field("master_last_io_seconds_ago", heard_s);
-    lines.field("master_sync_in_progress", u8::from(transfer.is_some()));
+    lines.field("master_sync_in_progress", u8::from(download.is_some()));
     lines.field("slave_read_repl_offset", overview.applied);
     lines.field("slave_repl_offset", overview.applied);
-    if let Some(transfer) = transfer {
-        let (total, read) = (transfer.total_bytes, transfer.received_bytes);
+    if let Some(download) = download {
+        let (total, read) = (download.total_bytes, download.received_bytes);
         let share = ratio(read, total) * 100.0;
         lines.field("master_sync_total_bytes", total);
         lines.field("master_sync_read_bytes", read);
@@ -215,7 +215,7 @@ fn master_address<'a>(overview: &'a Overview<'_>) -> (&'a str, u16) {
 
 /// Returns the state of a slave's link to its master, in ROLE's words.
 fn link_state(overview: &Overview<'_>) -> &'static str {
-    if overview.description.transfer.is_some() {
+    if overview.description.download.is_some() {
         "sync"
     } else if master(overview).is_some() {
         "connected"
@@ -232,7 +232,7 @@ mod tests {
     use bailiwick_replication::LogIndex;
 
     use bailiwick_cluster::cluster_file::Cluster;
-    use bailiwick_cluster::group::TransferProgress;
+    use bailiwick_cluster::group::DownloadProgress;
 
     use super::*;
     use crate::commands::group::overview::testing::{FILE, seen_by};
@@ -264,7 +264,7 @@ mod tests {
         let mut overview = seen_by(1, &cluster);
         let role = "*5|$5|slave|$8|10.0.0.2|:7102|$9|connected|:98|";
         assert_eq!(role_of(&overview), role);
-        overview.description.transfer = Some(TransferProgress {
+        overview.description.download = Some(DownloadProgress {
             source: NodeId(2),
             index: LogIndex(40),
             received_bytes: 25,

@@ -259,7 +259,7 @@ pub(super) fn persistence(node: &Node, overview: &Overview<'_>, lines: &mut Line
         lines.field("loading", 0);
         lines.field("async_loading", 0);
     }
-    transfer(overview, lines);
+    download(overview, lines);
     let Some(group) = node.core.group() else {
         return;
     };
@@ -269,13 +269,13 @@ pub(super) fn persistence(node: &Node, overview: &Overview<'_>, lines: &mut Line
 }
 
 /// Writes the progress of a checkpoint that another member is sending, if there is one.
-fn transfer(overview: &Overview<'_>, lines: &mut Lines) {
-    let Some(transfer) = overview.description.transfer else {
+fn download(overview: &Overview<'_>, lines: &mut Lines) {
+    let Some(download) = overview.description.download else {
         return;
     };
-    let (received, total) = (transfer.received_bytes, transfer.total_bytes);
-    lines.field("checkpoint_transfer_source", transfer.source);
-    lines.field("checkpoint_transfer_index", transfer.index);
+    let (received, total) = (download.received_bytes, download.total_bytes);
+    lines.field("checkpoint_transfer_source", download.source);
+    lines.field("checkpoint_transfer_index", download.index);
     lines.field("checkpoint_transfer_bytes", received);
     lines.field("checkpoint_transfer_total_bytes", total);
     lines.field("checkpoint_transfer_perc", percent(received, total));

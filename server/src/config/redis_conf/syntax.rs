@@ -47,11 +47,11 @@ pub(super) fn split(line: &[u8]) -> Option<Directive> {
 
 /// Returns a line that [`split`] turns into the name and these words.
 pub(super) fn join<'a>(name: &str, words: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
-    let is_plain = |byte: &u8| byte.is_ascii_graphic() && !b"\"'".contains(byte);
+    let needs_no_quotes = |byte: &u8| byte.is_ascii_graphic() && !b"\"'".contains(byte);
     let mut line = name.as_bytes().to_vec();
     for word in words {
         line.push(b' ');
-        if !word.is_empty() && word.iter().all(is_plain) {
+        if !word.is_empty() && word.iter().all(needs_no_quotes) {
             line.extend_from_slice(word);
         } else {
             line.extend(format!("\"{}\"", word.escape_ascii()).bytes());

@@ -57,7 +57,7 @@ impl Connection {
                 };
                 match self.listen(&wakeup, deadline, pause).await {
                     BlockedEvent::Event(
-                        WaitEvent::Look | WaitEvent::Rung(_) | WaitEvent::Refused { .. },
+                        WaitEvent::Look | WaitEvent::Woken(_) | WaitEvent::Refused { .. },
                     )
                     | BlockedEvent::Rights => {}
                     BlockedEvent::Event(WaitEvent::Ordered { with_error }) => {

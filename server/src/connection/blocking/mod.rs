@@ -240,7 +240,7 @@ impl Connection {
         };
         tokio::select! {
             biased;
-            call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Rung(call)),
+            call = wakeup.woken() => BlockedEvent::Event(WaitEvent::Woken(call)),
             () = client.rights_changed() => BlockedEvent::Rights,
             with_error = client.unblock_ordered() => {
                 BlockedEvent::Event(WaitEvent::Ordered { with_error })

@@ -20,10 +20,10 @@ use crate::connection::Connection;
 use crate::session::ReplyMode;
 
 impl Connection {
-    /// Runs or gathers the plain requests from `next` on. Returns the index of the first that was
+    /// Runs or gathers the simple requests from `next` on. Returns the index of the first that was
     /// not processed.
     #[inline(never)]
-    pub(super) fn run_plain(
+    pub(super) fn run_fast_path(
         &mut self,
         run: &mut Run<'_>,
         proposal: &mut Proposal,
@@ -35,8 +35,8 @@ impl Connection {
             return next;
         }
         let (reached, last) = match proposal.request.items.is_empty() {
-            true => self.read_plain(run, proposal, next, out),
-            false => self.gather_plain(run, proposal, next),
+            true => self.read_simple(run, proposal, next, out),
+            false => self.gather_simple(run, proposal, next),
         };
         if let Some(command) = last {
             let last_command = &self.guard.client.last_command;
@@ -47,7 +47,7 @@ impl Connection {
 
     /// Continues a run of reads. Also returns the last command.
     #[inline]
-    fn read_plain(
+    fn read_simple(
         &mut self,
         run: &mut Run<'_>,
         proposal: &Proposal,
@@ -69,7 +69,7 @@ impl Connection {
         reached
     }
 
-    /// The loop of [`Connection::read_plain`]; `count` gets each request and its reply's size.
+    /// The loop of [`Connection::read_simple`]; `count` gets each request and its reply's size.
     #[inline(always)]
     fn read_counted(
         &self,
@@ -85,7 +85,7 @@ impl Connection {
         run.reads.run_fast(
             (self.session.database, batch, next),
             encoder,
-            |group, args| self.plain_command(routes, group, args),
+            |group, args| self.simple_command(routes, group, args),
             |command, error, out| self.note_failure(command, error, out),
             |command, args, reply_bytes| count(routes, command, args, reply_bytes),
         )
@@ -93,7 +93,7 @@ impl Connection {
 
     /// Adds requests to the open proposal. Also returns the last command.
     #[inline]
-    fn gather_plain(
+    fn gather_simple(
         &self,
         run: &mut Run<'_>,
         proposal: &mut Proposal,
@@ -103,7 +103,7 @@ impl Connection {
         while next < proposal.request.requests.len() {
             let args = proposal.request.args(next);
             let Some(command) =
-                self.plain_command(run.routes.as_ref(), proposal.request.group, args)
+                self.simple_command(run.routes.as_ref(), proposal.request.group, args)
             else {
                 break;
             };
@@ -120,15 +120,15 @@ impl Connection {
         (next, last)
     }
 
-    /// Returns the command of a request if it is plain, allowed, and for this group.
+    /// Returns the command of a request if it is simple, allowed, and for this group.
     #[inline(always)]
-    fn plain_command(
+    fn simple_command(
         &self,
         routes: Option<&Routes>,
         group: GroupId,
         args: Args<'_>,
     ) -> Option<CommandRef> {
-        let command = commands::lookup_plain(args)?;
+        let command = commands::lookup_simple(args)?;
         // Other threads may change these two at any time.
         if self.guard.worker.node.attention.any() || !self.session.user.is_free() {
             return None;

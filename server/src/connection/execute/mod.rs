@@ -181,7 +181,7 @@ impl Connection {
         let group = proposal.request.group;
         proposal.request.may_be_stale =
             self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(group);
-        let told = self.told_beforehand(&proposal);
+        let told = self.listeners_for(&proposal);
         proposal.request.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
         let mut before = proposal.outcome.replies.len();
@@ -201,7 +201,7 @@ impl Connection {
         }
         if !proposal.outcome.unserved.is_empty() {
             self.reroute_unserved(&mut proposal).await;
-            self.distrust();
+            self.invalidate_all();
             ended_ns = boot_ns();
         }
         if cfg!(debug_assertions) {
@@ -259,7 +259,7 @@ impl Connection {
                 }
             }
             if next < proposal.request.requests.len() {
-                next = self.run_plain(&mut run, &mut proposal, next, &mut out);
+                next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
             }
         };
         run.reads.finish();

@@ -43,7 +43,7 @@ impl Connection {
             std::mem::take(&mut proposal.outcome.ran_here),
         );
         if reader > 0 && !ran_here {
-            self.distrust();
+            self.invalidate_all();
         }
     }
 
@@ -131,7 +131,7 @@ impl Connection {
 
     /// Invalidates the client's whole cache. Keys were not where they were looked for, so it is
     /// unknown which group announces their changes.
-    pub(crate) fn distrust(&self) {
+    pub(crate) fn invalidate_all(&self) {
         if self.session.tracking.is_some() {
             let tracking = &self.guard.worker.node.notifications.tracking;
             tracking.invalidate_all_of(self.guard.client.id);

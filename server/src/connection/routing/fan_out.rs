@@ -1,7 +1,7 @@
 //! Requests that concern several groups: divided among them, or sent to each.
 //!
 //! [`fan_out`] decides what each group gets and how the answers combine; this module asks the
-//! groups, all at the same time. Keys that are not served are followed one by one. Listings of the
+//! groups, all at the same time. Keys that are not served are rerouted one by one. Listings of the
 //! keys of all groups are in [`listing`](super::listing).
 
 use std::cell::{Cell, RefCell};
@@ -80,7 +80,7 @@ impl Connection {
             reply.clear();
         }
         if asking.was_not_served.get() {
-            self.distrust();
+            self.invalidate_all();
         }
         outcome
     }

@@ -139,8 +139,8 @@ impl Connection {
             proposal.request.group = group_of(&worker, wrapped);
             if self.tells(proposal.request.group) {
                 let answers = answers.get_or_insert_with(|| {
-                    let beforehand = self.told_beforehand(proposal);
-                    beforehand.unwrap_or_default()
+                    let listeners = self.listeners_for(proposal);
+                    listeners.unwrap_or_default()
                 });
                 proposal.request.given = Some((answers.clone(), true));
             }

@@ -75,7 +75,7 @@ impl Connection {
     }
 
     /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.
-    pub(crate) fn told_beforehand(&self, proposal: &Proposal) -> Option<Arc<Answers>> {
+    pub(crate) fn listeners_for(&self, proposal: &Proposal) -> Option<Arc<Answers>> {
         let subscription_table = self.guard.worker.node.pubsub.subscription_table();
         if !proposal.request.runs_script
             || !subscription_table.has_listeners()

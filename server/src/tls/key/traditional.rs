@@ -38,6 +38,6 @@ fn decrypt_with<C: BlockCipherDecrypt + KeyInit>(
 ) -> Option<Vec<u8>> {
     let decryptor = cbc::Decryptor::<C>::new_from_slices(key, iv).ok()?;
     let mut buffer = sealed.to_vec();
-    let plain = decryptor.decrypt_padded::<Pkcs7>(&mut buffer);
-    Some(plain.unwrap_or_default().to_vec())
+    let decrypted = decryptor.decrypt_padded::<Pkcs7>(&mut buffer);
+    Some(decrypted.unwrap_or_default().to_vec())
 }

@@ -64,13 +64,13 @@ impl Authority {
             return None;
         }
         let below = self.domains.under(prefix).map(|(part, _)| part);
-        let handed = below.filter(|part| part.len() > prefix.len() && self.follows(part, prefix));
+        let handed = below.filter(|part| part.len() > prefix.len() && self.inherits(part, prefix));
         // In byte order, prefixes below another one come after it.
         handed.last()
     }
 
     /// Whether this group serves `part` only because it serves `prefix`.
-    fn follows(&self, mut part: &[u8], prefix: &[u8]) -> bool {
+    fn inherits(&self, mut part: &[u8], prefix: &[u8]) -> bool {
         while part.len() > prefix.len() {
             let Domain {
                 owned, delegated, ..

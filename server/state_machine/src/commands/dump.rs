@@ -173,8 +173,8 @@ pub fn restored_entry(args: Args<'_>, now_ms: i64) -> Result<(Entry, bool), Comm
 fn object_of(value: Value, thresholds: &Thresholds) -> Result<NewValue<'static>, CommandError> {
     match value {
         Value::Object(object) => Ok(NewValue::Object(object)),
-        Value::Stream(plain) => {
-            let stream = stream_value::from_plain(&plain, thresholds);
+        Value::Stream(parsed) => {
+            let stream = stream_value::from_rdb(&parsed, thresholds);
             let stream = stream.ok_or(CommandError::text("ERR Bad data format"))?;
             Ok(NewValue::Object(Object::Stream(stream)))
         }

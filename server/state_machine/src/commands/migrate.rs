@@ -123,10 +123,10 @@ impl MigrateOptions {
     /// Whether an argument may be a credential, also in an invalid request.
     #[must_use]
     pub fn is_secret(args: Args<'_>, index: usize) -> bool {
-        let follows = |option, distance| {
+        let is_behind = |option, distance| {
             index >= OPTIONS_AT + distance && is_option(args, index - distance, option)
         };
-        follows("auth", 1) || follows("auth2", 1) || follows("auth2", 2)
+        is_behind("auth", 1) || is_behind("auth2", 1) || is_behind("auth2", 2)
     }
 }
 

@@ -122,7 +122,7 @@ pub use node_command::NodeCommand;
 pub(crate) use not_served::not_served_of;
 pub use parse::{int32, is_option};
 pub use registry::{
-    CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_plain,
+    CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_simple,
 };
 pub(crate) use script::LOOK_STEPS;
 pub use script::sharing::digest_of_dump;

@@ -130,8 +130,8 @@ struct Slot {
     folded: u64,
     /// Length of the name if `folded` identifies it among all names of that length; otherwise 0.
     exact_len: u8,
-    /// See [`lookup_plain`].
-    is_plain: bool,
+    /// See [`lookup_simple`].
+    is_simple: bool,
     known: CommandRef,
 }
 
@@ -160,7 +160,7 @@ static INDEX: LazyLock<Index> = LazyLock::new(|| {
         index.slots[slot] = Some(Slot {
             folded,
             exact_len: if is_exact { name.len() as u8 } else { 0 },
-            is_plain: is_plain(command),
+            is_simple: is_simple(command),
             known: index.known[index.known.len() - 1 - command.subcommands.len()],
         });
     }
@@ -218,16 +218,16 @@ fn has_name(command: &Command, name: &[u8]) -> bool {
     command.name.as_bytes().eq_ignore_ascii_case(name)
 }
 
-/// Like [`lookup`], but only finds *plain* commands: those that read or write the keys of one group
+/// Like [`lookup`], but only finds *simple* commands: those that read or write the keys of one group
 /// at once, and neither wait nor run a script. `None` for all others, and in place of an error.
 #[inline(always)]
 #[must_use]
-pub fn lookup_plain(args: Args<'_>) -> Option<CommandRef> {
+pub fn lookup_simple(args: Args<'_>) -> Option<CommandRef> {
     let slot = find_slot(args.get(0)?)?;
-    (slot.is_plain && fits_arity(&slot.known, args.len())).then_some(slot.known)
+    (slot.is_simple && fits_arity(&slot.known, args.len())).then_some(slot.known)
 }
 
-fn is_plain(command: &Command) -> bool {
+fn is_simple(command: &Command) -> bool {
     matches!(command.handler, Handler::Read(_) | Handler::Write(_))
         && command.subcommands.is_empty()
         && command.timeout == Timeout::Never

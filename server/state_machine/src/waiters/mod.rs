@@ -268,7 +268,7 @@ impl Waiters {
     pub(super) fn await_all(&self, awaited: &mut Awaited) {
         for waiter in self.waiting.values() {
             for key in &waiter.keys {
-                awaited.add(waiter.database, key, waiter.follows_changes());
+                awaited.add(waiter.database, key, waiter.watches_changes());
             }
         }
     }
@@ -296,7 +296,7 @@ impl Waiters {
         for key in &waiter.keys {
             let queue = self.queues.entry((waiter.database, key.clone()));
             queue.or_default().insert(waiter.place, id);
-            awaited.add(waiter.database, key, waiter.follows_changes());
+            awaited.add(waiter.database, key, waiter.watches_changes());
         }
         self.or_absent += usize::from(waiter.or_absent);
         let before = self.waiting.insert(id, waiter);
@@ -315,7 +315,7 @@ impl Waiters {
             if queue.is_empty() {
                 self.queues.remove(&at);
             }
-            awaited.remove(waiter.database, key, waiter.follows_changes());
+            awaited.remove(waiter.database, key, waiter.watches_changes());
         }
         Some(waiter)
     }

@@ -140,7 +140,7 @@ impl Waiter {
 
     /// Whether the waiter also checks a key when its value changes or is removed. Lists and sorted
     /// sets do not exist while they are awaited, so they are always set first.
-    pub(super) fn follows_changes(&self) -> bool {
+    pub(super) fn watches_changes(&self) -> bool {
         self.or_absent || self.kind == AwaitedType::Stream
     }
 

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use bailiwick_cluster::directory::keys::KeyRing;
+use bailiwick_cluster::directory::keys::KeyPins;
 use bailiwick_cluster::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_cluster::directory::{Directory, ROOT_GROUP};
 use bailiwick_cluster::group::GroupHooks;
@@ -34,7 +34,7 @@ pub(in crate::simulation) struct ClusterServices {
 
 impl Services for ClusterServices {
     fn new(node: &Node<Self>, plan: &Plan, now: u64) -> Self {
-        let directory = Arc::new(Directory::new(anchor(plan), KeyRing::new()));
+        let directory = Arc::new(Directory::new(anchor(plan), KeyPins::new()));
         let key = Arc::new(node_key(node.disk));
         let (me, clock) = (node.member_id(), node.clocks.clock(now));
         let wakeups = Arc::<Wakeups>::default();
@@ -64,8 +64,8 @@ impl Process<ClusterServices> {
         let root = self.group_replicas.get(&ROOT_GROUP);
         let has_all =
             |root: &Running| root.shared.standing().takes_part() && root.shared.serves_all();
-        let is_plain = view.prefix_count() == 1 && root.is_some_and(has_all);
-        (!is_plain).then(|| Routes::new(view))
+        let is_trivial = view.prefix_count() == 1 && root.is_some_and(has_all);
+        (!is_trivial).then(|| Routes::new(view))
     }
 }
 

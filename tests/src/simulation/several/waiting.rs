@@ -205,7 +205,7 @@ impl World {
             return;
         };
         let event = if let Some(call) = wait.blocked_request.wakeup().take() {
-            blocked_request::WaitEvent::Rung(call)
+            blocked_request::WaitEvent::Woken(call)
         } else if let Some(with_error) = wait.ordered.take() {
             blocked_request::WaitEvent::Ordered { with_error }
         } else if wait.deadline.is_some_and(|deadline| deadline <= now) {

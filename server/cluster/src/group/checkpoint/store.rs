@@ -1,8 +1,8 @@
 //! The checkpoints of a group from its replica's point of view: files that come and go, in pieces.
 //!
 //! This is an interface so that the simulator can replace the disk. The content of a checkpoint is
-//! defined by `state`, its format by `replication::checkpoint`, and the transfer of pieces by
-//! `transfer`.
+//! defined by `state`, its format by `replication::checkpoint`, and the way of its pieces to other
+//! members by `member::shipping`.
 
 use std::io;
 

@@ -65,7 +65,7 @@ impl ReadScriptWorker {
 }
 
 impl Shared {
-    /// Runs proposals on the separate thread; they must be [plain reads](Proposal::is_plain_read).
+    /// Runs proposals on the separate thread; they must be [plain reads](Proposal::only_reads).
     pub(crate) fn run_read_scripts(
         self: &Arc<Self>,
         group: GroupId,

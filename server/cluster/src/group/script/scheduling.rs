@@ -87,10 +87,10 @@ impl Group {
         let are_diverted = alone.queue.takes_scripts();
         let scripts = proposals.extract_if(.., |proposal| {
             proposal.request.runs_script
-                && (are_diverted || proposal.request.is_plain_read() || !is_suspendable(proposal))
+                && (are_diverted || proposal.request.only_reads() || !is_suspendable(proposal))
         });
         let (aside, mut logged): (Vec<_>, Vec<_>) =
-            scripts.partition(|proposal| proposal.request.is_plain_read());
+            scripts.partition(|proposal| proposal.request.only_reads());
         self.shared.run_read_scripts(self.id, aside);
         if !logged.is_empty() {
             alone.queue.submit(&mut logged);

@@ -57,7 +57,7 @@ pub(crate) fn answer_without_log(
 pub(crate) struct ClientReplies<'a> {
     /// Its next item is the first that is not answered.
     current: &'a mut Proposal,
-    following: std::slice::IterMut<'a, Box<Proposal>>,
+    behind: std::slice::IterMut<'a, Box<Proposal>>,
     refusals: &'a Refusals,
     counters: &'a Counters,
     script: ScriptInput<'a>,
@@ -76,10 +76,10 @@ impl<'a> ClientReplies<'a> {
         counters: &'a Counters,
         script: ScriptInput<'a>,
     ) -> Option<Self> {
-        let mut following = proposals.iter_mut();
+        let mut behind = proposals.iter_mut();
         let mut replies = Self {
-            current: following.next()?,
-            following,
+            current: behind.next()?,
+            behind,
             refusals,
             counters,
             script,
@@ -135,7 +135,7 @@ impl<'a> ClientReplies<'a> {
                 }
                 None => {
                     self.leave();
-                    let Some(next) = self.following.next() else {
+                    let Some(next) = self.behind.next() else {
                         return false;
                     };
                     self.current = next;

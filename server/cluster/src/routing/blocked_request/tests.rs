@@ -112,7 +112,7 @@ fn a_request_is_made_anew_where_its_keys_are_now_with_the_time_of_its_arrival() 
     let mut blocked_request = blocked_request("BLPOP l 0");
     blocked_request.begin(false, &MEMBER);
     blocked_request.answered(GroupId(1), WAITS, &MEMBER);
-    let again = blocked_request.happened(WaitEvent::Rung(WakeReason::Again), &MEMBER);
+    let again = blocked_request.happened(WaitEvent::Woken(WakeReason::Again), &MEMBER);
     assert_eq!(shown(&again), "None _BLOCK 3 9 1 2 17 BLPOP l 0");
     assert_eq!(blocked_request.asks(), 2);
 }

@@ -46,19 +46,19 @@ pub(super) fn add_base(lua: &Lua, base: &Table) -> mlua::Result<()> {
 
 /// Builds the Lua libraries for scripts, and the two `redis` tables for function libraries.
 pub(super) fn libraries(lua: &Lua, level: Level) -> mlua::Result<Table> {
-    let plain = lua.create_table()?;
-    plain.raw_set("redis", calling(lua, level, &[COMMON, SCRIPTS_ONLY])?)?;
-    plain.raw_set("cjson", json::library(lua, level)?)?;
-    plain.raw_set("cmsgpack", pack::library(lua)?)?;
-    plain.raw_set("bit", bits::library(lua)?)?;
-    plain.raw_set("struct", structs::library(lua)?)?;
+    let unwrapped = lua.create_table()?;
+    unwrapped.raw_set("redis", calling(lua, level, &[COMMON, SCRIPTS_ONLY])?)?;
+    unwrapped.raw_set("cjson", json::library(lua, level)?)?;
+    unwrapped.raw_set("cmsgpack", pack::library(lua)?)?;
+    unwrapped.raw_set("bit", bits::library(lua)?)?;
+    unwrapped.raw_set("struct", structs::library(lua)?)?;
     if level >= Level::V7 {
         // SAFETY: this is a function as Lua wants it.
         let clock = unsafe { lua.create_c_function(clock)? };
-        plain.raw_set("os", lua.create_table_from([("clock", clock)])?)?;
+        unwrapped.raw_set("os", lua.create_table_from([("clock", clock)])?)?;
     }
     let all = lua.create_table()?;
-    all.raw_set("plain", plain)?;
+    all.raw_set("unwrapped", unwrapped)?;
     all.raw_set("calling", calling(lua, level, &[COMMON])?)?;
     all.raw_set("loading", redis(lua, level, &[LOADING])?)?;
     Ok(all)

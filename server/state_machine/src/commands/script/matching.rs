@@ -14,7 +14,7 @@ use memchr::{memchr, memmem};
 use mlua::ffi::{self, lua_State};
 
 use super::counted::{count, is_counted, stop};
-use super::patterns::{BYTES_PER_STEP, Captured, Matcher, Problem, is_plain};
+use super::patterns::{BYTES_PER_STEP, Captured, Matcher, Problem, is_literal};
 use super::raw::text_at;
 use super::stock;
 
@@ -59,8 +59,8 @@ pub(super) unsafe extern "C-unwind" fn find(state: *mut lua_State) -> c_int {
         }
         let (subject, pattern) = (text_argument(state, 1), text_argument(state, 2));
         let start = start_of(state, subject.len());
-        if ffi::lua_toboolean(state, 4) != 0 || is_plain(pattern) {
-            return find_plain(state, subject, pattern, start);
+        if ffi::lua_toboolean(state, 4) != 0 || is_literal(pattern) {
+            return find_literal(state, subject, pattern, start);
         }
         stock::refuse_complex(state, pattern);
         let mut matcher = Matcher::new(subject, pattern, false);
@@ -103,7 +103,7 @@ unsafe fn start_of(state: *mut lua_State, len: usize) -> usize {
     start.clamp(0, len) as usize
 }
 
-unsafe fn find_plain(state: *mut lua_State, subject: &[u8], text: &[u8], start: usize) -> c_int {
+unsafe fn find_literal(state: *mut lua_State, subject: &[u8], text: &[u8], start: usize) -> c_int {
     let rest = &subject[start..];
     let found = match text {
         [byte] => memchr(*byte, rest),

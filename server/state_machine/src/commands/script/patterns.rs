@@ -121,7 +121,7 @@ fn visible(pattern: &[u8]) -> &[u8] {
 }
 
 /// Whether a pattern has no special characters.
-pub(super) fn is_plain(pattern: &[u8]) -> bool {
+pub(super) fn is_literal(pattern: &[u8]) -> bool {
     let is_special = |byte: &u8| {
         matches!(
             byte,

@@ -98,7 +98,7 @@ string.dump = base.dump
 globals.string = protect(string)
 math.random, math.randomseed = base.random, base.randomseed
 globals.math = protect(math)
-for name, library in pairs(libraries.plain) do
+for name, library in pairs(libraries.unwrapped) do
   globals[name] = protect(library)
 end
 -- They stay where they are in the table, so its order does not change.

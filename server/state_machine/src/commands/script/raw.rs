@@ -58,7 +58,7 @@ pub(super) fn base(lua: &Lua, real: &Table, names: &Table) -> Result<Table> {
         };
         base.raw_set(name, closure)?;
     }
-    let plain: [(&str, ffi::lua_CFunction); 6] = [
+    let direct: [(&str, ffi::lua_CFunction); 6] = [
         ("pcall", pcall),
         ("xpcall", xpcall),
         ("readonly", readonly),
@@ -66,7 +66,7 @@ pub(super) fn base(lua: &Lua, real: &Table, names: &Table) -> Result<Table> {
         ("getmetatable", getmetatable),
         ("out_of_memory", out_of_memory),
     ];
-    for (name, function) in plain {
+    for (name, function) in direct {
         // SAFETY: these are functions as Lua wants them, and keep the rule above.
         base.raw_set(name, unsafe { lua.create_c_function(function)? })?;
     }

@@ -152,8 +152,8 @@ pub(super) unsafe fn pass_on(state: *mut lua_State, upvalue: c_int) -> c_int {
 pub(super) unsafe extern "C-unwind" fn find(state: *mut lua_State) -> c_int {
     // SAFETY: as `matching`.
     unsafe {
-        let is_plain = ffi::lua_toboolean(state, 4) != 0;
-        if !is_plain {
+        let is_literal = ffi::lua_toboolean(state, 4) != 0;
+        if !is_literal {
             check_pattern(state);
         }
         pass_on(state, 1)

@@ -214,7 +214,7 @@ fn store(
 #[derive(Clone, Copy)]
 enum InputSet<'a> {
     Absent,
-    Plain(&'a Set),
+    Unscored(&'a Set),
     Sorted(SortedSetRef<'a>),
 }
 
@@ -239,7 +239,7 @@ impl<'a> InputSet<'a> {
         match ctx.get(key).map(|entry| entry.value()) {
             None => Ok(Self::Absent),
             Some(ValueRef::Object(ObjectRef::SortedSet(set))) => Ok(Self::Sorted(set)),
-            Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Plain(set)),
+            Some(ValueRef::Object(ObjectRef::Set(set))) => Ok(Self::Unscored(set)),
             Some(_) => Err(CommandError::WrongType),
         }
     }
@@ -247,7 +247,7 @@ impl<'a> InputSet<'a> {
     fn len(self) -> usize {
         match self {
             Self::Absent => 0,
-            Self::Plain(set) => set.len(),
+            Self::Unscored(set) => set.len(),
             Self::Sorted(set) => set.len(),
         }
     }
@@ -255,7 +255,7 @@ impl<'a> InputSet<'a> {
     fn score(self, member: &[u8]) -> Option<f64> {
         match self {
             Self::Absent => None,
-            Self::Plain(set) => set.contains(Member::Bytes(member)).then_some(1.0),
+            Self::Unscored(set) => set.contains(Member::Bytes(member)).then_some(1.0),
             Self::Sorted(set) => set.score(member),
         }
     }
@@ -263,7 +263,7 @@ impl<'a> InputSet<'a> {
     fn members(self) -> Members<'a> {
         match self {
             Self::Absent => Vec::new(),
-            Self::Plain(set) => {
+            Self::Unscored(set) => {
                 let bytes = |member| match member {
                     Member::Bytes(bytes) => Cow::Borrowed(bytes),
                     Member::Int(number) => Cow::Owned(number.to_string().into_bytes()),

@@ -51,7 +51,7 @@ impl Shared {
     /// The group's time now, which follows the node's clock.
     pub(crate) fn own_time_ms(&self) -> i64 {
         let (now, clock_ms) = both_clocks();
-        let leap_ms = self.clock.follow(clock_ms * 1000, now);
+        let leap_ms = self.clock.steer(clock_ms * 1000, now);
         if leap_ms >= FAR_MS {
             tracing::warn!(
                 leap_ms,
@@ -65,7 +65,7 @@ impl Shared {
     /// Starts the group's clock, no earlier than the time in the log.
     pub(crate) fn begin_own_time(&self) {
         let (now, clock_ms) = both_clocks();
-        self.clock.follow(clock_ms * 1000, now);
+        self.clock.steer(clock_ms * 1000, now);
         self.clock.raise(self.state.read().time_ms, now);
     }
 }

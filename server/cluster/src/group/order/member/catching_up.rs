@@ -19,7 +19,7 @@ use bailiwick_state_machine::state::State;
 
 use super::Member;
 use super::message::Message;
-use super::transfer::Arrival;
+use super::shipping::Arrival;
 use crate::group::shared::Shared;
 
 /// Interval for reporting a joining node's progress, in nanoseconds.
@@ -58,18 +58,18 @@ impl Member {
     /// Whether the keys were dropped for a checkpoint that then could not be loaded. The node has to
     /// load its own again.
     pub fn has_lost_keys(&self) -> bool {
-        !self.transfer.is_loading() && self.shared.lacks_keys()
+        !self.shipping.is_loading() && self.shared.lacks_keys()
     }
 
     /// Whether the keys are dropped, or may be at any moment.
     pub(super) fn is_loading(&self) -> bool {
-        self.transfer.is_loading() || self.shared.lacks_keys()
+        self.shipping.is_loading() || self.shared.lacks_keys()
     }
 
     /// Fetches a checkpoint if the replica needs one, and installs it when it is complete.
-    pub(super) fn advance_transfer(&mut self, now: u64) {
+    pub(super) fn advance_download(&mut self, now: u64) {
         let wanted = self.replica.wanted_checkpoint();
-        match self.transfer.advance(wanted, now) {
+        match self.shipping.advance(wanted, now) {
             None => {}
             Some(Arrival::Failed) => self.replica.checkpoint_failed(),
             Some(Arrival::State(state)) => self.install(*state),
@@ -122,7 +122,7 @@ impl Member {
             return;
         }
         self.progress_told_at = now;
-        let received = self.transfer.progress();
+        let received = self.shipping.progress();
         let received = received.map_or(0, |progress| progress.received_bytes);
         let message = Message::Progress { decided, received };
         let peers: Vec<NodeId> = self.peers.keys().copied().collect();

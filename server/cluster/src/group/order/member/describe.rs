@@ -2,7 +2,7 @@
 
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
-use super::{Member, TransferProgress};
+use super::{DownloadProgress, Member};
 
 /// A group as one of its members sees it.
 #[derive(Clone, Debug)]
@@ -25,7 +25,7 @@ pub struct Description {
     /// The last entry that is in checkpoints only.
     pub trimmed: LogIndex,
     /// The checkpoint being fetched.
-    pub transfer: Option<TransferProgress>,
+    pub download: Option<DownloadProgress>,
     /// True if this node has another data directory than the group knows, or one from before the
     /// group went on without it.
     pub is_stranger: bool,
@@ -74,7 +74,7 @@ impl Member {
             lease_left_ms: lease_left_ms(replica.lease_until(), now),
             end: replica.end(),
             trimmed: replica.trimmed(),
-            transfer: self.transfer.progress(),
+            download: self.shipping.progress(),
             is_stranger: self.bootstrap.is_stranger || replica.is_shut_out(),
             held_entries: replica.held_entries(),
         }
@@ -93,7 +93,7 @@ impl Member {
                 decided: replica.decided(),
                 applied: replica.applied(),
                 durable: replica.durable(),
-                checkpoint: self.transfer.newest().unwrap_or(LogIndex::ZERO),
+                checkpoint: self.shipping.newest().unwrap_or(LogIndex::ZERO),
                 last_contact_ms: Some(0),
             };
         }

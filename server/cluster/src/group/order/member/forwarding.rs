@@ -105,7 +105,7 @@ impl Member {
     /// The effect of a bug that a test injects.
     fn answer_early(&mut self, sequence: u64) {
         let is_meant = |of, proposal_batch: &ProposalBatch| {
-            of == sequence && is_plain(&proposal_batch.proposals)
+            of == sequence && only_sets(&proposal_batch.proposals)
         };
         for mut proposal_batch in self.proposal_batches.take_if(is_meant) {
             say_done(&mut proposal_batch.proposals);
@@ -147,8 +147,8 @@ impl Member {
 }
 
 /// Whether the proposals hold nothing but writes that are answered with OK.
-fn is_plain(proposals: &[Box<Proposal>]) -> bool {
-    let is_plain = |proposal: &Proposal, item: &Item| match item {
+fn only_sets(proposals: &[Box<Proposal>]) -> bool {
+    let only_sets = |proposal: &Proposal, item: &Item| match item {
         Item::Command {
             request, command, ..
         } => {
@@ -163,7 +163,7 @@ fn is_plain(proposals: &[Box<Proposal>]) -> bool {
             .request
             .items
             .iter()
-            .all(|item| is_plain(proposal, item))
+            .all(|item| only_sets(proposal, item))
     })
 }
 

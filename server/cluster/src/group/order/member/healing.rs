@@ -10,7 +10,7 @@ const TIMEOUT_NS: u64 = 10_000_000_000;
 const SAY_AGAIN_NS: u64 = 10_000_000_000;
 
 impl Member {
-    pub(super) fn follow_healing(&mut self, now: u64) {
+    pub(super) fn watch_healing(&mut self, now: u64) {
         let timeout = match self.shared.tuning.load().fsync {
             Fsync::Always => u64::MAX,
             Fsync::Interval | Fsync::Never => TIMEOUT_NS,

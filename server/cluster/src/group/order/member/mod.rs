@@ -11,7 +11,7 @@
 //! without an entry in the log.
 //!
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
-//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`transfer`,
+//! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
 //! (`changes`), full disks (`room`), the limit of memory (`memory`), and clients' requests when there is no answer (`giving_up`), no
 //! link to the leader (`cut_off`), or when this node is no longer a member (`leaving`).
@@ -49,11 +49,11 @@ mod proposal_batches;
 mod proxied;
 mod reads;
 mod room;
+mod shipping;
 mod skipping;
 mod succession;
 mod survivor;
 mod timekeeping;
-mod transfer;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -69,8 +69,8 @@ use bytes::Bytes;
 
 pub use changes::Change;
 pub use describe::{Description, MemberDescription};
+pub use shipping::DownloadProgress;
 pub use survivor::Survey;
-pub use transfer::TransferProgress;
 
 use super::replica::parked::Reads;
 use crate::group::checkpoint::store::CheckpointStore;
@@ -90,9 +90,9 @@ use message::Message;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
 use room::DiskRoom;
+use shipping::{Arrival, Shipping};
 use succession::ElectionClock;
 use timekeeping::Reports;
-use transfer::{Arrival, Transfer};
 
 /// Maximum size of one client's requests that go into the log together: a value of the largest
 /// size, and some spare room. Together with the rest of an entry, this is less than one write of
@@ -161,7 +161,7 @@ pub struct Member {
     traced: Vec<TraceNotice>,
     executor: Executor,
     skipping: skipping::Skipping,
-    transfer: Transfer,
+    shipping: Shipping,
     bootstrap: Bootstrap,
     peers: BTreeMap<NodeId, Peer>,
     contacts: Contacts,
@@ -203,7 +203,7 @@ impl Member {
         let executor = Executor::skipping(&shared.tuning.load().skipped_entries);
         let mut member = Self {
             replica,
-            transfer: Transfer::new(checkpoint_store, shared.clone()),
+            shipping: Shipping::new(checkpoint_store, shared.clone()),
             shared,
             waiting: VecDeque::new(),
             proposal_batches: ProposalBatches::new(options.origin, options.resend_after_ns),
@@ -320,7 +320,7 @@ impl Member {
         self.replica.set_reads_under_lease(tuning.lease_reads);
         self.replica.set_thrifty(tuning.thrifty_replication);
         drop(tuning);
-        self.follow_healing(now);
+        self.watch_healing(now);
         self.pace_elections(now);
         self.tick(now);
         self.note_leadership();
@@ -330,7 +330,7 @@ impl Member {
         self.pass_on();
         self.avoid_lost_link(now);
         self.give_up(now);
-        self.advance_transfer(now);
+        self.advance_download(now);
         if self.is_loading() {
             self.advance_copies(now);
             return self.tell_progress(now);
@@ -352,9 +352,9 @@ impl Member {
 
     /// Returns what is to be sent and written now. Publishes the standing.
     pub fn ready(&mut self, now: u64) -> Work {
-        let checkpoint = self.transfer.newest().unwrap_or(LogIndex::ZERO);
+        let checkpoint = self.shipping.newest().unwrap_or(LogIndex::ZERO);
         self.replica.set_status(checkpoint, self.is_full);
-        for (to, class, message) in self.transfer.take_messages() {
+        for (to, class, message) in self.shipping.take_messages() {
             self.send(to, class, &message);
         }
         let ready = self.replica.ready(now);
@@ -475,7 +475,7 @@ impl Member {
                 }
             }
             Message::PieceWanted { index, offset } => {
-                self.transfer.send_checkpoint_piece(from, index, offset)
+                self.shipping.send_checkpoint_piece(from, index, offset)
             }
             Message::Piece {
                 index,
@@ -484,10 +484,10 @@ impl Member {
                 bytes,
             } => {
                 let place = (index, offset, total_bytes);
-                self.transfer.piece(from, place, &bytes, now);
+                self.shipping.piece(from, place, &bytes, now);
             }
             Message::PieceGone { index } => {
-                if let Some(Arrival::Failed) = self.transfer.gone(from, index) {
+                if let Some(Arrival::Failed) = self.shipping.gone(from, index) {
                     self.replica.checkpoint_failed();
                 }
             }

@@ -45,7 +45,7 @@ impl Member {
         }
         let mut proposals = std::mem::take(&mut self.reads.new);
         let stale = proposals.extract_if(.., |proposal| {
-            proposal.request.may_be_stale && proposal.request.is_plain_read()
+            proposal.request.may_be_stale && proposal.request.only_reads()
         });
         let stale: Vec<_> = stale.collect();
         let has_begun = || self.shared.state.read().keyspace.databases() > 0;
@@ -95,7 +95,7 @@ impl Member {
     /// Runs reads on the current state; scripts run on a separate thread.
     fn run_reads(&mut self, mut proposals: Vec<Box<Proposal>>, now: u64) {
         let is_for_worker = |proposal: &mut Box<Proposal>| {
-            proposal.request.runs_script && proposal.request.is_plain_read()
+            proposal.request.runs_script && proposal.request.only_reads()
         };
         let aside = proposals.extract_if(.., is_for_worker).collect();
         self.shared.run_read_scripts(self.options.group, aside);

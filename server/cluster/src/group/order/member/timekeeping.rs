@@ -36,7 +36,7 @@ pub(super) struct Reports {
     /// Time of this node's last report, and its state then; `None` if a report is due.
     pub(super) told: Option<(u64, ReportedState)>,
     /// The latest leadership whose time was adopted.
-    followed: u64,
+    adopted: u64,
     /// Time since which this node takes part.
     serves_since: Option<u64>,
     /// True if an operator wants this node to lead.
@@ -95,11 +95,11 @@ impl Member {
         self.reports.is_chosen &= takes_part;
         let clock = &self.shared.clock;
         if self.replica.is_leader() {
-            let is_used_to_it = self.reports.followed == self.replica.leadership().unwrap_or(0);
+            let is_used_to_it = self.reports.adopted == self.replica.leadership().unwrap_or(0);
             if !is_used_to_it {
                 clock.raise(self.shared.state.read().time_ms, now);
             }
-            let leap_ms = clock.follow(self.median_us(now, clock_ms), now);
+            let leap_ms = clock.steer(self.median_us(now, clock_ms), now);
             if leap_ms >= FAR_MS && is_used_to_it {
                 tracing::warn!(
                     group = self.shared.name(),
@@ -108,11 +108,11 @@ impl Member {
                      passed"
                 );
             }
-            self.reports.followed = self.replica.leadership().unwrap_or(0);
+            self.reports.adopted = self.replica.leadership().unwrap_or(0);
             self.shared.watch_clock(clock_ms, now);
         } else if self.has_older_leader() {
             clock.adopt(clock_ms * 1000, now);
-        } else if self.reports.followed > 0 {
+        } else if self.reports.adopted > 0 {
             self.shared.watch_clock(clock_ms, now);
         }
         self.report(now, clock_ms);
@@ -192,9 +192,9 @@ impl Member {
             is_old: false,
         };
         self.reports.of.insert(from, heard);
-        let is_latest = report.leadership > 0 && report.leadership >= self.reports.followed;
+        let is_latest = report.leadership > 0 && report.leadership >= self.reports.adopted;
         if is_latest && !self.replica.is_leader() {
-            self.reports.followed = report.leadership;
+            self.reports.adopted = report.leadership;
             self.shared.clock.adopt(report.time_us, now);
         }
     }

@@ -12,7 +12,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Place;
 
 use super::{Driver, GROUPS, Job, World, all_keys};
-use crate::directory::keys::KeyRing;
+use crate::directory::keys::KeyPins;
 use crate::directory::record::{DirectoryMember, GroupRecord};
 use crate::directory::{Directory, OwnerClaim, ROOT_GROUP, View};
 use crate::handoff::{Answer, Reclaim, Reclaimed, Yield, reclaimed};
@@ -213,7 +213,7 @@ impl World {
             hash_seed: 0,
             databases: 1,
         };
-        let directory = Directory::new(root, KeyRing::new());
+        let directory = Directory::new(root, KeyPins::new());
         for (prefix, (epoch, group)) in &claims {
             directory.learn_prefix(prefix, *epoch, *group);
         }

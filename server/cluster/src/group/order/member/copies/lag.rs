@@ -82,7 +82,7 @@ impl Member {
             .lag
             .progress
             .is_none_or(|(last, _)| last < applied);
-        if has_applied || self.transfer.progress().is_some() {
+        if has_applied || self.shipping.progress().is_some() {
             self.copies.lag.progress = Some((applied, now));
         }
     }

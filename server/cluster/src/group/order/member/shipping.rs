@@ -48,7 +48,7 @@ pub(super) enum Arrival {
 
 /// Progress of a download; for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TransferProgress {
+pub struct DownloadProgress {
     /// The member that sends it.
     pub source: NodeId,
     /// The index of the checkpoint.
@@ -59,7 +59,7 @@ pub struct TransferProgress {
 }
 
 /// Both sides of the transfer.
-pub(super) struct Transfer {
+pub(super) struct Shipping {
     /// Provides the group's name.
     shared: Arc<Shared>,
     checkpoint_store: Box<dyn CheckpointStore>,
@@ -67,7 +67,7 @@ pub(super) struct Transfer {
     out: Vec<(NodeId, Class, Message)>,
 }
 
-impl Transfer {
+impl Shipping {
     pub(super) fn new(checkpoint_store: Box<dyn CheckpointStore>, shared: Arc<Shared>) -> Self {
         Self {
             shared,
@@ -92,8 +92,8 @@ impl Transfer {
         std::mem::take(&mut self.out)
     }
 
-    pub(super) fn progress(&self) -> Option<TransferProgress> {
-        self.download.as_ref().map(|download| TransferProgress {
+    pub(super) fn progress(&self) -> Option<DownloadProgress> {
+        self.download.as_ref().map(|download| DownloadProgress {
             source: download.source,
             index: download.index,
             received_bytes: download.received,

@@ -1,4 +1,4 @@
-//! [`Follower`]: carries out orders to follow masters or to stop, and resumes after a restart.
+//! [`Following`]: carries out orders to follow masters or to stop, and resumes after a restart.
 //!
 //! The root group's log says whether there are masters, and which node talks to them. A file in the
 //! data directory tells a starting node that it is worth asking.
@@ -28,7 +28,7 @@ const RESUME_PAUSE: Duration = Duration::from_secs(2);
 
 /// A node's part in following.
 #[derive(Default)]
-pub struct Follower {
+pub struct Following {
     task: Mutex<Arc<FollowTask>>,
     /// Held from a claim until its purpose is logged.
     ordering: Mutex<()>,
@@ -39,9 +39,9 @@ pub struct Follower {
 }
 
 /// Clients get `-LOADING` while this exists.
-pub(super) struct LoadingGuard<'a>(&'a Follower, &'a NodeCore);
+pub(super) struct LoadingGuard<'a>(&'a Following, &'a NodeCore);
 
-impl Follower {
+impl Following {
     /// Resumes what the node did before its start, and obeys the setting `replicaof`. Without a
     /// cluster, the node refuses writes by the time this returns.
     pub fn start(
@@ -201,7 +201,7 @@ impl Drop for LoadingGuard<'_> {
 
 fn supervise(host: &Arc<dyn FollowHost>, task: &Arc<FollowTask>, mut wanted: Option<Address>) {
     loop {
-        let ordering = host.follower().ordering.lock();
+        let ordering = host.following().ordering.lock();
         if task.is_stopping() {
             return;
         }

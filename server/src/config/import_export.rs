@@ -8,8 +8,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
 use super::error::ConfigError;
+use super::import_export_tls::{self, TlsArgs};
 use super::subcommand::{directory, flag, subcommand, switch, text};
-use super::transfer_tls::{self, TlsArgs};
 
 const ABOUT_IMPORT: &str = "\
 Brings the keys of an RDB file, which is what Redis saves, into a running node or cluster: all
@@ -224,7 +224,7 @@ fn with_login(command: Command) -> Command {
     command
         .after_help(EPILOGUE)
         .arg(flag("user", "NAME", user))
-        .args(transfer_tls::flags())
+        .args(import_export_tls::flags())
 }
 
 fn node(name: &'static str) -> Arg {
