@@ -47,7 +47,8 @@ fn fuzzed_replies_end_where_they_do_whatever_follows() {
         "%2\r\n+a\r\n,1.5\r\n#t\r\n~2\r\n_\r\n(12345678901234567890\r\n",
         ">3\r\n=7\r\ntxt:abc\r\n!3\r\nERR\r\n|1\r\n+a\r\n:1\r\n:2\r\n",
     ];
-    let lengths: [fn(&[u8]) -> Option<usize>; 2] = [
+    type LengthOf = fn(&[u8]) -> Option<usize>;
+    let lengths: [LengthOf; 2] = [
         |bytes| Some(decode_resp2(bytes).ok()??.1),
         |bytes| Some(decode_resp3(bytes).ok()??.1),
     ];

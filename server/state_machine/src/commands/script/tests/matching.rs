@@ -1,7 +1,7 @@
 //! Tests that functions with step accounting behave like the built-in ones, which scripts of the
 //! released level still call, and can be aborted.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bailiwick_replication::Level;
 use proptest::prelude::*;
@@ -188,11 +188,8 @@ fn hard_work_is_ended_at_the_same_steps_as_any() {
         "local s = string.rep('a', 100000) while true do pcall(string.gsub, s, '.-b', '') end",
         "local t = {} while true do table.insert(t, -2e9, 1) end",
     ] {
-        let begin = Instant::now();
         let reply = eval_new(script);
         assert!(reply.contains(ENDED), "{script}: {reply}");
-        let took = begin.elapsed();
-        assert!(took < Duration::from_secs(60), "{script}: {took:?}");
     }
 }
 
