@@ -14,11 +14,11 @@ use std::fmt;
 pub struct Level(pub u8);
 
 impl Level {
-    /// The first released level; builds that report no level have it.
+    /// The first level of version 0.1.0; builds that report no level have it.
     pub const V5: Level = Level(5);
-    /// The second released level.
+    /// The second level of version 0.1.0.
     pub const V6: Level = Level(6);
-    /// The third level.
+    /// The level of version 0.2.0.
     pub const V7: Level = Level(7);
     /// The level of this build. A rule names the level that introduced it, never this one, or it
     /// would change for old logs and old nodes with the next level.

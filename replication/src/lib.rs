@@ -7,7 +7,8 @@
 //! - [`durable`]: replacing a file so that a crash never leaves half of it.
 //! - [`consensus`]: the replica of a group of a cluster, over omnipaxos, without I/O.
 //! - [`link`]: the connections between nodes.
-//! - [`Level`]: which logs, checkpoints and messages of other builds a build understands.
+//! - [`Level`]: which logs, checkpoints and messages of other builds a build understands;
+//!   [`Version`]: its name for operators.
 //!
 //! Use: a caller proposes to a replica, writes the result of `ready()` with [`Wal::append`] or
 //! [`Wal::write_log`], tells the replica that it is persisted, and applies the entries that are
@@ -41,6 +42,7 @@ mod level;
 pub mod link;
 mod place;
 mod sys;
+mod version;
 mod wal;
 
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter, MAX_BLOCK_BYTES};
@@ -49,6 +51,7 @@ pub use error::{Error, WalError};
 pub use identity::{ClusterId, Identity, Membership};
 pub use ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 pub use level::Level;
+pub use version::Version;
 pub use wal::{
     CutTail, DEFAULT_RESERVE_BYTES, MAX_APPEND_BYTES, Recovery, SyncTimes, Visit, Wal, WalOptions,
     WalSource,

@@ -12,8 +12,12 @@ fn a_node_without_a_cluster_is_a_group_of_one() {
     let (_, lines) = reply.split_once('|').expect("a bulk string");
     let lines: Vec<_> = lines.split('|').collect();
     // The entry that creates the databases, and the SET.
-    let member = "member1:role=leader,connected=1,decided=2,applied=2,durable=2,checkpoint=0,\
-                  lag=0,last_contact_ms=0,full=0";
+    let member = &format!(
+        "member1:role=leader,connected=1,decided=2,applied=2,durable=2,checkpoint=0,\
+                  lag=0,last_contact_ms=0,full=0,version={},level={}",
+        env!("CARGO_PKG_VERSION"),
+        bailiwick_replication::Level::CURRENT
+    );
     assert_eq!(
         lines,
         [

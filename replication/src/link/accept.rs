@@ -138,7 +138,10 @@ async fn shake_hands(
     let confirm = Answer::decode(&message).map_err(|error| ended(&error))?;
     seen.extend(message);
     match confirm.verdict {
-        Verdict::Accepted => identity.hello.level = confirm.identity.hello.level,
+        Verdict::Accepted => {
+            identity.hello.level = confirm.identity.hello.level;
+            identity.hello.version = confirm.identity.hello.version;
+        }
         Verdict::Refused(reason) => {
             peer.refused(&*hub.events, &reason);
             return Ok(None);

@@ -9,8 +9,8 @@
 //! ```
 //!
 //! The body of an [`Answer`] is a verdict, the identity of its sender, and a text: the reason, or,
-//! with an acceptance, the sender's level and its protection. Builds that do not report a level
-//! send no text with an acceptance, and ignore one that they receive.
+//! with an acceptance, words for the sender's level, version and protection. Builds ignore words
+//! that they do not know; those of level 5 send none, and those of level 6 no version.
 //!
 //! If both sides encrypt, the connection goes on as [`super::secure`] says.
 //!
@@ -20,7 +20,7 @@
 use super::policy::Protection;
 use super::session::Stamp;
 use super::types::Hello;
-use crate::{ClusterId, Level, NodeId};
+use crate::{ClusterId, Level, NodeId, Version};
 
 /// The version of handshake and frames that this build speaks.
 pub(super) const VERSION: u32 = 1;
@@ -34,7 +34,9 @@ const MAX_BODY_BYTES: usize = 1024;
 const IDENTITY_BYTES: usize = 16 + 4 * 8;
 /// Prefix of the level in the text of an acceptance.
 const LEVEL: &str = "level ";
-/// The word that follows the level if the sender encrypts.
+/// Prefix of the word with the version of the sender's build.
+const BUILD: &str = "version=";
+/// The word that follows if the sender encrypts.
 const ENCRYPTS: &str = "tls";
 /// The word that follows that if the sender has a certificate.
 const HAS_CERTIFICATE: &str = "x509";
@@ -133,14 +135,15 @@ impl Greeting {
 
 impl Answer {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let level = self.identity.hello.level;
-        let level = match self.offer {
-            Protection::Plain => format!("{LEVEL}{level}"),
-            Protection::NodeKey => format!("{LEVEL}{level} {ENCRYPTS}"),
-            Protection::Certificate => format!("{LEVEL}{level} {ENCRYPTS} {HAS_CERTIFICATE}"),
+        let Hello { level, version, .. } = self.identity.hello;
+        let build = format!("{LEVEL}{level} {BUILD}{version}");
+        let acceptance = match self.offer {
+            Protection::Plain => build,
+            Protection::NodeKey => format!("{build} {ENCRYPTS}"),
+            Protection::Certificate => format!("{build} {ENCRYPTS} {HAS_CERTIFICATE}"),
         };
         let (verdict, text) = match &self.verdict {
-            Verdict::Accepted => (0, level.as_str()),
+            Verdict::Accepted => (0, acceptance.as_str()),
             Verdict::Refused(text) => (1, text.as_str()),
             Verdict::Later(text) => (2, text.as_str()),
         };
@@ -169,6 +172,10 @@ impl Answer {
             let mut words = text.strip_prefix(LEVEL).unwrap_or_default().split(' ');
             let level = words.next().unwrap_or_default().parse();
             identity.hello.level = level.map_or(Level::V5, Level);
+            let version = words
+                .clone()
+                .find_map(|word| Version::parse(word.strip_prefix(BUILD)?));
+            identity.hello.version = version.unwrap_or(Version::FIRST);
             let offers = words.map(|word| match word {
                 ENCRYPTS => Protection::NodeKey,
                 HAS_CERTIFICATE => Protection::Certificate,
@@ -229,6 +236,7 @@ fn identity(bytes: &[u8]) -> StampedNode {
             disk: number(24),
             incarnation: number(32),
             level: Level::V5,
+            version: Version::FIRST,
             protection: Protection::Plain,
             session: 0,
         },
@@ -272,6 +280,7 @@ mod tests {
             disk: 2,
             incarnation: 3,
             level: Level::V5,
+            version: Version::FIRST,
             protection: Protection::Plain,
             session: 0,
         };
@@ -325,6 +334,20 @@ mod tests {
         put_identity(&mut body, &identity);
         let answer = Answer::decode(&seal(&body)).unwrap();
         assert_eq!(answer.identity.hello.level, Level::V5);
+    }
+
+    #[test]
+    fn who_accepts_tells_its_version_and_silence_means_the_first() {
+        let heard = |text: &str| {
+            let mut body = vec![0];
+            put_identity(&mut body, &some_identity());
+            body.extend_from_slice(text.as_bytes());
+            let answer = Answer::decode(&seal(&body)).unwrap();
+            assert_eq!(answer.offer, Protection::NodeKey);
+            answer.identity.hello.version.to_string()
+        };
+        assert_eq!(heard("level 9 version=1.20.3 tls more"), "1.20.3");
+        assert_eq!(heard("level 6 tls"), "0.1.0");
     }
 
     #[test]

@@ -23,7 +23,7 @@ use super::secure::Security;
 use super::session::{Signal, Slot};
 use super::status::{Cause, Ended};
 use super::types::{Class, Frame, Hello, LinkConfig, LinkEvents, LinkLimits, Peer};
-use crate::{ConfigurationId, Level, NodeId};
+use crate::{ConfigurationId, Level, NodeId, Version};
 
 /// Limit on the unsent bytes that the system may hold for a connection; more would delay urgent
 /// frames.
@@ -79,6 +79,7 @@ impl Hub {
                 disk: config.disk,
                 incarnation: config.incarnation,
                 level: Level::CURRENT,
+                version: Version::current(),
                 protection: Protection::Plain,
                 session: 0,
             },

@@ -384,6 +384,7 @@ impl PeerLink {
                 false => Protection::Plain,
             },
             incarnation: state.hello.map(|hello| hello.incarnation),
+            build: state.hello.map(|hello| (hello.version, hello.level)),
             sent: counters.sent,
             received: counters.received,
             queued_frames,

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::NodeId;
+use crate::{Level, NodeId, Version};
 
 use super::policy::Protection;
 use super::types::Class;
@@ -115,6 +115,8 @@ pub struct LinkStatus {
     pub protection: Protection,
     /// The peer's incarnation, as last seen.
     pub incarnation: Option<u64>,
+    /// Version and level of the peer's build, as last seen.
+    pub build: Option<(Version, Level)>,
     /// Frames handed to the network, for each of [`Class::ALL`].
     pub sent: [Traffic; Class::ALL.len()],
     /// Frames delivered, for each of [`Class::ALL`].

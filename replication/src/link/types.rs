@@ -14,7 +14,7 @@ use super::certificates::Certificates;
 use super::gate::Gate;
 use super::key::KEY_BYTES;
 use super::policy::{PeerEncryption, Protection};
-use crate::{ClusterId, ConfigurationId, GroupId, Level, NodeId};
+use crate::{ClusterId, ConfigurationId, GroupId, Level, NodeId, Version};
 
 /// Everything a node needs to link up with its peers.
 #[derive(Clone, Debug)]
@@ -84,6 +84,8 @@ pub struct Hello {
     pub incarnation: u64,
     /// The level of its build.
     pub level: Level,
+    /// The version of its build.
+    pub version: Version,
     /// The protection of the connection; in [`LinkEvents::up`], the weakest in the session.
     pub protection: Protection,
     /// In [`LinkEvents::up`], the number of the session that begins, which only the receiving side

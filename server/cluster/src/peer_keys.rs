@@ -220,6 +220,7 @@ mod tests {
             disk: 7,
             incarnation: 1,
             level,
+            version: bailiwick_replication::Version::FIRST,
             protection: Protection::Plain,
             session: 0,
         };

@@ -6,6 +6,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use bailiwick_replication::Level;
 use clap::builder::styling::{AnsiColor, Styles};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command};
@@ -200,7 +201,7 @@ fn command() -> Command {
         .allow_negative_numbers(true)
         .help("The id of this node in the file of --cluster");
     Command::new("bailiwick")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(format!("{} (level {})", env!("CARGO_PKG_VERSION"), Level::CURRENT))
         .about(ABOUT)
         .long_about(INTRODUCTION)
         .after_long_help(format!("{EPILOGUE}\n\n{}", inert_names()))
@@ -447,6 +448,7 @@ mod tests {
         let Ok(Asked::Print(text)) = parse_words(&["--version"]) else {
             panic!("no version")
         };
-        assert_eq!(text, format!("bailiwick {}\n", env!("CARGO_PKG_VERSION")));
+        let (version, level) = (env!("CARGO_PKG_VERSION"), Level::CURRENT);
+        assert_eq!(text, format!("bailiwick {version} (level {level})\n"));
     }
 }

@@ -172,6 +172,7 @@ mod tests {
             since,
             protection: Protection::NodeKey,
             incarnation: Some(5),
+            build: None,
             sent: [1, 2, 3].map(traffic),
             received: [4, 5, 6].map(traffic),
             queued_frames: 1,

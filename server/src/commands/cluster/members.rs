@@ -2,7 +2,7 @@
 //!
 //! It shows what nodes report about themselves, and how this node judges their silence; others may
 //! judge differently. A node that was never heard of has the state `unknown`, and no fields except
-//! its number, its name and that state.
+//! its number, its name, that state, and its version and level.
 
 use bailiwick_cluster::directory::membership::{Liveness, MemberStatus, ReplicaFacts};
 use bailiwick_frame::Encoder;
@@ -10,6 +10,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::links::NO_CLUSTER;
+use crate::commands::group::builds::Builds;
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::topology::node_name;
 
@@ -18,7 +19,7 @@ use crate::node::topology::node_name;
 enum MemberValue {
     Text(String),
     Number(u64),
-    Level(f64),
+    Ratio(f64),
     Names(Vec<String>),
 }
 
@@ -56,6 +57,7 @@ pub(crate) fn members(context: &mut NodeContext<'_>) -> NodeOutcome {
         .iter()
         .map(|(node, _)| node_name(&cluster, *node))
         .collect();
+    let builds = Builds::known_to(context.node);
     let mut out = context.encoder();
     out.array(rows.len());
     for ((node, fields), name) in rows.into_iter().zip(names) {
@@ -63,10 +65,13 @@ pub(crate) fn members(context: &mut NodeContext<'_>) -> NodeOutcome {
             ("node", MemberValue::Number(node.0)),
             ("name", MemberValue::Text(name)),
         ];
-        write_map(
-            &head.into_iter().chain(fields).collect::<Vec<_>>(),
-            &mut out,
-        );
+        let (version, level) = builds.of(node);
+        let build = [
+            ("version", MemberValue::Text(version)),
+            ("level", MemberValue::Number(level.into())),
+        ];
+        let fields: Fields = head.into_iter().chain(fields).chain(build).collect();
+        write_map(&fields, &mut out);
     }
     Ok(Flow::Continue)
 }
@@ -98,7 +103,7 @@ fn fields(
     vec![
         ("state", text(state_name(status.liveness))),
         ("state-age-ms", MemberValue::Number(status.liveness_ms)),
-        ("suspicion", MemberValue::Level(rounded(status.suspicion))),
+        ("suspicion", MemberValue::Ratio(rounded(status.suspicion))),
         ("silent-ms", MemberValue::Number(status.silent_ms)),
         ("region", text(&facts.region)),
         ("client", text(&facts.client)),
@@ -123,8 +128,8 @@ fn state_name(liveness: Liveness) -> &'static str {
 }
 
 /// Rounds to two digits; the estimate is not even that precise.
-fn rounded(level: f64) -> f64 {
-    (level * 100.0).round() / 100.0
+fn rounded(suspicion: f64) -> f64 {
+    (suspicion * 100.0).round() / 100.0
 }
 
 fn write_map(fields: &[(&'static str, MemberValue)], out: &mut Encoder<'_>) {
@@ -134,7 +139,7 @@ fn write_map(fields: &[(&'static str, MemberValue)], out: &mut Encoder<'_>) {
         match value {
             MemberValue::Text(text) => out.bulk(text.as_bytes()),
             MemberValue::Number(number) => out.integer(i64::try_from(*number).unwrap_or(i64::MAX)),
-            MemberValue::Level(level) => out.double(*level),
+            MemberValue::Ratio(ratio) => out.double(*ratio),
             MemberValue::Names(names) => {
                 out.array(names.len());
                 names.iter().for_each(|name| out.bulk(name.as_bytes()));
@@ -186,7 +191,7 @@ mod tests {
         let shown = fields.iter().map(|(name, value)| match value {
             MemberValue::Text(text) => format!("{name}={text}"),
             MemberValue::Number(number) => format!("{name}={number}"),
-            MemberValue::Level(level) => format!("{name}={level}"),
+            MemberValue::Ratio(ratio) => format!("{name}={ratio}"),
             MemberValue::Names(names) => format!("{name}={}", names.join(",")),
         });
         shown.collect::<Vec<_>>().join(" ")

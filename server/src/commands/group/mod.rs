@@ -3,6 +3,7 @@
 //! The group's leader carries out a change, wherever it is. That may take as long as a joining node
 //! needs to catch up; meanwhile the client waits on a thread that may block.
 
+pub(super) mod builds;
 pub(super) mod overview;
 pub(super) mod recover;
 
@@ -19,6 +20,7 @@ use bailiwick_state_machine::commands::{CommandError, NodeCommand, Outcome};
 use super::info::Lines;
 use super::{Flow, NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
 use crate::node::Node;
+use builds::Builds;
 use overview::Overview;
 
 pub(super) const NO_CLUSTER: CommandError = CommandError::text(
@@ -58,8 +60,9 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
         3 => GroupSelection::Named(find(context.node, context.args.arg(2))?),
         _ => return Err(context.subcommand_error()),
     };
-    with_overviews(context, which, |overviews, out| {
-        let text: String = overviews.iter().map(describe).collect();
+    let builds = Builds::known_to(context.node);
+    with_overviews(context, which, move |overviews, out| {
+        let text: String = overviews.iter().map(|it| describe(it, &builds)).collect();
         out.verbatim("txt", text.as_bytes());
     })
 }
@@ -231,7 +234,7 @@ enum GroupSelection {
 fn with_overviews(
     context: &mut NodeContext<'_>,
     which: GroupSelection,
-    write: fn(&[Overview<'_>], &mut Encoder<'_>),
+    write: impl FnOnce(&[Overview<'_>], &mut Encoder<'_>) + Send + 'static,
 ) -> NodeOutcome {
     if Overview::blocks(context.node) {
         let node = context.node.clone();
@@ -268,7 +271,7 @@ fn overviews<'a>(node: &'a Node, which: &GroupSelection) -> Vec<Overview<'a>> {
 }
 
 /// Returns the lines of `GROUP INFO`. Without consensus, its fields are left out.
-fn describe(overview: &Overview<'_>) -> String {
+fn describe(overview: &Overview<'_>, builds: &Builds) -> String {
     let mut lines = Lines::default();
     let description = &overview.description;
     let decided = overview.own().map_or(overview.applied, |own| own.decided);
@@ -285,7 +288,11 @@ fn describe(overview: &Overview<'_>) -> String {
     }
     lines.field("members", description.members.len());
     for member in &description.members {
-        let line = member_line(overview, member);
+        let (version, level) = builds.of(member.node);
+        let line = format!(
+            "{},version={version},level={level}",
+            member_line(overview, member)
+        );
         lines.field(&format!("member{}", member.node), line);
     }
     lines.into_text()
@@ -350,6 +357,7 @@ mod tests {
     use super::overview::testing::{FILE, seen_by};
     use super::*;
     use bailiwick_cluster::cluster_file::Cluster;
+    use bailiwick_replication::{Level, Version};
 
     #[test]
     fn a_group_is_described_in_lines() {
@@ -358,12 +366,17 @@ mod tests {
             applied:98|waiters:0|end:103|trimmed:30|durable:98|checkpoint:40|ballot:7|lease_left_ms:250|\
             is_stranger:0|held_entries:0|members:3|\
             member1:role=follower,connected=1,decided=98,applied=98,durable=98,checkpoint=40,\
-            lag=2,last_contact_ms=12,full=0,host=10.0.0.1,port=7101|\
+            lag=2,last_contact_ms=12,full=0,host=10.0.0.1,port=7101,version=0.2.0,level=7|\
             member2:role=leader,connected=1,decided=100,applied=100,durable=100,checkpoint=40,\
-            lag=0,last_contact_ms=12,full=0,host=10.0.0.2,port=7102|\
+            lag=0,last_contact_ms=12,full=0,host=10.0.0.2,port=7102,version=0.1.0,level=6|\
             member3:role=catching-up,connected=0,decided=0,applied=0,durable=0,checkpoint=40,\
-            lag=100,last_contact_ms=-1,full=0,host=fd00::3,port=7103|";
-        let text = describe(&seen_by(1, &cluster)).replace("\r\n", "|");
+            lag=100,last_contact_ms=-1,full=0,host=fd00::3,port=7103,version=unknown,level=0|";
+        let build = |version, level| (Version::parse(version).expect("a version"), Level(level));
+        let builds = [
+            (NodeId(1), build("0.2.0", 7)),
+            (NodeId(2), build("0.1.0", 6)),
+        ];
+        let text = describe(&seen_by(1, &cluster), &Builds(builds.into())).replace("\r\n", "|");
         assert_eq!(text, expected);
     }
 

@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::replicas::Feed;
 
 /// Id of a node without a cluster, which is the first and only one.
-const ONLY_NODE: NodeId = NodeId(1);
+pub(super) const ONLY_NODE: NodeId = NodeId(1);
 
 /// A group as this node sees it.
 pub(crate) struct Overview<'a> {

@@ -6,6 +6,7 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_cluster::group::Group;
+use bailiwick_replication::Level;
 use bailiwick_replication::link::LinkState;
 use bailiwick_state_machine::commands::Scripts;
 
@@ -45,6 +46,7 @@ pub(crate) fn server(node: &Node, came_by: Port, lines: &mut Lines) {
     let now_us = clock::now_us();
     lines.field("redis_version", REDIS_VERSION);
     lines.field("bailiwick_version", env!("CARGO_PKG_VERSION"));
+    lines.field("bailiwick_level", Level::CURRENT);
     lines.field("redis_git_sha1", "00000000");
     lines.field("redis_git_dirty", 0);
     lines.field("redis_mode", mode_name(came_by));
