@@ -13,6 +13,7 @@ mod docs;
 mod names;
 mod settings;
 mod troubleshooting;
+mod versions;
 
 use std::fs;
 use std::path::{Path, PathBuf};
