@@ -71,6 +71,10 @@ fn every_node_tells_of_all_nodes_what_they_say_of_themselves() {
                 ensure!(groups.contains(&"root".to_owned()), "{row:?}");
                 ensure!(text(&row, "directory") == "same", "{row:?}");
                 ensure!(text(&row, "key").len() == 64, "{row:?}");
+                let version = text(&row, "version");
+                ensure!(version == env!("CARGO_PKG_VERSION"), "{row:?}");
+                let level = Value::Integer(bailiwick_replication::Level::CURRENT.0.into());
+                ensure!(in_map(&row, "level") == Some(&level), "{row:?}");
                 Ok(())
             };
             world.wait_for(&what, || told(&mut client)).unwrap();
