@@ -27,14 +27,15 @@ fn a_setting_that_can_change_is_read_after_the_start() {
     });
     let active: String = files.iter().map(|file| code(file)).collect();
     let table = code(&folder.join("config/table.rs"));
-    let rows = table.split("field!(").skip(1);
-    let rows = rows.filter_map(|row| row.split_once("\n    }),")?.0.split_once(' '));
-    let live = rows.filter(|(_, row)| !row.contains("Changes::AtStart"));
-    let mut fields: Vec<&str> = live.map(|(field, _)| field).collect();
+    // A row begins with its field and its name, and says next when it can change.
+    let rows = table.split(";\n").filter_map(|text| text.split_once(" \""));
+    let live = rows.filter(|(_, row)| row.contains(", AtRunTime,"));
+    let fields = live.filter_map(|(before, _)| before.rsplit(' ').next());
+    let mut fields: Vec<&str> = fields.filter(|field| !field.is_empty()).collect();
     assert!(fields.len() > 20, "the table has another form: {fields:?}");
     fields.retain(|field| !active.contains(&format!(".{field}")) && !SHOWN.contains(field));
     assert!(
         fields.is_empty(),
-        "use these in `Node::apply_settings`, or mark them `Changes::AtStart`: {fields:?}"
+        "use these in `Node::apply_settings`, or mark them `AtStart`: {fields:?}"
     );
 }
