@@ -93,7 +93,7 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// Makes the system forget its cached pages of a file, or of its first bytes, so that the next read
 /// shows what is on the disk.
 /// Pages that still wait to be written cannot be forgotten.
-pub(crate) fn forget_cached(file: &File, bytes: Option<u64>) -> io::Result<()> {
+pub fn forget_cached(file: &File, bytes: Option<u64>) -> io::Result<()> {
     let len = bytes.and_then(|it| i64::try_from(it).ok()).unwrap_or(0);
     // SAFETY: the descriptor is open for as long as `file` lives; no memory is touched.
     let error = unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, len, libc::POSIX_FADV_DONTNEED) };

@@ -133,7 +133,7 @@ pub struct Options {
     pub max_unpersisted_bytes: u64,
     /// Memory of a key from which on a peer is asked what it lacks, rather than sent all.
     pub large_key_bytes: usize,
-    /// The ring has `16 ^ range_digits` ranges. Equal on all nodes.
+    /// There are `16 ^ range_digits` ranges. Equal on all nodes.
     pub range_digits: u32,
     /// Tokens for each unit of weight. Equal on all nodes.
     pub tokens: u32,

@@ -4,7 +4,7 @@
 //! these ten bytes, and the body. The header has a checksum of its own so that reading can go on
 //! behind damage: the other copies have what was lost.
 
-use crate::crc32c::crc32c;
+use crc32c::crc32c;
 
 const HEADER_BYTES: usize = 14;
 

@@ -1,4 +1,4 @@
-//! A key with its database and its position on the ring.
+//! A key with its database and its position, the hash by which it is placed.
 
 use bailiwick_keyspace::KeyHash;
 use smallvec::SmallVec;

@@ -1,8 +1,8 @@
 //! Open prefixes: keys that every node can write at any time, also when it is cut off.
 //!
-//! The design is Dynamo's. A ring gives each key its owners, a write waits for W copies and a read
-//! for R, and hints, read repair and digest trees bring the others up to date. All of these send
-//! the same thing, a part of a key's state, and merging is commutative, associative and
+//! The design is Dynamo's. Consistent hashing gives each key its owners, a write waits for W copies
+//! and a read for R, and hints, read repair and digest trees bring the others up to date. All of
+//! these send the same thing, a part of a key's state, and merging is commutative, associative and
 //! idempotent. So such messages may be lost, repeated or reordered.
 //!
 //! An [`Engine`] is one prefix on one node. It has no clock, socket, file or thread: its caller
@@ -10,20 +10,21 @@
 //!
 //! Not done here: agreeing on the [`Config`], permissions, and finding the prefix of a key.
 
+#![forbid(unsafe_code)]
+
 mod clock;
 mod codec;
 mod commands;
 mod config;
 mod context;
-mod crc32c;
 mod digest_tree;
 mod edit;
 mod engine;
 pub mod injected_bug;
 mod journal;
 mod key;
-mod plain;
-mod ring;
+mod placement;
+mod resolved;
 mod state;
 mod status;
 mod store;
@@ -31,8 +32,7 @@ mod wire;
 
 pub use commands::{check, command_names, is_write};
 pub use config::{Config, Conflicts, Link, MAX_COPIES, Member, NodeId, Now, Options};
-pub use crc32c::crc32c;
 pub use engine::{Engine, Listing, SEALED};
 pub use journal::Flush;
-pub use plain::{PlainKey, PlainValue};
+pub use resolved::{ResolvedKey, ResolvedValue};
 pub use status::{Counters, MemberStatus, Queue, Status};

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use crc32c::crc32c;
+
 use crate::codec::{Input, put_bytes, put_fixed, put_numbers, put_varint};
 use crate::config::NodeId;
-use crate::crc32c::crc32c;
 
 const FORMAT: u8 = 1;
 /// A frame is closed when it has reached this size.

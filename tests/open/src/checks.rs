@@ -1,7 +1,7 @@
 //! The checks after each step, and after a storm.
 
 use bailiwick_frame::{Protocol, ReplyRef};
-use bailiwick_open::{Conflicts, Listing, PlainKey, Status};
+use bailiwick_open::{Conflicts, Listing, ResolvedKey, Status};
 
 use crate::clients::{Clients, parse_versions};
 use crate::cluster::{Cluster, PATIENCE_STEPS};
@@ -112,7 +112,7 @@ fn check_content(cluster: &mut Cluster, oracle: &Oracle) -> Result<(), String> {
     Ok(())
 }
 
-fn check_move(cluster: &mut Cluster, keys: &[PlainKey]) -> Result<(), String> {
+fn check_move(cluster: &mut Cluster, keys: &[ResolvedKey]) -> Result<(), String> {
     if export(cluster)? != keys {
         return Err("the export differs from what the copies came to agree on".into());
     }
@@ -127,7 +127,7 @@ fn check_move(cluster: &mut Cluster, keys: &[PlainKey]) -> Result<(), String> {
 }
 
 /// All keys without an expiry. They are so few that they come in one page.
-fn export(cluster: &mut Cluster) -> Result<Vec<PlainKey>, String> {
+fn export(cluster: &mut Cluster) -> Result<Vec<ResolvedKey>, String> {
     // A node of level 6 gets no answer from one that has lost copies.
     let is_mixed = cluster.nodes.iter().any(|it| it.is_level_6);
     let is_ready = |it: Status| it.drained && !(is_mixed && it.has_lost_copies);
@@ -143,8 +143,8 @@ fn export(cluster: &mut Cluster) -> Result<Vec<PlainKey>, String> {
     let elements = reply
         .strip_prefix(b"*2\r\n$1\r\n0\r\n")
         .and_then(ReplyRef::elements);
-    let decode = |element: &&[u8]| PlainKey::decode(ReplyRef::bulk(element)?);
-    let keys: Option<Vec<PlainKey>> = elements.and_then(|all| all.iter().map(decode).collect());
+    let decode = |element: &&[u8]| ResolvedKey::decode(ReplyRef::bulk(element)?);
+    let keys: Option<Vec<ResolvedKey>> = elements.and_then(|all| all.iter().map(decode).collect());
     let mut keys = keys.ok_or_else(|| format!("the export fails: {}", reply.escape_ascii()))?;
     keys.retain(|it| it.expires_at_ms.is_none());
     keys.sort_by(|a, b| a.key.cmp(&b.key));

@@ -71,13 +71,13 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts nodes with a small ring, which is quick to simulate.
+    /// Starts nodes with few ranges, which are quick to simulate.
     pub fn new(seed: u64, nodes: u64, config: Config) -> Self {
-        Self::with_ring(seed, nodes, config, 1, 4)
+        Self::with_placement(seed, nodes, config, 1, 4)
     }
 
     /// Starts nodes. Their patterns know only a `*` at the end.
-    pub fn with_ring(
+    pub fn with_placement(
         seed: u64,
         nodes: u64,
         config: Config,

@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 
 use bailiwick_frame::{Args, Encoder, ReplyRef};
 use bailiwick_keyspace::{Layout, rdb};
-use bailiwick_open::{Engine, Listing, PlainKey};
+use bailiwick_open::{Engine, Listing, ResolvedKey};
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FanOut, Flag, is_option, restored_entry, scan_request,
 };
 
-use super::plain;
+use super::conversion;
 use crate::proposal::{Item, Proposal, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
@@ -157,9 +157,9 @@ impl EngineBatch {
                 .failures
                 .push((command, CommandError::composed(text)));
         } else if command.name == "dump"
-            && let Some(key) = ReplyRef::bulk(reply).and_then(PlainKey::decode)
+            && let Some(key) = ReplyRef::bulk(reply).and_then(ResolvedKey::decode)
         {
-            let dump = rdb::dump(&plain::to_entry(&key, &Layout::new(0)));
+            let dump = rdb::dump(&conversion::to_entry(&key, &Layout::new(0)));
             let mut reply = Vec::new();
             Encoder::new(&mut reply, proposal.request.protocol).bulk(&dump);
             proposal.add_reply(item, &reply);
@@ -180,7 +180,11 @@ pub(super) fn likely_keys(proposal: &Proposal) -> impl Iterator<Item = &[u8]> {
 /// The engine does not know the format of Redis.
 fn restore(engine: &mut Engine, ticket: u64, db: u32, args: Args<'_>) -> Result<(), CommandError> {
     let (entry, replaces) = restored_entry(args, engine.time_ms().cast_signed())?;
-    engine.submit_restore(ticket, &plain::from_entry(db as usize, &entry)?, replaces);
+    engine.submit_restore(
+        ticket,
+        &conversion::from_entry(db as usize, &entry)?,
+        replaces,
+    );
     Ok(())
 }
 

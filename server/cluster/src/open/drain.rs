@@ -6,14 +6,14 @@
 
 use std::collections::HashMap;
 
-use bailiwick_open::{Conflicts, Listing, PlainKey};
+use bailiwick_open::{Conflicts, Listing, ResolvedKey};
 use bailiwick_state_machine::authority::{AfterClosing, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::conversion;
 use super::job::OpenJob;
-use super::plain;
 use super::replica::OpenReplica;
 use crate::handoff::copy::CHUNK_BYTES;
 use crate::handoff::order;
@@ -58,13 +58,16 @@ fn pass(job: &OpenJob, replica: &OpenReplica, mut before: Ledger) -> Result<Ledg
         })?;
         let (next, exported) = parse_scan_reply(&replies[0]).ok_or(UNEXPECTED_REPLY)?;
         for bytes in exported {
-            let plain = PlainKey::decode(bytes).ok_or(UNEXPECTED_REPLY)?;
-            let (name, hash) = ((plain.db as usize, plain.key.clone()), xxh3_128(bytes));
+            let resolved = ResolvedKey::decode(bytes).ok_or(UNEXPECTED_REPLY)?;
+            let (name, hash) = (
+                (resolved.db as usize, resolved.key.clone()),
+                xxh3_128(bytes),
+            );
             if before.remove(&name) != Some(hash) {
-                let entry = Some(plain::to_entry(&plain, &layout));
+                let entry = Some(conversion::to_entry(&resolved, &layout));
                 MovedKey {
                     database: name.0,
-                    key: plain.key,
+                    key: resolved.key,
                     entry,
                 }
                 .put(&mut chunk);

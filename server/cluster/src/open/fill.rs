@@ -8,8 +8,8 @@ use bailiwick_state_machine::authority::{AfterClosing, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 
+use super::conversion;
 use super::job::{OpenJob, SUPERSEDED};
-use super::plain;
 use super::replica::OpenReplica;
 use crate::handoff::copy::{CHUNK_BYTES, CopyPiece, Copying};
 
@@ -66,7 +66,7 @@ fn import(replica: &OpenReplica, chunk: &[u8], seed: u64) -> Outcome {
     let convert = |key: &MovedKey| {
         key.entry
             .as_ref()
-            .map(|it| plain::from_entry(key.database, it))
+            .map(|it| conversion::from_entry(key.database, it))
             .transpose()
     };
     let values = keys.iter().map(convert).collect::<Result<Vec<_>, _>>()?;

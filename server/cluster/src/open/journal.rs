@@ -9,9 +9,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+use bailiwick_replication::forget_cached;
 
 use super::manifest::{CopyFile, Manifest};
 use super::record_file::{create_directory, sync};
@@ -188,16 +189,8 @@ fn create(directory: &Path, number: u64) -> io::Result<File> {
 fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     file.sync_all()?;
-    forget_cached(&file)?;
+    forget_cached(&file, None)?;
     fs::read(path)
-}
-
-fn forget_cached(file: &File) -> io::Result<()> {
-    // SAFETY: the descriptor is open for as long as `file` lives; no memory is touched.
-    match unsafe { libc::posix_fadvise(file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) } {
-        0 => Ok(()),
-        error => Err(io::Error::from_raw_os_error(error)),
-    }
 }
 
 /// Even without a manifest, journals have no gaps, and begin with the snapshot or with the first.
@@ -310,7 +303,7 @@ mod tests {
         open(directory.path());
         let by_start = read_from_devices() - at_first;
         // A file system in memory has no device; then both are 0.
-        forget_cached(&journal.file).unwrap();
+        forget_cached(&journal.file, None).unwrap();
         fs::read(CopyFile::journal(1).path(directory.path())).unwrap();
         let uncached = read_from_devices() - at_first - by_start;
         assert!(by_start >= uncached / 2, "{by_start} of {uncached}");

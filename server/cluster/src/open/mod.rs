@@ -14,6 +14,7 @@
 //! Not here: versions, placement, quorums and repair (`bailiwick-open`).
 
 mod batch;
+mod conversion;
 mod drain;
 mod duty;
 mod fill;
@@ -22,7 +23,6 @@ mod journal;
 mod journal_writer;
 mod manifest;
 pub mod order;
-mod plain;
 mod record_file;
 mod replica;
 mod replica_state;

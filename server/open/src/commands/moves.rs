@@ -6,14 +6,14 @@ use super::arguments::SYNTAX;
 use super::{Command, Outcome};
 use crate::config::Conflicts;
 use crate::edit::{Edit, Refusal};
-use crate::plain::{PlainKey, PlainValue};
+use crate::resolved::{ResolvedKey, ResolvedValue};
 use crate::state::{Kind, WHOLE};
 
-/// Takes a key, and an encoded [`PlainKey`] unless the key is to be removed.
+/// Takes a key, and an encoded [`ResolvedKey`] unless the key is to be removed.
 pub(crate) const IMPORT: &str = "open.import";
 /// Takes a key, and `newest` or `error`.
 pub(crate) const EXPORT: &str = "open.export";
-/// Takes a key, an encoded [`PlainKey`], and `replace` or `keep`. It is a write like a client's.
+/// Takes a key, an encoded [`ResolvedKey`], and `replace` or `keep`. It is a write like a client's.
 pub(crate) const RESTORE: &str = "open.restore";
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -30,26 +30,28 @@ fn restore(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 }
 
 fn import(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let plain = args
+    let resolved = args
         .get(2)
-        .map(|it| PlainKey::decode(it).ok_or(SYNTAX))
+        .map(|it| ResolvedKey::decode(it).ok_or(SYNTAX))
         .transpose()?;
     edit.clear();
     out.ok();
-    let Some(plain) = plain else { return Ok(()) };
-    match &plain.value {
-        PlainValue::String(string) => edit.assign(WHOLE, string),
-        PlainValue::Set(all) => all.iter().for_each(|it| edit.assign((Kind::Set, it), b"")),
-        PlainValue::Hash(all) => all
+    let Some(resolved) = resolved else {
+        return Ok(());
+    };
+    match &resolved.value {
+        ResolvedValue::String(string) => edit.assign(WHOLE, string),
+        ResolvedValue::Set(all) => all.iter().for_each(|it| edit.assign((Kind::Set, it), b"")),
+        ResolvedValue::Hash(all) => all
             .iter()
             .for_each(|it| edit.assign((Kind::Hash, &it.0), &it.1)),
-        PlainValue::SortedSet(all) => {
+        ResolvedValue::SortedSet(all) => {
             for (member, score) in all {
                 edit.assign((Kind::SortedSet, member), &score.to_le_bytes());
             }
         }
     }
-    if let Some(at_ms) = plain.expires_at_ms {
+    if let Some(at_ms) = resolved.expires_at_ms {
         edit.set_expiry(at_ms);
     }
     Ok(())
@@ -67,30 +69,30 @@ pub(super) fn export(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>)
         return Ok(());
     };
     edit.expect(kind)?;
-    let plain = PlainKey {
+    let resolved = ResolvedKey {
         db: edit.key().db,
         key: edit.key().name.to_vec(),
         expires_at_ms: edit.expires_at_ms(),
-        value: plain_value(edit, kind)?,
+        value: resolved_value(edit, kind)?,
     };
-    out.bulk(&plain.encode());
+    out.bulk(&resolved.encode());
     Ok(())
 }
 
-fn plain_value(edit: &Edit<'_>, kind: Kind) -> Result<PlainValue, Refusal> {
+fn resolved_value(edit: &Edit<'_>, kind: Kind) -> Result<ResolvedValue, Refusal> {
     let value = |name| {
         edit.value((kind, name))
             .map(|it| it.unwrap_or_default().into_owned())
     };
     let elements = || edit.elements().iter(kind);
     Ok(match kind {
-        Kind::String => PlainValue::String(value(WHOLE.1)?),
-        Kind::Set => PlainValue::Set(elements().map(|it| it.0.to_vec()).collect()),
+        Kind::String => ResolvedValue::String(value(WHOLE.1)?),
+        Kind::Set => ResolvedValue::Set(elements().map(|it| it.0.to_vec()).collect()),
         Kind::Hash => {
             let fields = elements().map(|(name, _)| value(name).map(|it| (name.to_vec(), it)));
-            PlainValue::Hash(fields.collect::<Result<_, _>>()?)
+            ResolvedValue::Hash(fields.collect::<Result<_, _>>()?)
         }
-        Kind::SortedSet => PlainValue::SortedSet(
+        Kind::SortedSet => ResolvedValue::SortedSet(
             elements()
                 .filter_map(|it| Some((it.0.to_vec(), it.1.score()?)))
                 .collect(),

@@ -8,12 +8,12 @@ use std::cmp::Reverse;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::KeyHash;
+use crc32c::crc32c;
 
 use super::collections::score_text;
 use super::{Command, Outcome};
 use crate::codec::{Input, put_bytes};
 use crate::context::{Context, Dot};
-use crate::crc32c::crc32c;
 use crate::edit::{Edit, Refusal};
 use crate::state::{Kind, Slot, Tally, Version, WHOLE};
 

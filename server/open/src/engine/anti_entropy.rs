@@ -1,8 +1,8 @@
 //! Finding and fetching what this node lacks, and checking what it has.
 //!
 //! A node descends the digest tree of one peer at a time, and only fetches. So a difference crosses
-//! the network once for each copy that lacks it. It waits while hints or strays are being delivered,
-//! which would bring the same keys again.
+//! the network once for each copy that lacks it. It waits while hints or strays are being
+//! delivered, which would bring the same keys again.
 
 use std::collections::BTreeMap;
 
@@ -318,7 +318,7 @@ impl Engine {
 
     fn children(&self, branch: Branch, peer: NodeId) -> [(u64, usize); 16] {
         branch.children(&self.store, &|range| {
-            self.ring.owns(self.me(), range) && self.ring.owns(peer, range)
+            self.placement.owns(self.me(), range) && self.placement.owns(peer, range)
         })
     }
 }

@@ -14,7 +14,7 @@ use super::{BATCH_BYTES, Engine, take_where};
 use crate::config::NodeId;
 use crate::injected_bug::Bug;
 use crate::key::Key;
-use crate::ring::Ring;
+use crate::placement::Placement;
 use crate::status::Queue;
 use crate::wire::Message;
 
@@ -120,15 +120,15 @@ struct Transfer {
 }
 
 impl Engine {
-    /// After a change of the ring. A former owner sends its copy only to the new owners: it takes
-    /// its place in the quorums with it, and the others have their own.
-    pub(super) fn plan_handoff(&mut self, before: &Ring) {
+    /// After a change of the placement. A former owner sends its copy only to the new owners: it
+    /// takes its place in the quorums with it, and the others have their own.
+    pub(super) fn plan_handoff(&mut self, before: &Placement) {
         self.abandon_transfers(None);
         self.handoff.hints.retain(|node, _| self.config.has(*node));
         self.handoff.ranges.clear();
         let me = self.me();
         for (index, range) in self.store.ranges.iter_mut().enumerate() {
-            let (old, new) = (before.owners(index), self.ring.owners(index));
+            let (old, new) = (before.owners(index), self.placement.owners(index));
             if !new.contains(&me) && old != new {
                 let has_heir = old.contains(&me) && new.iter().any(|it| !old.contains(it));
                 let staying = mask(new, |it| has_heir && old.contains(&it));
@@ -159,10 +159,10 @@ impl Engine {
         }
         self.handoff.ranges.clear();
         for (index, range) in self.store.ranges.iter().enumerate() {
-            if range.is_complete || range.digest == 0 || self.ring.owns(self.me(), index) {
+            if range.is_complete || range.digest == 0 || self.placement.owns(self.me(), index) {
                 continue;
             }
-            for (rank, owner) in self.ring.owners(index).iter().enumerate() {
+            for (rank, owner) in self.placement.owners(index).iter().enumerate() {
                 if range.offered >> rank & 1 == 0 {
                     self.handoff.ranges.entry(*owner).or_default().push(index);
                 }
@@ -255,7 +255,7 @@ impl Engine {
             && let Some(index) = self.handoff.ranges.get_mut(&to).and_then(Vec::pop)
         {
             let (bit, range) = (
-                mask(self.ring.owners(index), |it| it == to),
+                mask(self.placement.owners(index), |it| it == to),
                 &mut self.store.ranges[index],
             );
             range.offered |= bit;

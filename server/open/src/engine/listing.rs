@@ -1,4 +1,4 @@
-//! Walking the ring in pages, for the commands about all keys.
+//! Walking the ranges in pages, for the commands about all keys.
 //!
 //! Every range needs R copies, or the listing fails. A key whose copies differ is read like any
 //! other, which also repairs it.
@@ -36,8 +36,8 @@ pub enum Listing {
     },
     /// Removes the keys of one database, or of all.
     Flush { db: Option<u32> },
-    /// Like `SCAN` of all databases, with an encoded [`PlainKey`](crate::PlainKey) for each key. In
-    /// a sealed prefix it needs all copies.
+    /// Like `SCAN` of all databases, with an encoded [`ResolvedKey`](crate::ResolvedKey) for each
+    /// key. In a sealed prefix it needs all copies.
     Export { cursor: u64, rule: Conflicts },
 }
 

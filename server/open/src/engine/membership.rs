@@ -1,4 +1,5 @@
-//! The other nodes: changes of the ring, reachability, heartbeats, and the status made from them.
+//! The other nodes: changes of the placement, reachability, heartbeats, and the status made from
+//! them.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use crate::clock::Basis;
 use crate::codec::{Input, put_numbers};
 use crate::config::{Config, Link, NodeId};
 use crate::injected_bug::Bug;
-use crate::ring::{Ring, tokens_of};
+use crate::placement::{Placement, tokens_of};
 use crate::status::{MemberStatus, Status};
 use crate::wire::{Header, Message};
 
@@ -62,11 +63,14 @@ impl Engine {
         let is_next = config.epoch == self.config.epoch + 1;
         let earlier = std::mem::replace(&mut self.config, config.clamped());
         let stays_complete = is_next && !self.config.could_miss_writes_of(&earlier);
-        let before = std::mem::replace(&mut self.ring, Ring::new(&self.config, &self.options));
+        let before = std::mem::replace(
+            &mut self.placement,
+            Placement::new(&self.config, &self.options),
+        );
         for (index, range) in self.store.ranges.iter_mut().enumerate() {
             range.is_complete &= stays_complete;
             range.is_complete |= Bug::IncompleteCopyRead.is_on();
-            range.is_complete &= self.ring.owns(self.options.node, index);
+            range.is_complete &= self.placement.owns(self.options.node, index);
         }
         for peer in self.peers.values_mut() {
             (peer.report, peer.has_handed_over, peer.is_compared) = (None, false, false);
@@ -111,7 +115,7 @@ impl Engine {
             MemberStatus {
                 id: member.id,
                 tokens: tokens_of(member, &self.options),
-                share: self.ring.ranges_of(member.id) as f64 / self.store.ranges.len() as f64,
+                share: self.placement.ranges_of(member.id) as f64 / self.store.ranges.len() as f64,
                 reachable: self.is_reachable(member.id),
                 keys: report.keys,
                 hints: report.hints,
@@ -127,7 +131,7 @@ impl Engine {
             tombstones: self.store.totals.removed as u64,
             hints: self.handoff.hints_waiting(),
             keys_to_hand_over: self.report.strays,
-            ranges: self.ring.ranges_of(self.me()) as u64,
+            ranges: self.placement.ranges_of(self.me()) as u64,
             ranges_to_take: self.report.ranges_to_take,
             memory_bytes: self.memory_bytes(),
             has_lost_copies: self.may_have_lost() && self.config.has(self.me()),
@@ -195,7 +199,7 @@ impl Engine {
             .enumerate()
             .filter(|it| !it.1.is_complete)
         {
-            match self.ring.owns(self.me(), index) {
+            match self.placement.owns(self.me(), index) {
                 true => report.ranges_to_take += 1,
                 false => report.strays += range.entries.len() as u64,
             }

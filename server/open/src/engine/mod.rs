@@ -3,7 +3,8 @@
 //! `requests` brings a request to its coordinator, which collects R copies (`reads`), executes it
 //! and waits for W (`writes`). In the background, `handoff` delivers what others are known to lack,
 //! `anti_entropy` finds what this node lacks, and `forgetting` drops tombstones.
-//! `timekeeping`, `losses` and `limits` keep wrong clocks, emptied nodes and stalled disks harmless.
+//! `timekeeping`, `losses` and `limits` keep wrong clocks, emptied nodes and stalled disks
+//! harmless.
 //!
 //! Nodes confirm and count each other's copies only while they have the same epoch, since only then
 //! do they agree on the owners.
@@ -33,7 +34,7 @@ use crate::config::{Config, NodeId, Now, Options};
 use crate::injected_bug::Bug;
 use crate::journal::Journal;
 use crate::key::Key;
-use crate::ring::Ring;
+use crate::placement::Placement;
 use crate::status::Counters;
 use crate::store::Store;
 use crate::wire::Outbox;
@@ -61,7 +62,7 @@ pub struct Engine {
     now: Now,
     timekeeping: timekeeping::Timekeeping,
     next_period_ms: u64,
-    ring: Ring,
+    placement: Placement,
     store: Store,
     /// Whether copies were lost and are not repaired yet; `None` if no file has told.
     has_lost: Option<bool>,
@@ -95,7 +96,7 @@ impl Engine {
             options.actor = options.node;
         }
         let mut engine = Self {
-            ring: Ring::new(&config, &options),
+            placement: Placement::new(&config, &options),
             store: Store::new(options.range_digits),
             // An answer to an earlier run must not fit a question of this one.
             last_id: crate::key::mix(outbox.header.actor, 0) >> 9,
@@ -212,7 +213,7 @@ impl Engine {
     }
 
     fn owners_of(&self, key: &Key) -> &[NodeId] {
-        self.ring.owners(self.store.range_of(key))
+        self.placement.owners(self.store.range_of(key))
     }
 
     fn new_id(&mut self) -> u64 {

@@ -164,7 +164,7 @@ impl Engine {
 
     pub(super) fn set_complete(&mut self, is_complete: bool) {
         for (index, range) in self.store.ranges.iter_mut().enumerate() {
-            range.is_complete = is_complete && self.ring.owns(self.options.node, index);
+            range.is_complete = is_complete && self.placement.owns(self.options.node, index);
         }
         self.peers
             .values_mut()
@@ -211,7 +211,7 @@ impl Engine {
 
     fn node_record(&self) -> Vec<u8> {
         let complete = self.store.ranges.iter().filter(|it| it.is_complete).count();
-        let mut body = vec![(complete == self.ring.ranges_of(self.me())).into()];
+        let mut body = vec![(complete == self.placement.ranges_of(self.me())).into()];
         put_numbers(
             &mut body,
             &[

@@ -123,7 +123,7 @@ impl Engine {
     }
 
     pub(super) fn restart_reads(&mut self) {
-        // A new ring makes strays move again, so a pass in the old one counts for nothing.
+        // A new placement makes strays move again, so a pass in the old one counts for nothing.
         for read in self.reads.by_id.values_mut() {
             (read.first_pass, read.answers) = (None, Answers::default());
         }

@@ -18,7 +18,7 @@ use crate::codec::{Input, put_bytes, put_varint};
 use crate::commands::{self, Command, EXPORT, IMPORT, Plan, RESTORE, Split};
 use crate::config::{Conflicts, NodeId};
 use crate::key::Key;
-use crate::plain::PlainKey;
+use crate::resolved::ResolvedKey;
 use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
@@ -155,7 +155,7 @@ impl Engine {
     }
 
     /// Executes a client's `RESTORE`, whose value the node has decoded.
-    pub fn submit_restore(&mut self, ticket: u64, key: &PlainKey, replaces: bool) {
+    pub fn submit_restore(&mut self, ticket: u64, key: &ResolvedKey, replaces: bool) {
         let rule = if replaces { "replace" } else { "keep" };
         let rest: [&[u8]; 3] = [&key.key, &key.encode(), rule.as_bytes()];
         self.submit_own(Origin::Client(ticket), key.db, RESTORE, &rest);
@@ -163,7 +163,7 @@ impl Engine {
     }
 
     /// Replaces a key on all its owners, also in a sealed prefix. The reply is `+OK` or an error.
-    pub fn import(&mut self, ticket: u64, key: &PlainKey) {
+    pub fn import(&mut self, ticket: u64, key: &ResolvedKey) {
         self.submit_own(
             Origin::Client(ticket),
             key.db,

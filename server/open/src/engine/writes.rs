@@ -131,7 +131,7 @@ impl Engine {
 
     /// Sends a delta to the other owners, and keeps hints for those that are away.
     pub(super) fn spread(&mut self, key: &Key, id: u64, delta: &[u8], is_removal: bool) {
-        let (me, owners) = (self.me(), self.ring.owners(self.store.range_of(key)));
+        let (me, owners) = (self.me(), self.placement.owners(self.store.range_of(key)));
         for owner in owners.iter().filter(|it| **it != me && !delta.is_empty()) {
             // What a hint has yet to bring, such as a later expiry, must not be overtaken in vain.
             let can_wait = id == 0 && !is_removal && self.handoff.has_hint(*owner, key);
@@ -236,7 +236,8 @@ impl Engine {
         nodes.iter().filter(counts).count() >= quorum.copies.min(self.config.copies)
     }
 
-    /// Whether former owners that do not know the new ring yet could answer a read by themselves.
+    /// Whether former owners that do not know the new placement yet could answer a read by
+    /// themselves.
     fn could_be_missed(&self, key: &Key) -> bool {
         let owners = self.owners_of(key);
         let unaware = || self.members().filter(|it| self.report_of(*it).is_none());

@@ -1,9 +1,10 @@
 //! Versions: what single writes leave in a key. They never change; they are added and removed.
 
+use crc32c::crc32c;
+
 use crate::codec::{Input, put_fixed, put_numbers};
 use crate::config::NodeId;
 use crate::context::{Context, Dot};
-use crate::crc32c::crc32c;
 
 /// The type of a value. If several were written apart, the first in this order is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

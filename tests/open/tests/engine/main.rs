@@ -18,7 +18,7 @@ use bailiwick_open::{Config, Counters, Listing};
 use bailiwick_open_simulator::Cluster;
 
 fn started(nodes: u64, config: Config) -> Cluster {
-    let mut cluster = Cluster::with_ring(1, nodes, config, 2, 64);
+    let mut cluster = Cluster::with_placement(1, nodes, config, 2, 64);
     assert!(cluster.run_until(Cluster::is_settled));
     cluster
 }

@@ -1,6 +1,6 @@
 //! What becomes of writes that were made apart.
 
-use bailiwick_open::{Conflicts, Listing, command_names, crc32c};
+use bailiwick_open::{Conflicts, Listing, command_names};
 use bailiwick_open_simulator::config;
 
 use crate::{cut_off, pass, run, started, words};
@@ -116,7 +116,7 @@ fn a_conflict_is_shown_and_resolved_with_its_context() {
         [words[0], words[2], words[4], words[8]],
         ["v2", ":2", "v1", "v0"]
     );
-    assert_eq!(words[3], format!("{:08x}", crc32c(b"v2")));
+    assert_eq!(words[3], "f62fcb21", "the CRC-32C of v2");
     assert!(
         run(cluster, 2, &format!("SET other x CONTEXT {}", words[12]))
             .starts_with("-ERR invalid context")

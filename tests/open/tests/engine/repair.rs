@@ -27,7 +27,7 @@ fn traffic_until(cluster: &mut Cluster, condition: impl Fn(&Cluster) -> bool) ->
 fn copies_go_to_different_regions_and_follow_weights() {
     let mut config = config(6, 3, 1, 1);
     config.members[0].weight = 3;
-    let members = Cluster::with_ring(1, 1, config, 3, 1024)
+    let members = Cluster::with_placement(1, 1, config, 3, 1024)
         .engine(0)
         .status()
         .members;

@@ -4,11 +4,11 @@ use bailiwick_keyspace::{
     Elements, Entry, Hash, Layout, Member, NewValue, Object, ObjectRef, Set, SortedSet, Stamp,
     ValueRef,
 };
-use bailiwick_open::{PlainKey, PlainValue};
+use bailiwick_open::{ResolvedKey, ResolvedValue};
 use bailiwick_state_machine::commands::CommandError;
 
 /// Returns a key in the form that an engine imports. Fails if it has no rule for merging the value.
-pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, CommandError> {
+pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<ResolvedKey, CommandError> {
     let refused = |what: &str| {
         CommandError::composed(format!(
             "ERR key '{}' holds a {what}, which an open prefix cannot merge",
@@ -16,10 +16,10 @@ pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, Com
         ))
     };
     let value = match entry.value() {
-        ValueRef::Int(number) => PlainValue::String(number.to_string().into_bytes()),
-        ValueRef::String(bytes) => PlainValue::String(bytes.to_vec()),
-        ValueRef::Object(ObjectRef::String(bytes)) => PlainValue::String(bytes.to_vec()),
-        ValueRef::Object(ObjectRef::Set(set)) => PlainValue::Set(
+        ValueRef::Int(number) => ResolvedValue::String(number.to_string().into_bytes()),
+        ValueRef::String(bytes) => ResolvedValue::String(bytes.to_vec()),
+        ValueRef::Object(ObjectRef::String(bytes)) => ResolvedValue::String(bytes.to_vec()),
+        ValueRef::Object(ObjectRef::Set(set)) => ResolvedValue::Set(
             set.iter_from(0)
                 .map(|member| member.with_bytes(<[u8]>::to_vec))
                 .collect(),
@@ -32,9 +32,9 @@ pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, Com
             hash.visit_pairs(0, hash.len(), |field, value| {
                 pairs.push((field.to_vec(), value.to_vec()))
             });
-            PlainValue::Hash(pairs)
+            ResolvedValue::Hash(pairs)
         }
-        ValueRef::Object(ObjectRef::SortedSet(set)) => PlainValue::SortedSet(
+        ValueRef::Object(ObjectRef::SortedSet(set)) => ResolvedValue::SortedSet(
             set.iter()
                 .map(|(member, score)| (member.to_vec(), score))
                 .collect(),
@@ -42,7 +42,7 @@ pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, Com
         ValueRef::Object(ObjectRef::Fenced(_)) => return Err(refused("lock with a fencing token")),
         other => return Err(refused(other.type_name())),
     };
-    Ok(PlainKey {
+    Ok(ResolvedKey {
         db: database as u32,
         key: entry.key().to_vec(),
         expires_at_ms: entry
@@ -53,24 +53,24 @@ pub(super) fn from_entry(database: usize, entry: &Entry) -> Result<PlainKey, Com
 }
 
 /// Returns an exported key in the form that a group stores.
-pub(super) fn to_entry(plain: &PlainKey, layout: &Layout) -> Entry {
-    let value = match &plain.value {
-        PlainValue::String(bytes) => NewValue::from_bytes(bytes),
-        PlainValue::Set(members) => {
+pub(super) fn to_entry(resolved: &ResolvedKey, layout: &Layout) -> Entry {
+    let value = match &resolved.value {
+        ResolvedValue::String(bytes) => NewValue::from_bytes(bytes),
+        ResolvedValue::Set(members) => {
             let mut set = Set::default();
             for member in members {
                 set.add(Member::Bytes(member), layout);
             }
             NewValue::Object(Object::Set(set))
         }
-        PlainValue::Hash(pairs) => {
+        ResolvedValue::Hash(pairs) => {
             let mut hash = Hash::default();
             for (field, value) in pairs {
                 hash.set(field, value, layout);
             }
             NewValue::Object(Object::Hash(hash))
         }
-        PlainValue::SortedSet(members) => {
+        ResolvedValue::SortedSet(members) => {
             let mut set = SortedSet::default();
             for (member, score) in members {
                 set.set(member, *score, layout);
@@ -78,8 +78,8 @@ pub(super) fn to_entry(plain: &PlainKey, layout: &Layout) -> Entry {
             NewValue::Object(Object::SortedSet(set))
         }
     };
-    let at_ms = plain
+    let at_ms = resolved
         .expires_at_ms
         .map(|at_ms| i64::try_from(at_ms).unwrap_or(i64::MAX));
-    Entry::new(&plain.key, value, at_ms, Stamp::default())
+    Entry::new(&resolved.key, value, at_ms, Stamp::default())
 }

@@ -4,24 +4,24 @@ use crate::codec::{Input, put_bytes, put_fixed, put_numbers};
 
 /// A key with one value.
 #[derive(Clone, Debug, PartialEq)]
-pub struct PlainKey {
+pub struct ResolvedKey {
     pub db: u32,
     pub key: Vec<u8>,
     pub expires_at_ms: Option<u64>,
-    pub value: PlainValue,
+    pub value: ResolvedValue,
 }
 
 /// A value of one of the types that can merge.
 #[derive(Clone, Debug, PartialEq)]
-pub enum PlainValue {
+pub enum ResolvedValue {
     String(Vec<u8>),
     Set(Vec<Vec<u8>>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
     SortedSet(Vec<(Vec<u8>, f64)>),
 }
 
-impl PlainKey {
-    /// The bytes that [`PlainKey::decode`] reads.
+impl ResolvedKey {
+    /// The bytes that [`ResolvedKey::decode`] reads.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_numbers(
@@ -30,22 +30,22 @@ impl PlainKey {
         );
         put_bytes(&mut out, &self.key);
         match &self.value {
-            PlainValue::String(string) => {
+            ResolvedValue::String(string) => {
                 out.push(b'$');
                 put_bytes(&mut out, string);
             }
-            PlainValue::Set(members) => {
+            ResolvedValue::Set(members) => {
                 out.push(b's');
                 members.iter().for_each(|it| put_bytes(&mut out, it));
             }
-            PlainValue::Hash(fields) => {
+            ResolvedValue::Hash(fields) => {
                 out.push(b'h');
                 for (field, value) in fields {
                     put_bytes(&mut out, field);
                     put_bytes(&mut out, value);
                 }
             }
-            PlainValue::SortedSet(members) => {
+            ResolvedValue::SortedSet(members) => {
                 out.push(b'z');
                 for (member, score) in members {
                     put_bytes(&mut out, member);
@@ -67,11 +67,11 @@ impl PlainKey {
             expires_at_ms: Some(input.number()?).filter(|at| *at > 0),
             key: string(input)?,
             value: match input.byte()? {
-                b'$' => PlainValue::String(string(input)?),
-                b's' => PlainValue::Set(input.repeated(string)?),
-                b'h' => PlainValue::Hash(input.repeated(|it| Some((string(it)?, string(it)?)))?),
+                b'$' => ResolvedValue::String(string(input)?),
+                b's' => ResolvedValue::Set(input.repeated(string)?),
+                b'h' => ResolvedValue::Hash(input.repeated(|it| Some((string(it)?, string(it)?)))?),
                 b'z' => {
-                    PlainValue::SortedSet(input.repeated(|it| Some((string(it)?, score(it)?)))?)
+                    ResolvedValue::SortedSet(input.repeated(|it| Some((string(it)?, score(it)?)))?)
                 }
                 _ => return None,
             },

@@ -1,8 +1,8 @@
 //! Consistent hashing: which nodes own which keys.
 //!
-//! The ring is cut into equal ranges that never change, so that digests survive a change of nodes.
-//! A range belongs to the nodes of the tokens that follow it, taken from the regions that have the
-//! fewest copies so far.
+//! The hashes of keys are cut into equal ranges that never change, so that digests survive a change
+//! of nodes. A range belongs to the nodes of the tokens that follow it, taken from the regions that
+//! have the fewest copies so far.
 
 use std::collections::BTreeMap;
 
@@ -12,14 +12,14 @@ use crate::key::mix;
 /// Higher weights count as this one, which bounds the number of tokens.
 const MAX_WEIGHT: u32 = 1000;
 
-pub(crate) struct Ring {
+pub(crate) struct Placement {
     /// `copies` nodes for each range.
     owners: Vec<NodeId>,
     copies: usize,
     ranges: BTreeMap<NodeId, usize>,
 }
 
-impl Ring {
+impl Placement {
     /// `config` must be clamped.
     pub(crate) fn new(config: &Config, options: &Options) -> Self {
         let members: Vec<&Member> = config.members.iter().filter(|it| it.weight > 0).collect();
