@@ -120,8 +120,6 @@ pub struct Options {
     pub region: String,
     /// Random, and new for every engine, so that no dot is used twice whatever the disk has lost.
     pub actor: u64,
-    /// Whether a pattern (the first argument) matches a name.
-    pub glob: fn(&[u8], &[u8]) -> bool,
     pub request_timeout_ms: u64,
     /// Period of heartbeats and retries. Other background work runs at multiples of it.
     pub period_ms: u64,
@@ -141,12 +139,11 @@ pub struct Options {
 
 impl Options {
     /// The defaults.
-    pub fn new(node: NodeId, region: &str, actor: u64, glob: fn(&[u8], &[u8]) -> bool) -> Self {
+    pub fn new(node: NodeId, region: &str, actor: u64) -> Self {
         Self {
             node,
             region: region.to_owned(),
             actor,
-            glob,
             request_timeout_ms: 5000,
             period_ms: 200,
             transfer_bytes_per_second: 64 << 20,

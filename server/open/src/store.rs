@@ -139,8 +139,7 @@ impl Store {
         self.get(key).map_or(0, |entry| entry.digest)
     }
 
-    /// Calls `change` with the entry, which is empty for a new key. Returns whether its state
-    /// changed.
+    /// Calls `change` with the entry, which is empty for a new key. Returns whether its state changed.
     pub(crate) fn update(&mut self, key: &Key, change: impl FnOnce(&mut Entry)) -> bool {
         let index = self.range_of(key);
         let range = &mut self.ranges[index];

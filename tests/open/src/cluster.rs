@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_open::{Config, Conflicts, Engine, Link, Member, Options};
+use bailiwick_state_machine::commands::{CommandError, lookup};
 use fastrand::Rng;
 
 use crate::node::{Disk, Node};
@@ -85,13 +86,8 @@ impl Cluster {
         tokens: u32,
     ) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let glob = |pattern: &[u8], name: &[u8]| {
-            pattern
-                .strip_suffix(b"*")
-                .map_or(pattern == name, |it| name.starts_with(it))
-        };
         let start = |id| {
-            let defaults = Options::new(id, &member(id).region, 0, glob);
+            let defaults = Options::new(id, &member(id).region, 0);
             let options = Options {
                 request_timeout_ms: TIMEOUT_MS,
                 period_ms: 2 * STEP_MS,
@@ -192,8 +188,12 @@ impl Cluster {
             self.ticket(),
             RequestBuf::of(command.split(' ').map(str::as_bytes)),
         );
-        self.engine(node)
-            .submit(ticket, 0, request.get(0), protocol);
+        let args = request.get(0);
+        match lookup(args) {
+            Ok(command) => self.engine(node).submit(ticket, 0, command, args, protocol),
+            // A connection answers these by itself.
+            Err(error) => drop(self.replies.insert(ticket, error_reply(&error))),
+        }
         ticket
     }
 
@@ -300,8 +300,12 @@ impl Cluster {
         let (mut frames, mut replies) = (Vec::new(), Vec::new());
         self.engine(from)
             .drain_frames(&mut |to, bytes| frames.push((to as usize, bytes)));
-        self.engine(from)
-            .drain_replies(&mut |ticket, reply| replies.push((ticket, reply.to_vec())));
+        self.engine(from).drain_replies(&mut |ticket, reply| {
+            replies.push((
+                ticket,
+                reply.map_or_else(|it| error_reply(&it.into()), <[u8]>::to_vec),
+            ));
+        });
         for (ticket, reply) in replies {
             assert!(
                 self.replies.insert(ticket, reply).is_none(),
@@ -337,4 +341,8 @@ impl Cluster {
             bytes,
         });
     }
+}
+
+fn error_reply(error: &CommandError) -> Vec<u8> {
+    format!("-{error}\r\n").into_bytes()
 }

@@ -9,15 +9,13 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_frame::{Args, Encoder, ReplyRef};
-use bailiwick_keyspace::{Layout, rdb};
-use bailiwick_open::{Engine, Listing, ResolvedKey};
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_open::{Engine, Failure, Listing, Reply};
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, FanOut, Flag, is_option, restored_entry, scan_request,
+    CommandError, CommandRef, FanOut, Flag, is_option, scan_request,
 };
 
-use super::conversion;
 use crate::proposal::{Item, Proposal, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
@@ -38,7 +36,7 @@ pub(super) struct EngineBatch {
     /// Size of these replies.
     placed_bytes: usize,
     /// Replies that came before their turn.
-    early: BTreeMap<usize, Vec<u8>>,
+    early: BTreeMap<usize, Result<Vec<u8>, Failure>>,
 }
 
 impl EngineBatch {
@@ -65,18 +63,14 @@ impl EngineBatch {
         for at in 0..parts {
             let ticket = first_ticket + at as u64;
             match part(&proposal, at) {
-                Err(reply) => drop(early.insert(at, reply.to_vec())),
+                Err(reply) => drop(early.insert(at, Ok(reply.to_vec()))),
                 Ok((command, db, args)) => {
                     if let Some(error) = refusal(command) {
-                        early.insert(at, format!("-{error}\r\n").into_bytes());
+                        early.insert(at, Err(Failure::Final(error)));
                     } else if let Some(listing) = listing(command, db, args) {
                         engine.list(ticket, listing);
-                    } else if (command.parent, command.name) == ("", "restore") {
-                        if let Err(error) = restore(engine, ticket, db, args) {
-                            early.insert(at, format!("-{error}\r\n").into_bytes());
-                        }
                     } else {
-                        engine.submit(ticket, db, args, proposal.request.protocol);
+                        engine.submit(ticket, db, command, args, proposal.request.protocol);
                     }
                 }
             }
@@ -93,7 +87,7 @@ impl EngineBatch {
     }
 
     /// Takes the reply to a part.
-    pub(super) fn answer(&mut self, at: usize, reply: &[u8], prefix: &[u8]) {
+    pub(super) fn answer(&mut self, at: usize, reply: Reply<'_>, prefix: &[u8]) {
         assert!(
             (self.placed..self.parts).contains(&at),
             "a second reply to part {at}"
@@ -102,13 +96,16 @@ impl EngineBatch {
             self.place(reply, prefix);
             self.place_early(prefix);
         } else {
-            self.early.insert(at, reply.to_vec());
+            self.early.insert(at, reply.map(<[u8]>::to_vec));
         }
     }
 
     fn place_early(&mut self, prefix: &[u8]) {
         while let Some(reply) = self.early.remove(&self.placed) {
-            self.place(&reply, prefix);
+            match reply {
+                Ok(reply) => self.place(Ok(&reply), prefix),
+                Err(failure) => self.place(Err(failure), prefix),
+            }
         }
         if self.placed == self.parts {
             self.proposal.outcome.answered = self.proposal.request.items.len();
@@ -122,10 +119,10 @@ impl EngineBatch {
         self.placed == self.parts
     }
 
-    fn place(&mut self, reply: &[u8], prefix: &[u8]) {
+    fn place(&mut self, reply: Reply<'_>, prefix: &[u8]) {
         let (at, proposal) = (self.placed, &mut *self.proposal);
         self.placed += 1;
-        self.placed_bytes += reply.len();
+        self.placed_bytes += reply.as_ref().map_or(0, |it| it.len());
         let item = if transaction(proposal).is_some() {
             0
         } else {
@@ -136,36 +133,25 @@ impl EngineBatch {
             return;
         }
         let Ok((command, ..)) = part(proposal, at) else {
-            proposal.add_reply(item, reply);
+            proposal.add_reply(item, reply.expect("the connection has made this reply"));
             return;
         };
-        // A read behind a write that has to be repeated must see it, so it is repeated too.
-        let is_held = reply.starts_with(b"-TRYAGAIN")
-            || !proposal.outcome.unserved.is_empty() && !command.is_write();
-        // A read that has found no room cannot be repeated behind a later write.
-        let is_final = ReplyRef::error(reply) == Some(Engine::NO_ROOM.as_bytes())
-            && proposal.request.items[item..]
-                .iter()
-                .any(|it| matches!(it, Item::Command { command, .. } if command.is_write()));
-        if is_held && !is_final && transaction(proposal).is_none() {
-            return hold_item(proposal, at, prefix);
+        let writes = |it: &Item| matches!(it, Item::Command { command, .. } if command.is_write());
+        let is_held = match reply {
+            Err(Failure::Transient(_)) => true,
+            // A read that has found no room cannot be repeated behind a later write.
+            Err(Failure::NoRoom) => !proposal.request.items[item..].iter().any(writes),
+            // A read behind a write that has to be repeated must see it, so it is repeated too.
+            _ => !proposal.outcome.unserved.is_empty() && !command.is_write(),
+        };
+        match reply.map_err(CommandError::from) {
+            _ if is_held && transaction(proposal).is_none() => hold_item(proposal, at, prefix),
+            Ok(reply) => _ = proposal.add_reply(item, reply),
+            Err(error) => {
+                proposal.add_reply(item, format!("-{error}\r\n").as_bytes());
+                proposal.outcome.failures.push((command, error));
+            }
         }
-        if let Some(text) = reply.strip_prefix(b"-") {
-            let text = String::from_utf8_lossy(text.trim_ascii_end()).into_owned();
-            proposal
-                .outcome
-                .failures
-                .push((command, CommandError::composed(text)));
-        } else if command.name == "dump"
-            && let Some(key) = ReplyRef::bulk(reply).and_then(ResolvedKey::decode)
-        {
-            let dump = rdb::dump(&conversion::to_entry(&key, &Layout::new(0)));
-            let mut reply = Vec::new();
-            Encoder::new(&mut reply, proposal.request.protocol).bulk(&dump);
-            proposal.add_reply(item, &reply);
-            return;
-        }
-        proposal.add_reply(item, reply);
     }
 }
 
@@ -177,28 +163,13 @@ pub(super) fn likely_keys(proposal: &Proposal) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// The engine does not know the format of Redis.
-fn restore(engine: &mut Engine, ticket: u64, db: u32, args: Args<'_>) -> Result<(), CommandError> {
-    let (entry, replaces) = restored_entry(args, engine.time_ms().cast_signed())?;
-    engine.submit_restore(
-        ticket,
-        &conversion::from_entry(db as usize, &entry)?,
-        replaces,
-    );
-    Ok(())
-}
-
 /// Returns the error for a transaction that must not begin.
 pub(super) fn transaction_error(proposal: &Proposal, lacks_memory: bool) -> Option<CommandError> {
     let transaction = transaction(proposal)?;
     let refused = transaction.commands().find_map(|(command, _, args)| {
         let lacking = (lacks_memory && command.may_grow()).then_some(CommandError::OUT_OF_MEMORY);
         refusal(command)
-            .or_else(|| {
-                bailiwick_open::check(args)
-                    .err()
-                    .map(CommandError::composed)
-            })
+            .or_else(|| bailiwick_open::check_step(command, args).err())
             .or(lacking)
     });
     let error = refused.or((!transaction.watched.is_empty()).then_some(NEEDS_ORDER))?;

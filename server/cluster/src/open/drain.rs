@@ -12,7 +12,6 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::conversion;
 use super::job::OpenJob;
 use super::replica::OpenReplica;
 use crate::handoff::copy::CHUNK_BYTES;
@@ -64,7 +63,7 @@ fn pass(job: &OpenJob, replica: &OpenReplica, mut before: Ledger) -> Result<Ledg
                 xxh3_128(bytes),
             );
             if before.remove(&name) != Some(hash) {
-                let entry = Some(conversion::to_entry(&resolved, &layout));
+                let entry = Some(resolved.to_entry(&layout));
                 MovedKey {
                     database: name.0,
                     key: resolved.key,

@@ -4,11 +4,11 @@
 //! instance, so nothing that an earlier one has sent can appear later. The group drops its keys with
 //! the entry that opens the prefix, after every copy has them on disk.
 
+use bailiwick_open::ResolvedKey;
 use bailiwick_state_machine::authority::{AfterClosing, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 
-use super::conversion;
 use super::job::{OpenJob, SUPERSEDED};
 use super::replica::OpenReplica;
 use crate::handoff::copy::{CHUNK_BYTES, CopyPiece, Copying};
@@ -66,7 +66,7 @@ fn import(replica: &OpenReplica, chunk: &[u8], seed: u64) -> Outcome {
     let convert = |key: &MovedKey| {
         key.entry
             .as_ref()
-            .map(|it| conversion::from_entry(key.database, it))
+            .map(|it| ResolvedKey::from_entry(key.database, it))
             .transpose()
     };
     let values = keys.iter().map(convert).collect::<Result<Vec<_>, _>>()?;

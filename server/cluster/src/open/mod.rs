@@ -14,7 +14,6 @@
 //! Not here: versions, placement, quorums and repair (`bailiwick-open`).
 
 mod batch;
-mod conversion;
 mod drain;
 mod duty;
 mod fill;

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::ReplyRef;
 use bailiwick_keyspace::codec::{Reader, put_varint};
 use bailiwick_open::{Engine, Link, Now};
 use bailiwick_replication::link::Frame;
@@ -99,15 +98,7 @@ impl OpenReplica {
         let replies = state.call(count, ask);
         state.sent_ns = 0;
         self.finish_turn(state);
-        let next = |_| {
-            let reply = replies.recv().map_err(|_| ENDED)?;
-            match ReplyRef::error(&reply) {
-                Some(text) => Err(CommandError::composed(
-                    String::from_utf8_lossy(text).into_owned(),
-                )),
-                None => Ok(reply),
-            }
-        };
+        let next = |_| Ok(replies.recv().map_err(|_| ENDED)??);
         (0..count).map(next).collect()
     }
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, mpsc};
 
-use bailiwick_open::Engine;
+use bailiwick_open::{Engine, Failure};
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::CommandError;
@@ -23,7 +23,7 @@ const DISK_FULL: &str = "MISCONF Writes are refused because the disk with the da
 enum OpenWaiter {
     Connection(EngineBatch),
     /// A thread of the node, with the number of replies that it lacks.
-    Thread(mpsc::Sender<Vec<u8>>, usize),
+    Thread(mpsc::Sender<Result<Vec<u8>, Failure>>, usize),
 }
 
 pub(super) struct OpenState {
@@ -104,7 +104,7 @@ impl OpenState {
         &mut self,
         count: usize,
         ask: &dyn Fn(&mut Engine, usize, u64),
-    ) -> mpsc::Receiver<Vec<u8>> {
+    ) -> mpsc::Receiver<Result<Vec<u8>, Failure>> {
         let (sender, replies) = mpsc::channel();
         if count > 0 && !self.is_retiring {
             let (slot, ticket) = self.take_slot();
@@ -130,7 +130,7 @@ impl OpenState {
                 }
                 OpenWaiter::Thread(sender, missing) => {
                     // The thread may have given up after an earlier error.
-                    let _ = sender.send(reply.to_vec());
+                    let _ = sender.send(reply.map(<[u8]>::to_vec));
                     *missing -= 1;
                     *missing == 0
                 }

@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use bailiwick_open::{Engine, Options};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
-use bailiwick_state_machine::commands::glob_matches;
 
 use super::duty::OpenDuties;
 use super::journal::Journal;
@@ -248,7 +247,7 @@ impl OpenSupervisor {
         let region = cluster.node(me).map_or("", |own| &own.region);
         // The hasher's keys are random numbers from the system.
         let actor = RandomState::new().hash_one(host.incarnation());
-        let mut options = Options::new(me.0, region, actor, glob_matches);
+        let mut options = Options::new(me.0, region, actor);
         options.request_timeout_ms = host.config().request_timeout.as_millis() as u64;
         let mut engine = Engine::new(settings.config(record), options, now());
         let journal = (copies.zip(settings.node(me)))

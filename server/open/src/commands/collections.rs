@@ -1,8 +1,9 @@
 //! What sets, hashes and sorted sets have in common.
 
 use bailiwick_frame::{Args, Encoder, Protocol, format_double};
+use bailiwick_state_machine::commands::arguments::{ScanOptions, Walk, integer};
+use bailiwick_state_machine::commands::{CommandError, is_option};
 
-use super::arguments::{SYNTAX, integer, is};
 use super::{Outcome, strings};
 use crate::edit::{Edit, Refusal};
 use crate::state::{Kind, Slot};
@@ -44,21 +45,16 @@ pub(super) fn scan(edit: &Edit<'_>, args: Args<'_>, kind: Kind, out: &mut Encode
         .ok()
         .and_then(|it| it.parse::<u64>().ok());
     cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
-    let (mut pattern, mut with_values, mut rest) = (None, kind != Kind::Set, args.from(3).iter());
-    while let Some(word) = rest.next() {
-        if is(word, "match") {
-            pattern = Some(rest.next().ok_or(SYNTAX)?).filter(|it| *it != b"*");
-        } else if is(word, "novalues") && kind == Kind::Hash {
-            with_values = false;
-        } else if !is(word, "count") || integer(rest.next().ok_or(SYNTAX)?)? < 1 {
-            return Err(SYNTAX);
-        }
-    }
-    let matches = |name| pattern.is_none_or(|pattern| (edit.options.glob)(pattern, name));
+    let walk = match kind {
+        Kind::Hash => Walk::Fields,
+        _ => Walk::Elements,
+    };
+    let options = ScanOptions::parse(args, 3, walk)?;
+    let with_values = options.with_values && kind != Kind::Set;
     let found: Vec<_> = edit
         .elements()
         .iter(kind)
-        .filter(|it| matches(it.0))
+        .filter(|it| options.matches(it.0))
         .collect();
     out.array(2);
     out.bulk(b"0");
@@ -83,9 +79,9 @@ pub(super) fn random(
     let count = args.get(2).map(integer).transpose()?;
     let with_values = match (args.len(), kind) {
         (..4, _) => false,
-        (4, Kind::Hash) if is(args.arg(3), "withvalues") => true,
-        (4, Kind::SortedSet) if is(args.arg(3), "withscores") => true,
-        _ => return Err(SYNTAX),
+        (4, Kind::Hash) if is_option(args, 3, "withvalues") => true,
+        (4, Kind::SortedSet) if is_option(args, 3, "withscores") => true,
+        _ => return Err(CommandError::Syntax.into()),
     };
     let drawn = draw(edit, edit.elements().len(kind), count.unwrap_or(-1))?;
     let names: Vec<&[u8]> = edit.elements().iter(kind).map(|it| it.0).collect();

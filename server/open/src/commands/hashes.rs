@@ -1,51 +1,53 @@
 //! Hashes. Each field merges like a string.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_state_machine::commands::arguments::integer;
+use bailiwick_state_machine::commands::{CommandError, is_option};
 
-use super::arguments::{integer, is, wrong_number};
 use super::collections::{contains, count, random, remove, scan};
 use super::strings::{add, get, length};
-use super::{Command, Outcome};
+use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Hash;
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write("hset", -4, None, hset),
-    Command::write("hmset", -4, None, hset),
-    Command::write("hdel", -3, Some(Hash), remove),
-    Command::write("hincrby", 4, None, |edit, args, out| {
+pub(super) const HANDLERS: &[Row] = &[
+    ("hset", None, hset),
+    ("hmset", None, hset),
+    ("hdel", Some(Hash), remove),
+    ("hincrby", None, |edit, args, out| {
         add(edit, (Hash, args.arg(2)), integer(args.arg(3))?, out)
     }),
-    Command::read("hget", 3, Some(Hash), |edit, args, out| {
+    ("hget", Some(Hash), |edit, args, out| {
         get(edit, (Hash, args.arg(2)), out)
     }),
-    Command::read("hstrlen", 3, Some(Hash), |edit, args, out| {
+    ("hstrlen", Some(Hash), |edit, args, out| {
         length(edit, (Hash, args.arg(2)), out)
     }),
-    Command::read("hmget", -3, Some(Hash), hmget),
-    Command::read("hgetall", 2, Some(Hash), hgetall),
-    Command::read("hkeys", 2, Some(Hash), hkeys),
-    Command::read("hvals", 2, Some(Hash), hvals),
-    Command::read("hlen", 2, Some(Hash), count),
-    Command::read("hexists", 3, Some(Hash), contains),
-    Command::read("hrandfield", -2, Some(Hash), |edit, args, out| {
+    ("hmget", Some(Hash), hmget),
+    ("hgetall", Some(Hash), hgetall),
+    ("hkeys", Some(Hash), hkeys),
+    ("hvals", Some(Hash), hvals),
+    ("hlen", Some(Hash), count),
+    ("hexists", Some(Hash), contains),
+    ("hrandfield", Some(Hash), |edit, args, out| {
         random(edit, args, Hash, out)
     }),
-    Command::read("hscan", -3, Some(Hash), |edit, args, out| {
+    ("hscan", Some(Hash), |edit, args, out| {
         scan(edit, args, Hash, out)
     }),
 ];
 
 fn hset(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let is_hmset = is_option(args, 0, "hmset");
     if !args.len().is_multiple_of(2) {
-        return Err(wrong_number(args).into());
+        return Err(CommandError::arity(if is_hmset { "hmset" } else { "hset" }).into());
     }
     edit.expect(Hash)?;
     let before = edit.elements().len(Hash);
     for at in (2..args.len()).step_by(2) {
         edit.assign((Hash, args.arg(at)), args.arg(at + 1));
     }
-    if is(args.arg(0), "hmset") {
+    if is_hmset {
         out.ok();
     } else {
         out.integer((edit.elements().len(Hash) - before) as i64);

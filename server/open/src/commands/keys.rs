@@ -1,42 +1,49 @@
 //! Commands for keys of any type, and expiries.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_state_machine::commands::arguments::TimeUnit::{self, Milliseconds, Seconds};
+use bailiwick_state_machine::commands::arguments::{Base, ExpireConditions, expiry_ms};
 
-use super::arguments::TimeUnit::{self, Ex, ExAt, Px, PxAt};
-use super::arguments::flags;
-use super::{Command, Outcome};
-use crate::edit::{Edit, Refusal};
+use super::{Outcome, Row};
+use crate::edit::Edit;
 use crate::state::Kind;
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write("del", 2, None, del),
-    Command::read("exists", 2, None, exists),
-    Command::read("dump", 2, None, super::moves::export),
-    Command::read("type", 2, None, type_of),
-    Command::write("expire", -3, None, |edit, args, out| {
-        expire(edit, args, Ex, out)
+pub(super) const HANDLERS: &[Row] = &[
+    ("del", None, del),
+    ("exists", None, exists),
+    ("dump", None, super::moves::export),
+    ("type", None, type_of),
+    ("expire", None, |edit, args, out| {
+        expire(edit, args, ("expire", Seconds, Base::Now), out)
     }),
-    Command::write("pexpire", -3, None, |edit, args, out| {
-        expire(edit, args, Px, out)
+    ("pexpire", None, |edit, args, out| {
+        expire(edit, args, ("pexpire", Milliseconds, Base::Now), out)
     }),
-    Command::write("expireat", -3, None, |edit, args, out| {
-        expire(edit, args, ExAt, out)
+    ("expireat", None, |edit, args, out| {
+        expire(edit, args, ("expireat", Seconds, |_| Base::Epoch), out)
     }),
-    Command::write("pexpireat", -3, None, |edit, args, out| {
-        expire(edit, args, PxAt, out)
+    ("pexpireat", None, |edit, args, out| {
+        expire(
+            edit,
+            args,
+            ("pexpireat", Milliseconds, |_| Base::Epoch),
+            out,
+        )
     }),
-    Command::write("persist", 2, None, persist),
-    Command::read("ttl", 2, None, |edit, _, out| ttl(edit, Ex, out)),
-    Command::read("pttl", 2, None, |edit, _, out| ttl(edit, Px, out)),
-    Command::read("expiretime", 2, None, |edit, _, out| ttl(edit, ExAt, out)),
-    Command::read("pexpiretime", 2, None, |edit, _, out| ttl(edit, PxAt, out)),
+    ("persist", None, persist),
+    ("ttl", None, |edit, _, out| {
+        ttl(edit, 1000, edit.now_ms, out)
+    }),
+    ("pttl", None, |edit, _, out| ttl(edit, 1, edit.now_ms, out)),
+    ("expiretime", None, |edit, _, out| ttl(edit, 1000, 0, out)),
+    ("pexpiretime", None, |edit, _, out| ttl(edit, 1, 0, out)),
 ];
 
-pub(super) fn expire_at(edit: &mut Edit<'_>, at_ms: u64) {
-    if at_ms <= edit.now_ms {
+pub(super) fn expire_at(edit: &mut Edit<'_>, at_ms: i64) {
+    if at_ms <= edit.now_ms as i64 {
         edit.clear();
     } else {
-        edit.set_expiry(at_ms);
+        edit.set_expiry(at_ms as u64);
     }
 }
 
@@ -70,33 +77,25 @@ fn persist(edit: &mut Edit<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     Ok(())
 }
 
-fn expire(edit: &mut Edit<'_>, args: Args<'_>, unit: TimeUnit, out: &mut Encoder<'_>) -> Outcome {
-    let ([nx, xx, gt, lt], rest) = flags(args.from(3), ["nx", "xx", "gt", "lt"]);
-    if let Some(option) = rest.get(0) {
-        return Err(format!("ERR Unsupported option {}", option.escape_ascii()).into());
-    } else if nx && (xx || gt || lt) {
-        return Err(Refusal::new(
-            "ERR NX and XX, GT or LT options at the same time are not compatible",
-        ));
-    } else if gt && lt {
-        return Err(Refusal::new(
-            "ERR GT and LT options at the same time are not compatible",
-        ));
-    }
-    let at_ms = unit.parse(args, 2, i64::MIN, edit.now_ms)?;
-    let is_skipped = match edit.expires_at_ms() {
-        Some(before) => nx || gt && at_ms <= before || lt && at_ms >= before,
-        None => xx || gt || edit.kind().is_none(),
-    };
-    if !is_skipped {
+fn expire(
+    edit: &mut Edit<'_>,
+    args: Args<'_>,
+    (name, unit, base): (&str, TimeUnit, fn(i64) -> Base),
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let conditions = ExpireConditions::parse(args)?;
+    let at_ms = expiry_ms(args.arg(2), unit, base(edit.now_ms as i64), name)?;
+    let before = edit.expires_at_ms().map(u64::cast_signed);
+    let is_set = edit.kind().is_some() && conditions.allow(before, at_ms);
+    if is_set {
         expire_at(edit, at_ms);
     }
-    out.integer((!is_skipped).into());
+    out.integer(is_set.into());
     Ok(())
 }
 
-fn ttl(edit: &Edit<'_>, unit: TimeUnit, out: &mut Encoder<'_>) -> Outcome {
-    let (unit, base) = unit.scale(edit.now_ms);
+/// Tells the time of the expiry in units of `unit` milliseconds since `base`.
+fn ttl(edit: &Edit<'_>, unit: u64, base: u64, out: &mut Encoder<'_>) -> Outcome {
     out.integer(match (edit.kind(), edit.expires_at_ms()) {
         (None, _) => -2,
         (_, None) => -1,

@@ -1,9 +1,9 @@
 //! The commands of open prefixes, with Redis's replies.
 //!
+//! Names, arities and whether a command writes come from the command table of the state machine.
 //! A handler works on one key. It checks everything before its first change, so that an error
 //! means that nothing was done. Commands with several keys are split into such commands.
 
-mod arguments;
 mod collections;
 mod hashes;
 mod keys;
@@ -16,7 +16,10 @@ mod strings;
 mod unsupported;
 mod versions;
 
+use std::sync::LazyLock;
+
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_state_machine::commands::{self as table, CommandError, CommandRef};
 
 use crate::edit::{Edit, Refusal};
 use crate::state::Kind;
@@ -26,32 +29,22 @@ pub(crate) use split::Split;
 pub(crate) type Outcome = Result<(), Refusal>;
 type Handler = fn(&mut Edit<'_>, Args<'_>, &mut Encoder<'_>) -> Outcome;
 
+/// The name of a command, the type that its key must have, and its handler.
+type Row = (&'static str, Option<Kind>, Handler);
+
+/// A command for one key.
 pub(crate) struct Command {
     pub name: &'static str,
-    /// With the name; -3 is "at least 3".
-    arity: i32,
     pub is_write: bool,
-    /// The type that the key must have.
     kind: Option<Kind>,
     handler: Handler,
 }
 
 impl Command {
-    const fn read(name: &'static str, arity: i32, kind: Option<Kind>, handler: Handler) -> Self {
+    const fn new((name, kind, handler): Row, is_write: bool) -> Self {
         Self {
             name,
-            arity,
-            is_write: false,
-            kind,
-            handler,
-        }
-    }
-
-    const fn write(name: &'static str, arity: i32, kind: Option<Kind>, handler: Handler) -> Self {
-        Self {
-            name,
-            arity,
-            is_write: true,
+            is_write,
             kind,
             handler,
         }
@@ -68,70 +61,85 @@ impl Command {
         }
         (self.handler)(edit, args, out)
     }
-
-    fn takes(&self, args: Args<'_>) -> bool {
-        let wanted = self.arity.unsigned_abs() as usize;
-        args.len() == wanted || self.arity < 0 && args.len() > wanted
-    }
 }
 
 /// How a request is executed.
 pub(crate) enum Plan {
     Single(&'static Command),
     Split(&'static Split),
+    /// The coordinator exports the key, and this node turns it into the format of Redis.
+    Dump(&'static Command),
+    /// This node decodes the format of Redis, and the coordinator imports the key.
+    Restore,
 }
 
-static TABLES: [&[Command]; 7] = [
-    strings::COMMANDS,
-    keys::COMMANDS,
-    sets::COMMANDS,
-    hashes::COMMANDS,
-    sorted_sets::COMMANDS,
-    ranges::COMMANDS,
-    versions::COMMANDS,
+static HANDLERS: [&[Row]; 7] = [
+    strings::HANDLERS,
+    keys::HANDLERS,
+    sets::HANDLERS,
+    hashes::HANDLERS,
+    sorted_sets::HANDLERS,
+    ranges::HANDLERS,
+    versions::HANDLERS,
 ];
+
+/// What open prefixes have for a row of the command table.
+#[derive(Default)]
+struct Support {
+    single: Option<Command>,
+    split: Option<&'static Split>,
+    is_dump: bool,
+    is_restore: bool,
+}
+
+/// By [`CommandRef::id`].
+static SUPPORT: LazyLock<Vec<Support>> = LazyLock::new(|| {
+    let find = |name: &str| table::find(name.as_bytes()).expect("the table has every command");
+    let mut all = Vec::from_iter((0..table::count()).map(|_| Support::default()));
+    for row in HANDLERS.into_iter().flatten() {
+        let known = find(row.0);
+        all[known.id()].single = Some(Command::new(*row, known.is_write()));
+    }
+    for split in split::COMMANDS {
+        all[find(split.name).id()].split = Some(split);
+    }
+    all[find("dump").id()].is_dump = true;
+    all[find("restore").id()].is_restore = true;
+    all
+});
 
 /// The names of all commands that open prefixes have, in lower case. Some come twice.
 pub fn command_names() -> impl Iterator<Item = &'static str> {
-    let single = TABLES.into_iter().flatten().map(|it| it.name);
+    let single = HANDLERS.into_iter().flatten().map(|row| row.0);
     single.chain(split::COMMANDS.iter().map(|it| it.name))
 }
 
-/// Whether a command writes; `None` if open prefixes do not have it.
-pub fn is_write(name: &[u8]) -> Option<bool> {
-    let command = named(name).or_else(|| named(Split::named(name)?.part.as_bytes()));
-    command.map(|it| it.is_write)
-}
-
-/// Returns the error for a command that open prefixes do not have, or a wrong number of arguments.
-pub fn check(args: Args<'_>) -> Result<(), String> {
-    plan(args).map(drop)
-}
-
-pub(crate) fn plan(args: Args<'_>) -> Result<Plan, String> {
-    let name = args.get(0).unwrap_or_default();
-    let single = named(name);
-    if let Some(command) = single.filter(|it| it.takes(args)) {
-        return Ok(Plan::Single(command));
+/// Returns the error for a command that open prefixes do not take as a step of a transaction.
+pub fn check_step(command: CommandRef, args: Args<'_>) -> Result<(), CommandError> {
+    match plan(command, args)? {
+        Plan::Restore => Err(unsupported::error(args.arg(0))),
+        _ => Ok(()),
     }
-    match Split::named(name) {
-        Some(split) if args.len() > 1 && (args.len() - 1).is_multiple_of(split.step) => {
-            Ok(Plan::Split(split))
-        }
-        None if single.is_none() => Err(unsupported::error(name)),
-        _ => Err(arguments::wrong_number(args)),
+}
+
+/// The arity of `command` must have been checked.
+pub(crate) fn plan(command: CommandRef, args: Args<'_>) -> Result<Plan, CommandError> {
+    let support = &SUPPORT[command.id()];
+    match (&support.single, support.split) {
+        (Some(single), _) if support.is_dump => Ok(Plan::Dump(single)),
+        (Some(single), split) if split.is_none() || args.len() == 2 => Ok(Plan::Single(single)),
+        (_, Some(split)) if (args.len() - 1).is_multiple_of(split.step) => Ok(Plan::Split(split)),
+        (_, Some(_)) => Err(CommandError::arity(command.name)),
+        _ if support.is_restore => Ok(Plan::Restore),
+        _ => Err(unsupported::error(args.arg(0))),
     }
 }
 
 /// The command of a request that a node has made, which may be one that clients cannot send.
 pub(crate) fn internal(args: Args<'_>) -> Option<&'static Command> {
-    let name = args.get(0)?;
-    let of_moves = || moves::COMMANDS.iter().find(|it| it.name.as_bytes() == name);
-    named(name).or_else(of_moves).filter(|it| it.takes(args))
-}
-
-fn named(name: &[u8]) -> Option<&'static Command> {
-    TABLES
-        .iter()
-        .find_map(|table| table.iter().find(|it| arguments::is(name, it.name)))
+    args.get(1)?;
+    moves::command(args).or_else(|| match plan(table::lookup(args).ok()?, args) {
+        Ok(Plan::Single(command) | Plan::Dump(command)) => Some(command),
+        _ => None,
+    })
 }

@@ -1,8 +1,10 @@
 //! The commands with which nodes move keys into and out of a prefix. Clients cannot send them.
 
-use bailiwick_frame::{Args, Encoder};
+use std::ops::RangeInclusive;
 
-use super::arguments::SYNTAX;
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_state_machine::commands::CommandError;
+
 use super::{Command, Outcome};
 use crate::config::Conflicts;
 use crate::edit::{Edit, Refusal};
@@ -16,11 +18,17 @@ pub(crate) const EXPORT: &str = "open.export";
 /// Takes a key, an encoded [`ResolvedKey`], and `replace` or `keep`. It is a write like a client's.
 pub(crate) const RESTORE: &str = "open.restore";
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write(IMPORT, -2, None, import),
-    Command::read(EXPORT, 3, None, export),
-    Command::write(RESTORE, 4, None, restore),
+static COMMANDS: [(Command, RangeInclusive<usize>); 3] = [
+    (Command::new((IMPORT, None, import), true), 2..=3),
+    (Command::new((EXPORT, None, export), false), 3..=3),
+    (Command::new((RESTORE, None, restore), true), 4..=4),
 ];
+
+/// The command of such a request, if it has the right number of arguments.
+pub(super) fn command(args: Args<'_>) -> Option<&'static Command> {
+    let mut fitting = COMMANDS.iter().filter(|it| it.1.contains(&args.len()));
+    fitting.find_map(|(it, _)| (it.name.as_bytes() == args.arg(0)).then_some(it))
+}
 
 fn restore(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     if args.arg(3) == b"keep" && edit.kind().is_some() {
@@ -32,7 +40,7 @@ fn restore(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 fn import(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let resolved = args
         .get(2)
-        .map(|it| ResolvedKey::decode(it).ok_or(SYNTAX))
+        .map(|it| ResolvedKey::decode(it).ok_or(CommandError::Syntax))
         .transpose()?;
     edit.clear();
     out.ok();
@@ -57,7 +65,7 @@ fn import(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     Ok(())
 }
 
-/// Also `DUMP`, whose reply the node turns into the format of Redis.
+/// Also the coordinator's part of `DUMP`.
 pub(super) fn export(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     edit.conflicts = if args.get(2) == Some(b"error") {
         Conflicts::Error

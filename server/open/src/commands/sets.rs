@@ -3,21 +3,21 @@
 use bailiwick_frame::{Args, Encoder};
 
 use super::collections::{contains, count, random, remove, scan};
-use super::{Command, Outcome};
+use super::{Outcome, Row};
 use crate::edit::Edit;
 use crate::state::Kind::Set;
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write("sadd", -3, Some(Set), sadd),
-    Command::write("srem", -3, Some(Set), remove),
-    Command::read("smembers", 2, Some(Set), smembers),
-    Command::read("sismember", 3, Some(Set), contains),
-    Command::read("smismember", -3, Some(Set), smismember),
-    Command::read("scard", 2, Some(Set), count),
-    Command::read("srandmember", -2, Some(Set), |edit, args, out| {
+pub(super) const HANDLERS: &[Row] = &[
+    ("sadd", Some(Set), sadd),
+    ("srem", Some(Set), remove),
+    ("smembers", Some(Set), smembers),
+    ("sismember", Some(Set), contains),
+    ("smismember", Some(Set), smismember),
+    ("scard", Some(Set), count),
+    ("srandmember", Some(Set), |edit, args, out| {
         random(edit, args, Set, out)
     }),
-    Command::read("sscan", -3, Some(Set), |edit, args, out| {
+    ("sscan", Some(Set), |edit, args, out| {
         scan(edit, args, Set, out)
     }),
 ];

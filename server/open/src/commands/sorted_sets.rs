@@ -1,82 +1,68 @@
 //! Single members of sorted sets. A score is the newest one assigned, plus all increments.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_state_machine::commands::arguments::ZaddOptions;
+use bailiwick_state_machine::commands::{CommandError, is_option};
 
-use super::arguments::{SYNTAX, flags, float, is};
 use super::collections::{count, put_value, random, remove, scan};
-use super::{Command, Outcome};
+use super::{Outcome, Row};
 use crate::edit::{Edit, Refusal};
 use crate::state::Kind::{self, SortedSet};
 
 pub(super) const ZSET: Option<Kind> = Some(SortedSet);
 const NOT_A_NUMBER: Refusal = Refusal::new("ERR resulting score is not a number (NaN)");
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write("zadd", -4, None, zadd),
-    Command::write("zincrby", 4, None, zincrby),
-    Command::write("zrem", -3, ZSET, remove),
-    Command::read("zscore", 3, ZSET, zscore),
-    Command::read("zmscore", -3, ZSET, zmscore),
-    Command::read("zcard", 2, ZSET, count),
-    Command::read("zrank", -3, ZSET, zrank),
-    Command::read("zrevrank", -3, ZSET, zrank),
-    Command::read("zrandmember", -2, ZSET, |edit, args, out| {
+pub(super) const HANDLERS: &[Row] = &[
+    ("zadd", None, zadd),
+    ("zincrby", None, zincrby),
+    ("zrem", ZSET, remove),
+    ("zscore", ZSET, zscore),
+    ("zmscore", ZSET, zmscore),
+    ("zcard", ZSET, count),
+    ("zrank", ZSET, zrank),
+    ("zrevrank", ZSET, zrank),
+    ("zrandmember", ZSET, |edit, args, out| {
         random(edit, args, SortedSet, out)
     }),
-    Command::read("zscan", -3, ZSET, |edit, args, out| {
+    ("zscan", ZSET, |edit, args, out| {
         scan(edit, args, SortedSet, out)
     }),
 ];
 
+/// Unlike a group, an open prefix takes no hexadecimal scores, and rounds tiny ones to zero.
+pub(super) fn float(arg: &[u8]) -> Result<f64, CommandError> {
+    let number = str::from_utf8(arg).ok().and_then(|text| text.parse().ok());
+    let is_valid =
+        |it: &f64| it.is_finite() || it.is_infinite() && !arg.iter().any(u8::is_ascii_digit);
+    number.filter(is_valid).ok_or(CommandError::NotFloat)
+}
+
 fn zadd(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (given, rest) = flags(args.from(2), ["nx", "xx", "gt", "lt", "ch", "incr"]);
-    let pairs = parse_pairs(given, rest)?;
-    let [nx, xx, gt, lt, ch, incr] = given;
+    let (options, first) = ZaddOptions::parse(args)?;
+    let pair = |at| float(args.arg(at)).map(|score| (score, args.arg(at + 1)));
+    let pairs: Vec<_> = (first..args.len())
+        .step_by(2)
+        .map(pair)
+        .collect::<Result<_, _>>()?;
     edit.expect(SortedSet)?;
     let mut counted = 0;
     for (number, member) in pairs {
         let before = edit.siblings((SortedSet, member)).score();
-        let after = number + before.filter(|_| incr).unwrap_or(0.0);
-        if before.map_or(xx, |it| nx || gt && after <= it || lt && after >= it) {
+        let Some(after) = options.decide(before, number)? else {
             continue;
-        } else if incr {
+        };
+        if options.increment {
             return increment(edit, member, number, out);
         }
-        edit.assign((SortedSet, member), &after.to_le_bytes());
-        counted += i64::from(before.is_none_or(|before| ch && before != after));
+        // Adding zero turns -0 into 0.
+        edit.assign((SortedSet, member), &(after + 0.0).to_le_bytes());
+        counted += i64::from(before.is_none_or(|it| options.count_changed && it != after));
     }
-    if incr {
-        out.null()
-    } else {
-        out.integer(counted)
+    match options.increment {
+        true => out.null(),
+        false => out.integer(counted),
     }
     Ok(())
-}
-
-fn parse_pairs(
-    [nx, xx, gt, lt, _, incr]: [bool; 6],
-    args: Args<'_>,
-) -> Result<Vec<(f64, &[u8])>, Refusal> {
-    if args.is_empty() || !args.len().is_multiple_of(2) {
-        Err(SYNTAX)
-    } else if nx && xx {
-        Err(Refusal::new(
-            "ERR XX and NX options at the same time are not compatible",
-        ))
-    } else if u8::from(nx) + u8::from(gt) + u8::from(lt) > 1 {
-        Err(Refusal::new(
-            "ERR GT, LT, and/or NX options at the same time are not compatible",
-        ))
-    } else if incr && args.len() > 2 {
-        Err(Refusal::new(
-            "ERR INCR option supports a single increment-element pair",
-        ))
-    } else {
-        (0..args.len())
-            .step_by(2)
-            .map(|at| Ok((float(args.arg(at))?, args.arg(at + 1))))
-            .collect()
-    }
 }
 
 fn zincrby(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -114,9 +100,9 @@ fn zmscore(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 }
 
 fn zrank(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let ([with_score], rest) = flags(args.from(3), ["withscore"]);
-    if !rest.is_empty() {
-        return Err(SYNTAX);
+    let with_score = args.len() > 3;
+    if !(3..args.len()).all(|at| is_option(args, at, "withscore")) {
+        return Err(CommandError::Syntax.into());
     }
     let Some(score) = edit.siblings((SortedSet, args.arg(2))).score() else {
         if with_score {
@@ -131,7 +117,7 @@ fn zrank(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
     if with_score {
         out.array(2);
     }
-    out.integer(match is(args.arg(0), "zrank") {
+    out.integer(match is_option(args, 0, "zrank") {
         true => members.take_while(is_other).count() as i64,
         false => members.rev().take_while(is_other).count() as i64,
     });

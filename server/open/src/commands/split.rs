@@ -4,8 +4,6 @@ use std::collections::BTreeSet;
 
 use bailiwick_frame::{Encoder, ReplyRef};
 
-use super::arguments::is;
-
 pub(crate) struct Split {
     pub name: &'static str,
     /// The command for each key. Its replies must be in RESP2.
@@ -44,10 +42,6 @@ impl Split {
             step,
             combine,
         }
-    }
-
-    pub(super) fn named(name: &[u8]) -> Option<&'static Self> {
-        COMMANDS.iter().find(|it| is(name, it.name))
     }
 
     pub(crate) fn reply(&self, parts: &[Vec<u8>], out: &mut Encoder<'_>) {

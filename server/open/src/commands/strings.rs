@@ -1,31 +1,39 @@
 //! Strings and counters.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_keyspace::{Expiry, parse_canonical_int};
+use bailiwick_state_machine::commands::arguments::TimeUnit::{self, Milliseconds, Seconds};
+use bailiwick_state_machine::commands::arguments::{
+    Base, SetOptions, Setter, integer, positive_expiry_ms, time_option,
+};
+use bailiwick_state_machine::commands::{CommandError, is_option};
 
-use super::arguments::{NOT_INTEGER, SYNTAX, TimeUnit, integer, is};
 use super::keys::{expire_at, make_persistent};
-use super::{Command, Outcome, unsupported, versions};
+use super::{Outcome, Row, unsupported, versions};
 use crate::edit::{Edit, Refusal};
 use crate::state::{Kind, Slot, Value, WHOLE};
 
 const STRING: Option<Kind> = Some(Kind::String);
 
-pub(super) const COMMANDS: &[Command] = &[
-    Command::write("set", -3, None, set),
-    Command::read("get", 2, STRING, |edit, _, out| get(edit, WHOLE, out)),
-    Command::write("incr", 2, STRING, |edit, _, out| add(edit, WHOLE, 1, out)),
-    Command::write("decr", 2, STRING, |edit, _, out| add(edit, WHOLE, -1, out)),
-    Command::write("incrby", 3, None, incrby),
-    Command::write("decrby", 3, None, decrby),
-    Command::write("setex", 4, None, setex),
-    Command::write("psetex", 4, None, setex),
-    Command::write("getset", 3, STRING, getset),
-    Command::write("getdel", 2, STRING, getdel),
-    Command::write("getex", -2, STRING, getex),
-    Command::read("strlen", 2, STRING, |edit, _, out| length(edit, WHOLE, out)),
-    Command::read("getrange", 4, STRING, getrange),
-    Command::read("substr", 4, STRING, getrange),
+pub(super) const HANDLERS: &[Row] = &[
+    ("set", None, set),
+    ("get", STRING, |edit, _, out| get(edit, WHOLE, out)),
+    ("incr", STRING, |edit, _, out| add(edit, WHOLE, 1, out)),
+    ("decr", STRING, |edit, _, out| add(edit, WHOLE, -1, out)),
+    ("incrby", None, incrby),
+    ("decrby", None, decrby),
+    ("setex", None, |edit, args, out| {
+        setex(edit, args, "setex", Seconds, out)
+    }),
+    ("psetex", None, |edit, args, out| {
+        setex(edit, args, "psetex", Milliseconds, out)
+    }),
+    ("getset", STRING, getset),
+    ("getdel", STRING, getdel),
+    ("getex", STRING, getex),
+    ("strlen", STRING, |edit, _, out| length(edit, WHOLE, out)),
+    ("getrange", STRING, getrange),
+    ("substr", STRING, getrange),
 ];
 
 pub(super) fn get(edit: &Edit<'_>, slot: Slot<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -53,58 +61,34 @@ pub(super) fn add(
         .map_or(Some(0), |it| parse_canonical_int(&it));
     let before = before.ok_or(match slot.0 {
         Kind::Hash => Refusal::new("ERR hash value is not an integer"),
-        _ => NOT_INTEGER,
+        _ => CommandError::NotInteger.into(),
     })?;
     let after = before.checked_add(amount);
-    out.integer(after.ok_or(Refusal::new("ERR increment or decrement would overflow"))?);
+    out.integer(after.ok_or(CommandError::Overflow)?);
     edit.increment(slot, amount, i64::checked_add);
     Ok(())
 }
 
-#[derive(Default)]
-struct SetOptions<'a> {
-    get: bool,
-    only_existing: bool,
-    keep_ttl: bool,
-    /// With the index of its argument.
-    expiry: Option<(TimeUnit, usize)>,
-    context: Option<&'a [u8]>,
-}
-
-impl<'a> SetOptions<'a> {
-    fn parse(args: Args<'a>) -> Result<Self, Refusal> {
-        let (mut options, mut rest) = (Self::default(), 3..args.len());
-        while let Some(word) = rest.next().map(|at| args.arg(at)) {
-            if let Some(unit) = TimeUnit::named(word) {
-                if options.keep_ttl || options.expiry.is_some_and(|it| it.0 != unit) {
-                    return Err(SYNTAX);
-                }
-                options.expiry = Some((unit, rest.next().ok_or(SYNTAX)?));
-                continue;
-            }
-            match &*word.to_ascii_lowercase() {
-                b"get" => options.get = true,
-                b"xx" => options.only_existing = true,
-                b"keepttl" if options.expiry.is_none() => options.keep_ttl = true,
-                b"context" => options.context = Some(args.arg(rest.next().ok_or(SYNTAX)?)),
-                b"nx" | b"ifeq" | b"fence" => {
-                    return Err(unsupported::error(&[b"SET ", word].concat()).into());
-                }
-                _ => return Err(SYNTAX),
-            }
-        }
-        Ok(options)
-    }
-}
-
 fn set(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let options = SetOptions::parse(args)?;
-    let expiry = match options.expiry {
-        Some((unit, at)) => Some(unit.parse(args, at, 1, edit.now_ms)?),
-        None if options.keep_ttl => edit.expires_at_ms(),
-        None => None,
+    let mut context = None;
+    let options = SetOptions::parse_with(args, 3, Setter::Set, |word, rest| {
+        match &*word.to_ascii_lowercase() {
+            b"context" => context = Some(rest.next().ok_or(CommandError::Syntax)?),
+            b"nx" | b"ifeq" | b"fence" => {
+                return Err(unsupported::error(&[b"SET ", word].concat()));
+            }
+            b"ifne" | b"ifdeq" | b"ifdne" => return Err(CommandError::Syntax),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    })?;
+    let expiry = match options.expiry(edit.now_ms as i64, "set")? {
+        Expiry::At(at_ms) => Some(at_ms as u64),
+        Expiry::Keep => edit.expires_at_ms(),
+        Expiry::None => None,
     };
-    if options.only_existing && edit.kind().is_none() {
+    // XX is the only condition that is left.
+    if options.condition.is_some() && edit.kind().is_none() {
         out.null();
         return Ok(());
     }
@@ -114,7 +98,7 @@ fn set(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     } else {
         out.ok();
     }
-    match options.context {
+    match context {
         Some(context) => versions::remove_seen(edit, context)?,
         None => edit.clear(),
     }
@@ -139,16 +123,17 @@ fn decrby(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     )
 }
 
-fn setex(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let unit = if is(args.arg(0), "setex") {
-        TimeUnit::Ex
-    } else {
-        TimeUnit::Px
-    };
-    let at_ms = unit.parse(args, 2, 1, edit.now_ms)?;
+fn setex(
+    edit: &mut Edit<'_>,
+    args: Args<'_>,
+    name: &str,
+    unit: TimeUnit,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let at_ms = positive_expiry_ms(args.arg(2), unit, Base::Now(edit.now_ms as i64), name)?;
     edit.clear();
     edit.assign(WHOLE, args.arg(3));
-    edit.set_expiry(at_ms);
+    edit.set_expiry(at_ms as u64);
     out.ok();
     Ok(())
 }
@@ -168,12 +153,15 @@ fn getdel(edit: &mut Edit<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
 
 fn getex(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     get(edit, WHOLE, out)?;
-    match (args.len(), args.get(2).and_then(TimeUnit::named)) {
+    let time = time_option(args.get(2).unwrap_or_default(), edit.now_ms as i64);
+    match (args.len(), time) {
         (2, _) => {}
-        (3, _) if is(args.arg(2), "persist") => _ = make_persistent(edit),
+        (3, _) if is_option(args, 2, "persist") => _ = make_persistent(edit),
         (4, Some(_)) if edit.kind().is_none() => {}
-        (4, Some(unit)) => expire_at(edit, unit.parse(args, 3, 1, edit.now_ms)?),
-        _ => return Err(SYNTAX),
+        (4, Some((unit, base))) => {
+            expire_at(edit, positive_expiry_ms(args.arg(3), unit, base, "getex")?)
+        }
+        _ => return Err(CommandError::Syntax.into()),
     }
     Ok(())
 }

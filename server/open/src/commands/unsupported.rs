@@ -1,15 +1,17 @@
 //! Why open prefixes lack a command.
 
-/// The error for a command that is in no table.
-pub(super) fn error(name: &[u8]) -> String {
+use bailiwick_state_machine::commands::CommandError;
+
+/// The error for a command that has no handler.
+pub(super) fn error(name: &[u8]) -> CommandError {
     let name = name[..name.len().min(64)]
         .to_ascii_uppercase()
         .escape_ascii()
         .to_string();
-    format!(
+    CommandError::composed(format!(
         "ERR {name} is not available in an open prefix: {}. Use a strong prefix for this key",
         reason(&name)
-    )
+    ))
 }
 
 fn reason(name: &str) -> &'static str {

@@ -11,7 +11,7 @@ use bailiwick_keyspace::KeyHash;
 use crc32c::crc32c;
 
 use super::collections::score_text;
-use super::{Command, Outcome};
+use super::{Outcome, Row};
 use crate::codec::{Input, put_bytes};
 use crate::context::{Context, Dot};
 use crate::edit::{Edit, Refusal};
@@ -20,7 +20,7 @@ use crate::state::{Kind, Slot, Tally, Version, WHOLE};
 const INVALID: Refusal =
     Refusal::new("ERR invalid context; use the one that VERSIONS returns for this key");
 
-pub(super) const COMMANDS: &[Command] = &[Command::read("versions", 2, None, versions)];
+pub(super) const HANDLERS: &[Row] = &[("versions", None, versions)];
 
 pub(super) fn remove_seen(edit: &mut Edit<'_>, text: &[u8]) -> Outcome {
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair.get(..2)?).ok()?, 16).ok();

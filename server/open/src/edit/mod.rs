@@ -4,31 +4,31 @@ mod writes;
 
 use std::borrow::Cow;
 
+use bailiwick_state_machine::commands::CommandError;
+
 use crate::config::{Conflicts, Options};
 use crate::context::Context;
 use crate::key::{Key, mix};
 use crate::state::{Elements, Kind, NO_ELEMENTS, Siblings, Slot, State};
 use crate::store::Entry;
 
-const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
-
 /// Why a command did nothing.
 #[derive(Debug)]
 pub(crate) enum Refusal {
-    Error(Cow<'static, str>),
+    Error(CommandError),
     /// A value does not match its checksum, and must be fetched from another copy.
     Damaged,
 }
 
 impl Refusal {
     pub(crate) const fn new(text: &'static str) -> Self {
-        Self::Error(Cow::Borrowed(text))
+        Self::Error(CommandError::text(text))
     }
 }
 
-impl From<String> for Refusal {
-    fn from(text: String) -> Self {
-        Self::Error(text.into())
+impl From<CommandError> for Refusal {
+    fn from(error: CommandError) -> Self {
+        Self::Error(error)
     }
 }
 
@@ -107,7 +107,7 @@ impl<'a> Edit<'a> {
         if found == kind {
             Ok(())
         } else {
-            Err(Refusal::new(WRONG_TYPE))
+            Err(CommandError::WrongType.into())
         }
     }
 
@@ -158,6 +158,6 @@ impl<'a> Edit<'a> {
     fn conflict(&self) -> Refusal {
         let name = &self.key().name;
         let name = name[..name.len().min(128)].escape_ascii();
-        format!("CONFLICT '{name}' has values that were written apart; see them with VERSIONS, and write the one to keep").into()
+        CommandError::composed(format!("CONFLICT '{name}' has values that were written apart; see them with VERSIONS, and write the one to keep")).into()
     }
 }

@@ -2,12 +2,11 @@
 //!
 //! The first owner of some keys leads a round with all members, not only the owners:
 //!
-//! 1. *Watch.* A member agrees on a key if it has the leader's state or none, no write of it is
-//! under way,    and by its own time there is something to forget. It begins a new generation,
-//! which its frames carry from then on. 2. *Fence.* A member learns all these generations, and
-//! takes no versions from older frames any    more. It agrees again on the keys that have not
-//! changed since the first step. 3. *Forget.* Between the two steps no member had an older version,
-//! and none can still arrive.
+//! 1. *Watch.* A member agrees on a key if it has the leader's state or none, no write of it is under way,
+//!    and by its own time there is something to forget. It begins a new generation, which its frames carry from then on.
+//! 2. *Fence.* A member learns all these generations, and takes no versions from older frames any
+//!    more. It agrees again on the keys that have not changed since the first step.
+//! 3. *Forget.* Between the two steps no member had an older version, and none can still arrive.
 //!
 //! Both answers are on disk first. A round that fails has changed nothing, and is tried again.
 //! The same agreement allows the leader to remove expired keys and spent increments.

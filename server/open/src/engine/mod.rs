@@ -41,7 +41,7 @@ use crate::wire::Outbox;
 pub use listing::Listing;
 
 /// The error for a write to a sealed prefix. Nothing was done.
-pub const SEALED: &str = "TRYAGAIN the prefix is moving";
+const SEALED: &str = "TRYAGAIN the prefix is moving";
 const TOO_FEW: &str =
     "CLUSTERDOWN too few nodes of the open prefix can be reached; see PREFIX INFO";
 const UNCERTAIN: &str =

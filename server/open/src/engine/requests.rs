@@ -4,12 +4,14 @@
 //! is never sent twice, because a second coordinator would execute it again.
 //!
 //! **Limits.** Between two calls of [`Engine::drain_replies`], the engine makes only so many bytes
-//! of replies. Further reads are refused with [`Engine::NO_ROOM`]. Writes still run, but a long
+//! of replies. Further reads are refused with [`Failure::NoRoom`]. Writes still run, but a long
 //! reply is replaced by an error that says so.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_keyspace::{Layout, rdb};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, restored_entry};
 
 use super::differences::Marks;
 use super::limits::TOO_MANY;
@@ -17,21 +19,24 @@ use super::{Engine, TOO_FEW, UNCERTAIN, take_where};
 use crate::codec::{Input, put_bytes, put_varint};
 use crate::commands::{self, Command, EXPORT, IMPORT, Plan, RESTORE, Split};
 use crate::config::{Conflicts, NodeId};
+use crate::failure::{Failure, Reply};
 use crate::key::Key;
 use crate::resolved::ResolvedKey;
 use crate::wire::Message;
 
 /// Size up to which the reply of a write is kept even if there is no room.
 const SHORT_BYTES: usize = 1024;
-const TOO_LONG: &str = "OOM The reply is too long for the memory that a node has for replies. Ask \
-                        for less at once, or raise maxmemory-clients and client-output-buffer-limit";
-const DROPPED: &str = "UNCERTAIN The command was executed, but its reply was too long for the memory \
-                       that a node has for replies; see maxmemory-clients";
+const DROPPED: CommandError = CommandError::text(
+    "UNCERTAIN The command was executed, but its reply was too long for the memory that a node has \
+     for replies; see maxmemory-clients",
+);
 
 /// Who gets a reply.
 #[derive(Clone, Copy)]
 pub(super) enum Origin {
     Client(u64),
+    /// A client that gets the exported key in the format of Redis.
+    Dump(u64),
     Peer(NodeId, u64),
     /// A command with several keys, and the index of the key.
     Part(u64, usize),
@@ -85,9 +90,6 @@ impl Requests {
 }
 
 impl Engine {
-    /// The error for a read that can be repeated when other replies have been sent.
-    pub const NO_ROOM: &str = "TRYAGAIN the node has no room for more replies at the moment";
-
     /// Limits the size of one reply, and of all that are made at a time.
     pub fn set_reply_limits(&mut self, each_bytes: usize, total_bytes: usize) {
         self.requests.reply_limits = Some((each_bytes, total_bytes));
@@ -111,24 +113,37 @@ impl Engine {
     pub(super) fn end_reply(&mut self, request: &Request, reply: &mut Vec<u8>, is_cut: bool) {
         if is_cut {
             *reply = Vec::new();
-            let error = if request.command.is_write {
-                DROPPED
-            } else {
-                TOO_LONG
+            let error = match request.command.is_write {
+                true => DROPPED,
+                false => CommandError::REPLY_TOO_LONG,
             };
-            Encoder::new(reply, request.protocol).error(error);
+            Encoder::new(reply, request.protocol).error(&error.to_string());
         }
         self.requests.made_bytes += reply.len();
     }
 
     /// Executes a command whose keys are all in this prefix. Every ticket gets one reply. Commands
     /// for the same key take effect in the order of submission.
-    pub fn submit(&mut self, ticket: u64, db: u32, args: Args<'_>, protocol: Protocol) {
-        match commands::plan(args) {
-            Ok(Plan::Single(command)) => self.admit(
-                self.request(Origin::Client(ticket), command, db, args, protocol),
-                args,
-            ),
+    pub fn submit(
+        &mut self,
+        ticket: u64,
+        db: u32,
+        command: CommandRef,
+        args: Args<'_>,
+        protocol: Protocol,
+    ) {
+        let client = Origin::Client(ticket);
+        match commands::plan(command, args) {
+            Ok(Plan::Single(it)) => self.admit(self.request(client, it, db, args, protocol), args),
+            Ok(Plan::Dump(it)) => {
+                let origin = Origin::Dump(ticket);
+                self.admit(self.request(origin, it, db, args, protocol), args)
+            }
+            Ok(Plan::Restore) => {
+                if let Err(error) = self.submit_restore(client, db, args) {
+                    self.refuse(client, &error.to_string());
+                }
+            }
             Ok(Plan::Split(split)) => {
                 let (id, missing) = (self.new_id(), (args.len() - 1) / split.step);
                 let gathering = Gathering {
@@ -149,17 +164,23 @@ impl Engine {
                     self.submit_own(Origin::Part(id, index), db, split.part, &rest);
                 }
             }
-            Err(error) => self.refuse(Origin::Client(ticket), &error),
+            Err(error) => self.refuse(client, &error.to_string()),
         }
         self.pump();
     }
 
-    /// Executes a client's `RESTORE`, whose value the node has decoded.
-    pub fn submit_restore(&mut self, ticket: u64, key: &ResolvedKey, replaces: bool) {
+    fn submit_restore(
+        &mut self,
+        origin: Origin,
+        db: u32,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        let (entry, replaces) = restored_entry(args, self.time_ms().cast_signed())?;
+        let key = ResolvedKey::from_entry(db as usize, &entry)?;
         let rule = if replaces { "replace" } else { "keep" };
         let rest: [&[u8]; 3] = [&key.key, &key.encode(), rule.as_bytes()];
-        self.submit_own(Origin::Client(ticket), key.db, RESTORE, &rest);
-        self.pump();
+        self.submit_own(origin, db, RESTORE, &rest);
+        Ok(())
     }
 
     /// Replaces a key on all its owners, also in a sealed prefix. The reply is `+OK` or an error.
@@ -180,9 +201,9 @@ impl Engine {
     }
 
     /// Takes out the replies, with their tickets.
-    pub fn drain_replies(&mut self, each: &mut dyn FnMut(u64, &[u8])) {
+    pub fn drain_replies(&mut self, each: &mut dyn FnMut(u64, Reply<'_>)) {
         for (ticket, place) in self.requests.replies.drain(..) {
-            each(ticket, &self.requests.reply_bytes[place]);
+            each(ticket, Failure::check(&self.requests.reply_bytes[place]));
         }
         self.requests.made_bytes = 0;
         self.requests.reply_bytes.clear();
@@ -216,6 +237,14 @@ impl Engine {
                 requests.reply_bytes.extend_from_slice(reply);
                 requests.replies.push((ticket, start..start + reply.len()));
             }
+            Origin::Dump(ticket) => match ReplyRef::bulk(reply).and_then(ResolvedKey::decode) {
+                Some(key) => {
+                    let (dump, mut reply) = (rdb::dump(&key.to_entry(&Layout::new(0))), Vec::new());
+                    Encoder::new(&mut reply, Protocol::Resp2).bulk(&dump);
+                    self.reply(Origin::Client(ticket), &reply);
+                }
+                None => self.reply(Origin::Client(ticket), reply),
+            },
             Origin::Peer(node, id) => self.send(node, Message::Reply, id, reply),
             Origin::Listing(id, index) => {
                 requests.to_listings.push_back((id, index, reply.to_vec()))
@@ -237,7 +266,8 @@ impl Engine {
                     && let Some(whole) = requests.gatherings.remove(&id)
                 {
                     if is_too_long {
-                        return self.refuse(Origin::Client(whole.ticket), TOO_LONG);
+                        let error = CommandError::REPLY_TOO_LONG.to_string();
+                        return self.refuse(Origin::Client(whole.ticket), &error);
                     }
                     let mut reply = Vec::new();
                     whole

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bailiwick_state_machine::commands::glob_matches;
+
 use super::Engine;
 use super::losses::Standing;
 use crate::codec::{Input, put_bytes, put_fixed, put_numbers};
@@ -146,10 +148,8 @@ impl Page {
 impl Engine {
     pub(super) fn on_list(&mut self, from: NodeId, id: u64, mut body: Input<'_>) -> Option<()> {
         let (with_keys, ranges, db) = (body.flag()?, body.size()?..body.size()?, body.number()?);
-        let is_wanted = |key: &Key| {
-            (db == 0 || db == u64::from(key.db) + 1)
-                && (body.0 == b"*" || (self.options.glob)(body.0, &key.name))
-        };
+        let is_wanted =
+            |key: &Key| (db == 0 || db == u64::from(key.db) + 1) && glob_matches(body.0, &key.name);
         let (mut answer, mut keys) = (Vec::new(), Vec::new());
         for (range, index) in self.store.ranges.get(ranges.clone())?.iter().zip(ranges) {
             let Some(standing) = self

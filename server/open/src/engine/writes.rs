@@ -16,6 +16,7 @@ use crate::commands::IMPORT;
 use crate::config::NodeId;
 use crate::context::Dot;
 use crate::edit::{Edit, Refusal};
+use crate::failure::NO_ROOM;
 use crate::journal::Record;
 use crate::key::{Key, mix};
 use crate::wire::Message;
@@ -71,7 +72,7 @@ impl Engine {
             return Ok(());
         }
         let Some(room) = self.reply_room(request) else {
-            self.refuse(request.origin, Self::NO_ROOM);
+            self.refuse(request.origin, NO_ROOM);
             return Ok(());
         };
         let (mut reply, mut delta) = std::mem::take(&mut self.writes.buffers);
@@ -93,7 +94,7 @@ impl Engine {
                     self.hold_until(request.deadline_ms, reply);
                 }
                 Ok(()) => self.reply(request.origin, &reply),
-                Err(Refusal::Error(error)) => self.refuse(request.origin, &error),
+                Err(Refusal::Error(error)) => self.refuse(request.origin, &error.to_string()),
                 Err(Refusal::Damaged) => return Err(self.discard_damaged(key)),
             }
         }

@@ -45,7 +45,7 @@ pub(super) static COMMANDS: &[Command] = &[
 
 /// How a string is compared with an argument.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Comparison {
+pub enum Comparison {
     Equal,
     Different,
     DigestEqual,

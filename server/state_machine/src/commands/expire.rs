@@ -133,15 +133,16 @@ pub(super) static COMMANDS: &[Command] = &[
 
 /// Conditions for setting an expiry.
 #[derive(Clone, Copy, Default)]
-struct Conditions {
+pub struct ExpireConditions {
     nx: bool,
     xx: bool,
     gt: bool,
     lt: bool,
 }
 
-impl Conditions {
-    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
+impl ExpireConditions {
+    /// Parses the options behind the time.
+    pub fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let mut conditions = Self::default();
         for option in args.iter().skip(3) {
             match () {
@@ -173,7 +174,7 @@ impl Conditions {
 
     /// Whether a key that expires at `present` may expire at `at_ms` instead. A key without expiry
     /// counts as one that expires at the end of time.
-    fn allow(self, present: Option<i64>, at_ms: i64) -> bool {
+    pub fn allow(self, present: Option<i64>, at_ms: i64) -> bool {
         !(self.nx && present.is_some()
             || self.xx && present.is_none()
             || self.gt && present.is_none_or(|present| at_ms <= present)
@@ -189,7 +190,7 @@ fn expire(
     unit: TimeUnit,
     base: fn(i64) -> Base,
 ) -> Outcome {
-    let conditions = Conditions::parse(args)?;
+    let conditions = ExpireConditions::parse(args)?;
     let at_ms = parse::expiry_ms(args.arg(2), unit, base(ctx.now_ms), name)?;
     let allows = |present| conditions.allow(present, at_ms);
     let is_set = ctx.set_expiry(args.arg(1), Some(at_ms), allows);

@@ -139,6 +139,16 @@ pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
 pub use write_context::WriteContext;
 
+/// The parsers of arguments that the handlers of open prefixes use too.
+pub mod arguments {
+    pub use super::expire::ExpireConditions;
+    pub use super::parse::{Base, TimeUnit, expiry_ms, integer, positive_expiry_ms, time_option};
+    pub use super::scan::{ScanOptions, Walk};
+    pub use super::set_options::{SetOptions, Setter};
+    pub use super::sorted_set::add::ZaddOptions;
+    pub use super::sorted_set::range_query::{By, RangeOptions, RangeSyntax};
+}
+
 /// Whether all of `string` matches a pattern in Redis's glob syntax.
 #[must_use]
 pub fn glob_matches(pattern: &[u8], string: &[u8]) -> bool {

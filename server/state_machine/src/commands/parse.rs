@@ -15,14 +15,14 @@ const NEGATIVE: &str = "ERR value is out of range, must be positive";
 
 /// Unit of a time given by a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TimeUnit {
+pub enum TimeUnit {
     Seconds,
     Milliseconds,
 }
 
 /// Starting point of a time given by a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Base {
+pub enum Base {
     /// The current time of the command.
     Now(i64),
     /// The Unix epoch.
@@ -39,7 +39,7 @@ impl Base {
 }
 
 /// Parses a signed 64-bit integer.
-pub(super) fn integer(arg: &[u8]) -> Result<i64, CommandError> {
+pub fn integer(arg: &[u8]) -> Result<i64, CommandError> {
     parse_canonical_int(arg).ok_or(CommandError::NotInteger)
 }
 
@@ -63,7 +63,7 @@ pub(super) fn non_negative(arg: &[u8]) -> Result<u64, CommandError> {
 
 /// Parses `arg` as a time and returns it in milliseconds of log time; it may be in the past.
 /// `command` is the full name for the error about times that exceed 64 bits.
-pub(super) fn expiry_ms(
+pub fn expiry_ms(
     arg: &[u8],
     unit: TimeUnit,
     base: Base,
@@ -76,7 +76,7 @@ pub(super) fn expiry_ms(
 }
 
 /// Like [`expiry_ms`], but refuses zero and negative times too, as SET and GETEX do.
-pub(super) fn positive_expiry_ms(
+pub fn positive_expiry_ms(
     arg: &[u8],
     unit: TimeUnit,
     base: Base,
@@ -90,7 +90,7 @@ pub(super) fn positive_expiry_ms(
 }
 
 /// Returns what the time after EX, PX, EXAT or PXAT means; `None` for any other option.
-pub(super) fn time_option(option: &[u8], now_ms: i64) -> Option<(TimeUnit, Base)> {
+pub fn time_option(option: &[u8], now_ms: i64) -> Option<(TimeUnit, Base)> {
     let all = [
         ("ex", TimeUnit::Seconds, Base::Now(now_ms)),
         ("px", TimeUnit::Milliseconds, Base::Now(now_ms)),

@@ -14,7 +14,7 @@ const DEFAULT_COUNT: usize = 10;
 
 /// Kind of data that is scanned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Walk {
+pub enum Walk {
     /// Keys of a database, which can be filtered by type.
     Keys,
     /// The elements of a value.
@@ -26,18 +26,18 @@ pub(super) enum Walk {
 }
 
 /// The options after a cursor.
-pub(super) struct ScanOptions<'a> {
+pub struct ScanOptions<'a> {
     /// Approximate number of elements to visit; at least 1.
     pub(super) count: usize,
     /// False with NOVALUES or NOSCORES.
-    pub(super) with_values: bool,
+    pub with_values: bool,
     pattern: Option<Glob<'a>>,
     type_name: Option<&'a [u8]>,
 }
 
 impl<'a> ScanOptions<'a> {
     /// Parses the options from argument `first` on.
-    pub(super) fn parse(args: Args<'a>, first: usize, walk: Walk) -> Result<Self, CommandError> {
+    pub fn parse(args: Args<'a>, first: usize, walk: Walk) -> Result<Self, CommandError> {
         let mut options = Self {
             count: DEFAULT_COUNT,
             with_values: true,
@@ -84,7 +84,7 @@ impl<'a> ScanOptions<'a> {
     }
 
     /// Whether the pattern, if there is one, matches.
-    pub(super) fn matches(&self, name: &[u8]) -> bool {
+    pub fn matches(&self, name: &[u8]) -> bool {
         self.pattern.as_ref().is_none_or(|glob| glob.matches(name))
     }
 }

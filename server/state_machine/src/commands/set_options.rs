@@ -13,7 +13,7 @@ use super::{CommandError, Outcome};
 
 /// The command whose options are parsed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Setter {
+pub enum Setter {
     Set,
     Msetex,
     Getex,
@@ -21,7 +21,7 @@ pub(super) enum Setter {
 
 /// Condition under which SET stores the value.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Condition<'a> {
+pub enum Condition<'a> {
     Absent,
     Present,
     /// The key's string compares with this argument as asked.
@@ -65,9 +65,9 @@ impl Ttl {
 /// The options after the key (and value). If an option is repeated, the last one counts; options
 /// that contradict each other are refused.
 #[derive(Clone, Copy)]
-pub(super) struct SetOptions<'a> {
-    pub(super) condition: Option<Condition<'a>>,
-    pub(super) get: bool,
+pub struct SetOptions<'a> {
+    pub condition: Option<Condition<'a>>,
+    pub get: bool,
     /// True if the stored value gets a fencing token, which is then the reply.
     pub(super) fence: bool,
     pub(super) ttl: Option<Ttl>,
@@ -82,6 +82,18 @@ impl<'a> SetOptions<'a> {
         first: usize,
         setter: Setter,
     ) -> Result<Self, CommandError> {
+        Self::parse_with(args, first, setter, |_, _| Ok(false))
+    }
+
+    /// Like `parse`, but `takes` sees each option first, with the arguments behind it, and returns
+    /// true for one that it has dealt with.
+    #[inline]
+    pub fn parse_with(
+        args: Args<'a>,
+        first: usize,
+        setter: Setter,
+        mut takes: impl FnMut(&[u8], &mut dyn Iterator<Item = &'a [u8]>) -> Result<bool, CommandError>,
+    ) -> Result<Self, CommandError> {
         let mut options = Self {
             condition: None,
             get: false,
@@ -94,7 +106,9 @@ impl<'a> SetOptions<'a> {
             let is = |name: &[u8]| setter == Setter::Set && option.eq_ignore_ascii_case(name);
             let is_shared =
                 |name: &[u8]| setter != Setter::Getex && option.eq_ignore_ascii_case(name);
-            if is_shared(b"nx") {
+            if takes(option, &mut rest)? {
+                continue;
+            } else if is_shared(b"nx") {
                 options.demand(Condition::Absent)?;
             } else if is_shared(b"xx") {
                 options.demand(Condition::Present)?;
@@ -134,7 +148,7 @@ impl<'a> SetOptions<'a> {
     }
 
     /// Returns the change of the expiry; `command` is the name for the error about its time.
-    pub(super) fn expiry(&self, now_ms: i64, command: &str) -> Result<Expiry, CommandError> {
+    pub fn expiry(&self, now_ms: i64, command: &str) -> Result<Expiry, CommandError> {
         let (unit, base) = match self.ttl {
             None | Some(Ttl::Persist) => return Ok(Expiry::None),
             Some(Ttl::Keep) => return Ok(Expiry::Keep),

@@ -134,7 +134,8 @@ fn other_commands_name_a_reason_and_do_nothing() {
     for (command, reason) in [
         ("LPUSH k a", "one order"),
         ("SET k a NX", "two nodes"),
-        ("open.import k", "no rule"),
+        ("OBJECT ENCODING k", "no rule"),
+        ("open.import k", "unknown command"),
     ] {
         assert!(run(cluster, 0, command).contains(reason), "{command}");
     }

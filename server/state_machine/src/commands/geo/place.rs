@@ -7,7 +7,7 @@ use super::position::Position;
 use super::{ROW, position, unit_m, write_distance, write_position};
 use crate::commands::flags::{DENYOOM, READONLY, WRITE};
 use crate::commands::key_uses;
-use crate::commands::sorted_set::add::{Options, add_members};
+use crate::commands::sorted_set::add::{ZaddOptions, add_members};
 use crate::commands::{
     Command, CommandError, Handler, Outcome, ReadContext, WriteContext, is_option,
 };
@@ -59,7 +59,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 ];
 
 fn geoadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let mut options = Options::default();
+    let mut options = ZaddOptions::default();
     let mut first = 2;
     while first < args.len() {
         match () {

@@ -54,18 +54,18 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 /// The options of ZADD, some of which GEOADD has as well.
 #[derive(Clone, Copy, Default)]
-pub(in crate::commands) struct Options {
+pub struct ZaddOptions {
     pub(in crate::commands) only_new: bool,
     pub(in crate::commands) only_present: bool,
     only_greater: bool,
     only_less: bool,
-    pub(in crate::commands) count_changed: bool,
-    increment: bool,
+    pub count_changed: bool,
+    pub increment: bool,
 }
 
-impl Options {
+impl ZaddOptions {
     /// Parses options from argument 2 on; returns the index of the first score.
-    fn parse(args: Args<'_>) -> (Self, usize) {
+    fn read(args: Args<'_>) -> (Self, usize) {
         let mut options = Self::default();
         let mut at = 2;
         while at < args.len() && args.arg(at).first().is_some_and(u8::is_ascii_alphabetic) {
@@ -84,7 +84,18 @@ impl Options {
         (options, at)
     }
 
-    fn check(&self, pairs: usize) -> Result<(), CommandError> {
+    /// Parses the options of ZADD, and checks them against the pairs behind them. Returns the index
+    /// of the first score too.
+    pub fn parse(args: Args<'_>) -> Result<(Self, usize), CommandError> {
+        let (options, first) = Self::read(args);
+        options.check(args.len() - first).map(|()| (options, first))
+    }
+
+    /// `rest` is the number of arguments behind the options.
+    fn check(&self, rest: usize) -> Outcome {
+        if rest == 0 || !rest.is_multiple_of(2) {
+            return Err(CommandError::Syntax);
+        }
         if self.only_new && self.only_present {
             return Err(NX_WITH_XX);
         }
@@ -92,14 +103,14 @@ impl Options {
         if conditions.into_iter().filter(|&given| given).count() > 1 {
             return Err(CONTRADICTION);
         }
-        if self.increment && pairs > 1 {
+        if self.increment && rest > 2 {
             return Err(INCR_ONE);
         }
         Ok(())
     }
 
     /// Returns the new score of a member; `None` if it does not change.
-    fn decide(&self, present: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
+    pub fn decide(&self, present: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let Some(present) = present else {
             return Ok((!self.only_present).then_some(given));
         };
@@ -131,7 +142,7 @@ pub(in crate::commands) struct Tally {
 
 impl Tally {
     /// Returns the number that ZADD replies with.
-    pub(in crate::commands) fn count(&self, options: Options) -> u64 {
+    pub(in crate::commands) fn count(&self, options: ZaddOptions) -> u64 {
         if options.count_changed {
             self.added + self.updated
         } else {
@@ -148,7 +159,7 @@ fn has_score(entry: Option<&Entry>, args: Args<'_>) -> bool {
 }
 
 fn zadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (options, first) = Options::parse(args);
+    let (options, first) = ZaddOptions::parse(args)?;
     let tally = add(ctx, args, first, options)?;
     if options.increment {
         write_score(tally.score, out);
@@ -160,8 +171,9 @@ fn zadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 
 fn zincrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     // As in Redis, the name of a ZADD option is parsed as one, and then a score is missing.
-    let (mut options, first) = Options::parse(args);
+    let (mut options, first) = ZaddOptions::read(args);
     options.increment = true;
+    options.check(args.len() - first)?;
     let tally = add(ctx, args, first, options)?;
     write_score(tally.score, out);
     Ok(())
@@ -171,13 +183,9 @@ fn add(
     ctx: &mut WriteContext<'_>,
     args: Args<'_>,
     first: usize,
-    options: Options,
+    options: ZaddOptions,
 ) -> Result<Tally, CommandError> {
     let rest = args.len() - first;
-    if rest == 0 || !rest.is_multiple_of(2) {
-        return Err(CommandError::Syntax);
-    }
-    options.check(rest / 2)?;
     if rest == 2 {
         let pair = (double(args.arg(first))?, args.arg(first + 1));
         return add_members(ctx, args.arg(1), &[pair], options);
@@ -195,7 +203,7 @@ pub(in crate::commands) fn add_members(
     ctx: &mut WriteContext<'_>,
     key: &[u8],
     pairs: &[(f64, &[u8])],
-    options: Options,
+    options: ZaddOptions,
 ) -> Result<Tally, CommandError> {
     let layout = ctx.layout();
     let change = |set: &mut SortedSet| {
@@ -218,7 +226,7 @@ pub(in crate::commands) fn add_members(
 fn add_pairs(
     set: &mut SortedSet,
     pairs: &[(f64, &[u8])],
-    options: Options,
+    options: ZaddOptions,
     layout: &Layout,
 ) -> Result<Tally, CommandError> {
     let mut tally = Tally::default();

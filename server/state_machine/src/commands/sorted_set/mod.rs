@@ -15,7 +15,7 @@ pub(super) mod combine;
 mod combine_options;
 pub(super) mod member;
 pub(super) mod range;
-mod range_query;
+pub(super) mod range_query;
 pub(super) mod remove;
 pub(super) mod sample;
 #[cfg(test)]

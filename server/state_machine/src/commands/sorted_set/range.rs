@@ -160,7 +160,7 @@ fn list(
     match ctx.object::<SortedSet>(args.arg(1))? {
         Some(set) => {
             let (members, len) = query.members(set);
-            write_members(members, len, query.with_scores, out);
+            write_members(members, len, query.options.with_scores, out);
         }
         None => out.array(0),
     }

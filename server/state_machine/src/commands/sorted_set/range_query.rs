@@ -17,7 +17,7 @@ const SCORES_BY_LEX: CommandError =
 
 /// Kind of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum By {
+pub enum By {
     Rank,
     Score,
     Lex,
@@ -25,23 +25,29 @@ pub(super) enum By {
 
 /// The part of a query that is fixed by the command's name; options determine the rest.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RangeSyntax {
+pub struct RangeSyntax {
     /// Index of the first end of the range, which is followed by the other end and the options.
-    pub(super) first: usize,
-    pub(super) by: Option<By>,
-    pub(super) reverse: Option<bool>,
+    pub first: usize,
+    pub by: Option<By>,
+    pub reverse: Option<bool>,
     /// True if the members are stored, which always includes their scores.
-    pub(super) stores: bool,
+    pub stores: bool,
 }
 
 /// A parsed query.
 pub(super) struct RangeQuery<'a> {
     window: RangeBounds<'a>,
-    reverse: bool,
-    offset: i64,
+    pub(super) options: RangeOptions,
+}
+
+/// A query without the ends of its range.
+pub struct RangeOptions {
+    pub by: By,
+    pub reverse: bool,
+    pub offset: i64,
     /// Maximum number of members; negative for all.
-    limit: i64,
-    pub(super) with_scores: bool,
+    pub limit: i64,
+    pub with_scores: bool,
 }
 
 /// The range, before LIMIT is applied.
@@ -52,8 +58,9 @@ pub(super) enum RangeBounds<'a> {
     Members(LexRange<'a>),
 }
 
-impl<'a> RangeQuery<'a> {
-    pub(super) fn parse(args: Args<'a>, form: RangeSyntax) -> Result<Self, CommandError> {
+impl RangeOptions {
+    /// Parses the options behind the ends.
+    pub fn parse(args: Args<'_>, form: RangeSyntax) -> Result<Self, CommandError> {
         let (mut by, mut reverse) = (form.by, form.reverse);
         let (mut offset, mut limit, mut with_scores) = (0, -1, false);
         let mut at = form.first + 2;
@@ -82,43 +89,53 @@ impl<'a> RangeQuery<'a> {
         if with_scores && by == By::Lex {
             return Err(SCORES_BY_LEX);
         }
-        let ends = (args.arg(form.first), args.arg(form.first + 1));
         Ok(Self {
-            window: match (by, reverse) {
-                // The higher end comes first.
-                (By::Score | By::Lex, true) => RangeBounds::parse(by, (ends.1, ends.0))?,
-                _ => RangeBounds::parse(by, ends)?,
-            },
+            by,
             reverse,
             offset,
             limit,
             with_scores,
         })
     }
+}
+
+impl<'a> RangeQuery<'a> {
+    pub(super) fn parse(args: Args<'a>, form: RangeSyntax) -> Result<Self, CommandError> {
+        let options = RangeOptions::parse(args, form)?;
+        let ends = (args.arg(form.first), args.arg(form.first + 1));
+        let window = match (options.by, options.reverse) {
+            // The higher end comes first.
+            (By::Score | By::Lex, true) => RangeBounds::parse(options.by, (ends.1, ends.0))?,
+            _ => RangeBounds::parse(options.by, ends)?,
+        };
+        Ok(Self { window, options })
+    }
 
     /// Returns the requested members of a set, and their number.
     pub(super) fn members<'s>(&self, set: SortedSetRef<'s>) -> (Walk<'s>, usize) {
         let ranks = self.ranks(set);
         let len = ranks.len();
-        (set.walk(ranks, self.reverse), len)
+        (set.walk(ranks, self.options.reverse), len)
     }
 
     fn ranks(&self, set: SortedSetRef<'_>) -> Range<usize> {
         let window = match self.window {
-            RangeBounds::Ranks(start, end) if self.reverse => {
+            RangeBounds::Ranks(start, end) if self.options.reverse => {
                 let ranks = absolute(start, end, set.len());
                 set.len() - ranks.end..set.len() - ranks.start
             }
             window => window.ranks(set),
         };
-        let skipped = match usize::try_from(self.offset) {
+        let skipped = match usize::try_from(self.options.offset) {
             Ok(offset) => offset.min(window.len()),
             // Redis counts a negative offset down forever, so it skips all members.
             Err(_) => window.len(),
         };
         let left = window.len() - skipped;
-        let taken = usize::try_from(self.limit).unwrap_or(left).min(left);
-        if self.reverse {
+        let taken = usize::try_from(self.options.limit)
+            .unwrap_or(left)
+            .min(left);
+        if self.options.reverse {
             let end = window.end - skipped;
             end - taken..end
         } else {
