@@ -29,7 +29,7 @@ use bailiwick_cluster::group::{
     self, Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
 };
 use bailiwick_cluster::joining::JoinError;
-use bailiwick_cluster::open::{self};
+use bailiwick_cluster::open;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
 
@@ -323,8 +323,8 @@ fn start_member(
             (Service::Roster, membership.start_roster(node, &host)),
             (Service::Users, user_service),
             (Service::Status, status),
-            (Service::Open, node.open_prefixes.clone()),
-            (Service::OpenReport, node.open_prefixes.clone()),
+            (Service::Open, node.core.open_prefixes.clone()),
+            (Service::OpenReport, node.core.open_prefixes.clone()),
         ],
     );
     node.pubsub.join_ring(&cluster_node.overlay);
@@ -344,7 +344,7 @@ fn start_member(
             cluster: place.cluster_address.clone(),
             tls: place.tls.clone(),
         });
-    let open_prefixes = open::start(&node.open_prefixes, core, &cluster_node)?;
+    let open_prefixes = open::start(core, &cluster_node)?;
     let mut threads = cluster_node.start(&core.group_replicas, ports);
     threads.push(open_prefixes);
     threads.extend([node.reporter.start(core), node.handoffs.start(core)]);

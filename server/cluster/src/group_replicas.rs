@@ -20,6 +20,7 @@ use crate::group::wakeups::Wakeups;
 use crate::group::{
     Group, GroupHooks, LoadProgress, NodeMemory, Observer, ProposalForwarder, Tuning,
 };
+use crate::proposal::Target;
 use crate::trace::Tracer;
 
 /// Maximum time the node waits for its threads when it ends. All they have left to do is write what
@@ -196,8 +197,8 @@ impl GroupReplicas {
 
     /// This node's group replica in a group.
     #[must_use]
-    pub fn get(&self, id: GroupId) -> Option<Arc<Group>> {
-        self.by_id.load().get(&id).cloned()
+    pub fn get(&self, id: impl Into<Target>) -> Option<Arc<Group>> {
+        self.by_id.load().get(&id.into().group()?).cloned()
     }
 
     /// All group replicas, by group number.

@@ -28,6 +28,7 @@ pub mod joining;
 pub mod node_core;
 pub mod node_key;
 pub mod open;
+pub mod open_replicas;
 pub mod overlay;
 pub mod peer_keys;
 pub mod proposal;

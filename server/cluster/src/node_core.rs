@@ -10,10 +10,10 @@ use bailiwick_state_machine::commands::CommandError;
 use crate::attention::Attention;
 use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, TlsAddresses};
 use crate::cluster_node::ClusterNode;
-use crate::directory::is_open_route;
-use crate::group::{Group, Host, Observer, ProposalForwarder, ROOT_GROUP, Tuning};
+use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
-use crate::proposal::{Proposal, turn_away};
+use crate::open_replicas::OpenService;
+use crate::proposal::{Proposal, Target, turn_away};
 use crate::trace::Tracer;
 
 /// The place of a node in its cluster's file.
@@ -34,11 +34,11 @@ pub struct NodeCore {
     pub attention: Arc<Attention>,
     /// The groups that this node takes part in.
     pub group_replicas: Arc<GroupReplicas>,
+    /// The replicas of open prefixes.
+    pub open_prefixes: Arc<OpenService>,
     place: OnceLock<Place>,
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
-    /// Runs proposals for open prefixes.
-    open_prefixes: OnceLock<Arc<ProposalForwarder>>,
     /// The number of databases as a node with open prefixes keeps it on disk.
     pub(crate) remembered_databases: AtomicUsize,
 }
@@ -69,7 +69,7 @@ impl NodeCore {
             )),
             attention,
             place: place.map_or_else(OnceLock::new, OnceLock::from),
-            open_prefixes: OnceLock::new(),
+            open_prefixes: Arc::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }
@@ -173,23 +173,18 @@ impl NodeCore {
         assert!(is_first, "a node is part of one cluster");
     }
 
-    /// Sets the receiver of proposals for open prefixes.
-    pub(crate) fn serve_open_prefixes(&self, submit: Arc<ProposalForwarder>) {
-        self.open_prefixes.get_or_init(|| submit);
-    }
-
-    /// Submits proposals to their groups. Answered ones are put into their mailboxes; afterwards
+    /// Submits proposals to their targets. Answered ones are put into their mailboxes; afterwards
     /// the vector is empty.
     ///
     /// Works at any point in a node's life: before any group is available the answer is `LOADING`,
     /// from here or from the proxy. So callers need not know how far the start has come.
     pub fn submit(&self, proposals: &mut Vec<Box<Proposal>>) {
-        while let Some(id) = proposals.first().map(|proposal| proposal.request.group) {
-            let is_other = |proposal: &mut Box<Proposal>| proposal.request.group != id;
+        while let Some(id) = proposals.first().map(|proposal| proposal.request.target) {
+            let is_other = |proposal: &mut Box<Proposal>| proposal.request.target != id;
             // Nearly always all of them are for the same group.
             let is_mixed = proposals
                 .iter()
-                .any(|proposal| proposal.request.group != id);
+                .any(|proposal| proposal.request.target != id);
             let others: Vec<_> = if is_mixed {
                 proposals.extract_if(.., is_other).collect()
             } else {
@@ -197,14 +192,11 @@ impl NodeCore {
             };
             let group = self.group_replicas.get(id);
             let group = group.filter(|group| group.standing().serves());
-            match (group, self.cluster_node.get()) {
-                (Some(group), _) => group.submit(proposals),
-                (None, _) if is_open_route(id) => match self.open_prefixes.get() {
-                    Some(submit) => submit(std::mem::take(proposals)),
-                    None => turn_away(std::mem::take(proposals), &CommandError::Loading),
-                },
-                (None, Some(cluster_node)) => cluster_node.proxy.submit(proposals.drain(..)),
-                (None, None) => turn_away(std::mem::take(proposals), &CommandError::Loading),
+            match (id, group, self.cluster_node.get()) {
+                (_, Some(group), _) => group.submit(proposals),
+                (_, _, None) => turn_away(std::mem::take(proposals), &CommandError::Loading),
+                (Target::Open(id), ..) => self.open_prefixes.submit(id, std::mem::take(proposals)),
+                (.., Some(cluster_node)) => cluster_node.proxy.submit(proposals.drain(..)),
             }
             proposals.extend(others);
         }

@@ -13,9 +13,10 @@
 use std::sync::Arc;
 
 use bailiwick_cluster::group::{Group, ROOT_GROUP};
+use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::Encoder;
-use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_replication::LogIndex;
 use bailiwick_state_machine::commands::{NodeCommand, WantedCopies};
 use bailiwick_state_machine::copies::majority;
 
@@ -26,7 +27,7 @@ use crate::replicas::Feed;
 
 /// Known copies in a group.
 pub(crate) struct KnownCopies {
-    pub(crate) group: GroupId,
+    pub(crate) target: Target,
     /// The log entry up to which copies are counted, at or behind the connection's last write;
     /// `None` until it is known.
     pub(crate) entry: Option<LogIndex>,
@@ -70,8 +71,9 @@ impl Copies {
             return;
         };
         let fed = feed.groups();
-        let mut written = self.seen.iter().map(|seen| seen.group);
-        if written.all(|group| fed.contains(&group) && group_replica(node, group).is_some()) {
+        let mut written = self.seen.iter().map(|seen| seen.target);
+        if written.all(|it| group_replica(node, it).is_some_and(|group| fed.contains(&group.id())))
+        {
             let offset = feed.request_acks();
             self.feed = Some((feed, offset));
         }
@@ -105,18 +107,19 @@ impl Copies {
 
 impl KnownCopies {
     /// Returns what is known without asking another node.
-    fn of(node: &Node, group: GroupId) -> Self {
+    fn of(node: &Node, target: Target) -> Self {
         let mut seen = Self {
-            group,
+            target,
             entry: None,
             others: 0,
             total: u64::MAX,
         };
-        if let Some(group_replica) = group_replica(node, group) {
+        if let Some(group_replica) = group_replica(node, target) {
             seen.look(&group_replica);
         } else if let Some(cluster_node) = node.core.cluster_node() {
             let view = cluster_node.directory.view();
-            let members = view.group(group).map_or(0, |group| group.members.len());
+            let record = target.group().and_then(|id| view.group(id));
+            let members = record.map_or(0, |group| group.members.len());
             seen.total = members.saturating_sub(1) as u64;
             seen.others = majority(members).saturating_sub(1) as u64;
         }
@@ -153,8 +156,8 @@ impl KnownCopies {
 }
 
 /// Returns this node's group replica, if it is in touch with the other members.
-pub(crate) fn group_replica(node: &Node, group: GroupId) -> Option<Arc<Group>> {
-    let group_replica = node.core.group_replicas.get(group);
+pub(crate) fn group_replica(node: &Node, target: Target) -> Option<Arc<Group>> {
+    let group_replica = node.core.group_replicas.get(target);
     group_replica.filter(|group_replica| group_replica.standing().serves())
 }
 
@@ -164,7 +167,7 @@ pub(super) fn wait(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOut
     let mut wanted = WantedCopies::parse(which, context.args, clock::now_ms())?;
     let node = context.node;
     let mut groups = context.session.marks.written().peekable();
-    let first = groups.peek().is_none().then_some(ROOT_GROUP);
+    let first = groups.peek().is_none().then_some(ROOT_GROUP.into());
     let seen = groups
         .chain(first)
         .map(|group| KnownCopies::of(node, group));

@@ -29,9 +29,8 @@ pub use client::line::line as client_line;
 pub use sentinel::SentinelView;
 
 use bailiwick_cluster::group::Group;
-use bailiwick_cluster::proposal::Item;
+use bailiwick_cluster::proposal::{Item, Target};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches,
 };
@@ -46,7 +45,7 @@ pub enum Flow {
     /// Continue with the next request; the reply has been written.
     Continue,
     /// Propose this item to a group, which gives the reply.
-    Propose(GroupId, Item),
+    Propose(Target, Item),
     /// Wait for this.
     Pending(Pending),
     /// Close; the reply has been written.
@@ -63,7 +62,7 @@ pub enum Pending {
     /// Long work, which runs on a thread of its own and writes the reply.
     Blocking(Work),
     /// The state of the keys, as this group reports it; they are then watched.
-    Watch(GroupId),
+    Watch(Target),
     /// A script that goes to its group separately, with the rights of its client.
     Limited,
     /// The parts of a request that concerns several groups.

@@ -103,7 +103,7 @@ fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
     let view = cluster_node.directory.view();
     let (prefix, owner) = view.owner(key);
     if let Some((prefix, _)) = view.open().route(key) {
-        let members = node.open_prefixes.owners(prefix, key);
+        let members = node.core.open_prefixes.owners(prefix, key);
         return Explained {
             prefix: prefix.to_vec(),
             group: topology.group_name(owner.group),

@@ -87,7 +87,7 @@ impl GroupClient {
                 .host
                 .core()
                 .routes()
-                .map_or(ROOT_GROUP, |it| it.groups_only().group_of(key));
+                .map_or(ROOT_GROUP, |it| it.group_of(key));
             match bulk(self.send(group, &[b"_RECREATE", key, database.as_bytes()])?) {
                 Ok(batch) => return Ok(batch),
                 Err(failure) => self.pause(&failure.to_string())?,

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 use bailiwick_keyspace::{Entry, rdb};
@@ -102,7 +103,7 @@ fn placement(routes: Option<&Routes>, args: Args<'_>) -> Placement {
         return Placement::Everywhere;
     }
     match (routes.map(|it| it.of(&command, args)), command.name) {
-        (Some(Route::Group(group)), _) => Placement::In(group),
+        (Some(Route::To(Target::Group(group))), _) => Placement::In(group),
         (None | Some(Route::Keyless), _) => Placement::In(ROOT_GROUP),
         (_, "del" | "unlink") => Placement::Split(b"DEL", 1),
         // A master only sends an MSETNX that has succeeded.

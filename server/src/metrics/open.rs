@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use bailiwick_cluster::open::Figure;
+use bailiwick_cluster::open_replicas::Figure;
 
 use super::exposition::{Exposition, label_value};
 use crate::node::Node;
@@ -19,7 +19,7 @@ static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 pub(super) fn write(node: &Node, out: &mut Exposition) {
-    let reports = node.open_prefixes.own_reports();
+    let reports = node.core.open_prefixes.own_reports();
     if reports.is_empty() {
         return;
     }

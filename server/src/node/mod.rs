@@ -32,7 +32,6 @@ use bailiwick_cluster::cluster_file::{Address, Cluster, Port, TlsAddresses};
 use bailiwick_cluster::handoff::Handoffs;
 use bailiwick_cluster::joining::RosterService;
 use bailiwick_cluster::node_core::Place;
-use bailiwick_cluster::open::OpenService;
 use bailiwick_cluster::reporter::MembershipReporter;
 use bailiwick_frame::Args;
 use bailiwick_replication::NodeId;
@@ -103,8 +102,6 @@ pub struct Node {
     pub core: Arc<NodeCore>,
     /// Prefixes that are changing hands.
     pub handoffs: Arc<Handoffs>,
-    /// The node's part in open prefixes.
-    pub open_prefixes: Arc<OpenService>,
     /// Tells the root group of changes in the groups that this node leads.
     pub reporter: Arc<MembershipReporter>,
     /// Rare conditions, shared with `core`.
@@ -281,7 +278,6 @@ impl Node {
             started: Instant::now(),
             core,
             handoffs,
-            open_prefixes: Arc::default(),
             reporter: Arc::default(),
             attention,
             clients,

@@ -25,7 +25,7 @@ impl ClusterView {
 
     /// Returns the group that owns a key, as far as this node knows.
     pub(super) fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        Some(self.node.upgrade()?.routes()?.group_of(key))
+        self.node.upgrade()?.routes()?.target_of(key).group()
     }
 
     fn is_linked(&self, node: NodeId) -> bool {

@@ -25,7 +25,7 @@ mod tracking;
 mod watching;
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::proposal::Target;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -189,8 +189,12 @@ impl Notifications {
     }
 
     /// Remembers keys of a group that a client with client-side caching is about to read.
-    pub fn remember(&self, client: u64, group: GroupId, may_be_stale: bool, keys: &[&[u8]]) {
-        self.tracking.remember(client, group, keys);
+    pub fn remember(&self, client: u64, target: Target, may_be_stale: bool, keys: &[&[u8]]) {
+        self.tracking.remember(client, target, keys);
+        let Target::Group(group) = target else {
+            // Nobody reports the writes of an open prefix.
+            return self.tracking.invalidate(client, keys);
+        };
         let Some(cluster_peers) = self.cluster_peers.get() else {
             return;
         };
@@ -198,8 +202,7 @@ impl Notifications {
             return;
         }
         // Until a member reports this group's writes, copies of its keys are invalidated at once.
-        // Nobody reports those of an open prefix.
-        if is_open_route(group) || !self.watching.is_watched(group) || may_be_stale {
+        if !self.watching.is_watched(group) || may_be_stale {
             self.tracking.invalidate(client, keys);
         }
     }

@@ -33,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
+use bailiwick_cluster::proposal::Target;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
@@ -94,7 +95,7 @@ struct Table {
 
 /// The clients that have read a key.
 struct Readers {
-    group: GroupId,
+    target: Target,
     clients: BTreeSet<u64>,
 }
 
@@ -220,7 +221,8 @@ impl Tracking {
     }
 
     /// Remembers keys that a client is about to read.
-    pub(super) fn remember(&self, client: u64, group: GroupId, keys: &[&[u8]]) {
+    pub(super) fn remember(&self, client: u64, target: impl Into<Target>, keys: &[&[u8]]) {
+        let target = target.into();
         let mut guard = self.table.lock();
         let table = &mut *guard;
         if !table.clients.contains_key(&client) {
@@ -231,7 +233,7 @@ impl Tracking {
             if table
                 .keys
                 .get(*key)
-                .is_some_and(|readers| readers.group != group)
+                .is_some_and(|readers| readers.target != target)
             {
                 // The key has moved to another group, and copies from the former one may be out of
                 // date.
@@ -239,7 +241,7 @@ impl Tracking {
             }
             let readers = table.keys.entry((*key).into());
             let readers = readers.or_insert_with(|| Readers {
-                group,
+                target,
                 clients: BTreeSet::new(),
             });
             table.items += usize::from(readers.clients.insert(client));
@@ -308,7 +310,8 @@ impl Tracking {
                 ChangeKind::Missed | ChangeKind::Announced => {}
                 ChangeKind::Cleared => self.tell_all(&mut table),
                 ChangeKind::HandedOut => {
-                    let is_meant = |key: &[u8], of| of == group && key.starts_with(&change.key);
+                    let is_meant =
+                        |key: &[u8], of| of == Target::Group(group) && key.starts_with(&change.key);
                     self.give_up(&mut table, is_meant);
                 }
                 _ => {
@@ -326,15 +329,15 @@ impl Tracking {
             return;
         }
         let mut table = self.table.lock();
-        self.give_up(&mut table, |_, of| of == group);
+        self.give_up(&mut table, |_, of| of == Target::Group(group));
         let broadcast = table.clients.values().filter(|tracked| tracked.broadcast);
         broadcast.for_each(|tracked| self.send(tracked, None));
     }
 
     /// Invalidates the keys for which `is_meant` holds, given the key and its group.
-    fn give_up(&self, table: &mut Table, is_meant: impl Fn(&[u8], GroupId) -> bool) {
+    fn give_up(&self, table: &mut Table, is_meant: impl Fn(&[u8], Target) -> bool) {
         let meant = table.keys.iter();
-        let meant = meant.filter(|(key, readers)| is_meant(key, readers.group));
+        let meant = meant.filter(|(key, readers)| is_meant(key, readers.target));
         let mut keys: Vec<Box<[u8]>> = meant.map(|(key, _)| key.clone()).collect();
         keys.sort_unstable();
         keys.iter().for_each(|key| self.tell_readers(table, key, 0));

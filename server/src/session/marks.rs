@@ -2,58 +2,60 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_replication::GroupId;
+use bailiwick_cluster::proposal::Target;
 
 /// Part of the session.
 #[derive(Clone, Default)]
 pub struct Marks {
     /// Groups that have answered through another node: the client may have seen newer data than
     /// this node's copy.
-    pub(crate) ahead: BTreeSet<GroupId>,
+    pub(crate) ahead: BTreeSet<Target>,
     /// Groups that have logged something for the client.
-    written: BTreeSet<GroupId>,
+    written: BTreeSet<Target>,
 }
 
 impl Marks {
     /// Whether this node's copy of a group may be shown to a client that allows copies. It must not
     /// be older than what the client has seen.
     #[must_use]
-    pub fn allow_copy(&self, group: GroupId) -> bool {
-        !self.ahead.contains(&group)
+    pub fn allow_copy(&self, target: Target) -> bool {
+        !self.ahead.contains(&target)
     }
 
     /// Notes that a group has logged something for the client, or may have.
-    pub fn note_write(&mut self, group: GroupId) {
-        self.written.insert(group);
+    pub fn note_write(&mut self, target: Target) {
+        self.written.insert(target);
     }
 
     /// Returns the groups that have logged something for the client.
-    pub fn written(&self) -> impl Iterator<Item = GroupId> {
+    pub fn written(&self) -> impl Iterator<Item = Target> {
         self.written.iter().copied()
     }
 
     /// Notes that a group has answered. `was_here` is true if this node had applied everything that
     /// the answer rests on.
-    pub fn note_answer(&mut self, group: GroupId, was_here: bool) {
+    pub fn note_answer(&mut self, target: Target, was_here: bool) {
         if !was_here {
-            self.ahead.insert(group);
+            self.ahead.insert(target);
         } else {
-            self.ahead.remove(&group);
+            self.ahead.remove(&target);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bailiwick_replication::GroupId;
+
     use super::*;
 
     #[test]
     fn after_an_answer_from_elsewhere_a_copy_is_shown_when_it_is_up_to_date() {
-        let (mut marks, group) = (Marks::default(), GroupId(3));
+        let (mut marks, group) = (Marks::default(), Target::Group(GroupId(3)));
         assert!(marks.allow_copy(group));
         marks.note_answer(group, false);
         assert!(!marks.allow_copy(group));
-        assert!(marks.allow_copy(GroupId(4)));
+        assert!(marks.allow_copy(GroupId(4).into()));
         marks.note_answer(group, true);
         assert!(marks.allow_copy(group));
     }

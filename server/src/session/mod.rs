@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::cluster_file::Port;
+use bailiwick_cluster::proposal::Target;
 use bailiwick_frame::{ArgRange, Args, Protocol, RequestBuf};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::acl::User;
 use bailiwick_state_machine::state::Watched;
 
@@ -19,7 +19,7 @@ use crate::replicas::ReplicaOptions;
 use marks::Marks;
 
 /// Number of keys that each group has in a database.
-pub type Weights = BTreeMap<GroupId, u64>;
+pub type Weights = BTreeMap<Target, u64>;
 
 /// Replies to send: `CLIENT REPLY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -107,7 +107,7 @@ pub struct Session {
     /// Keys watched by WATCH.
     pub watched: Vec<Watched>,
     /// The group that reported the state of the watched keys.
-    pub watched_in: Option<GroupId>,
+    pub watched_in: Option<Target>,
     /// Replies to send.
     pub reply_mode: ReplyMode,
     /// True if reads do not count as accesses: `CLIENT NO-TOUCH`.

@@ -64,7 +64,7 @@ pub(super) fn of(node: &Node) -> Value {
 /// Returns this node's copies of each open prefix.
 fn of_open_prefixes(node: &Node) -> Value {
     let mut all = json!({});
-    for (prefix, report) in node.open_prefixes.own_reports() {
+    for (prefix, report) in node.core.open_prefixes.own_reports() {
         all[prefix_id(&prefix)] = json!({
             "keys": report.figure("keys"),
             "bytes": report.figure("memory_bytes"),

@@ -32,14 +32,16 @@ impl Worker {
     pub(super) fn trace_proposal(&self, proposal: &mut Proposal) -> Option<Box<Span>> {
         let parent = CURRENT.try_with(Cell::get).ok()??;
         let core = &self.node.core;
-        let group = core.group_replicas.get(proposal.request.group);
+        let group = core.group_replicas.get(proposal.request.target);
         let (name, kind) = match group.is_some_and(|group| group.standing().serves()) {
             true => ("group", SpanKind::Internal),
             false => ("proxy", SpanKind::Client),
         };
         let mut span = Span::begin(name, Some(parent), boot_ns());
         span.kind = kind;
-        span.add_text("bailiwick.group", core.group_name(proposal.request.group));
+        if let Some(id) = proposal.request.target.group() {
+            span.add_text("bailiwick.group", core.group_name(id));
+        }
         proposal.request.trace = Some(span.context);
         Some(Box::new(span))
     }

@@ -303,7 +303,7 @@ async fn remove_expired_of(
         })
     };
     while is_due() {
-        proposal.request.group = group.id();
+        proposal.request.target = group.id().into();
         proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
         proposal.request.items.clear();
@@ -326,7 +326,7 @@ async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> 
     // Without progress it ends for now: writers that keep up with it evict by themselves.
     while (target.saturating_add(1)..before).contains(&group.memory_bytes()) && group.can_evict() {
         before = group.memory_bytes();
-        proposal.request.group = group.id();
+        proposal.request.target = group.id().into();
         proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;
         proposal.request.items.clear();

@@ -44,7 +44,7 @@ use parking_lot::Mutex;
 
 use crate::node_key::{NodeKey, PublicKey};
 use keys::{Introduced, KeyPins};
-pub use open_prefixes::{OpenPrefixes, is_open_route};
+pub use open_prefixes::OpenPrefixes;
 use pending_records::{PendingRecords, Waiting};
 use record::{DirectoryMember, GroupRecord, Record, RecordError, SignedRecord};
 use store::Verdict;

@@ -1,29 +1,17 @@
 //! [`OpenPrefixes`]: the part of a view that says which prefixes are open.
-//!
-//! For routing, each open prefix stands in for a group. Its number is only valid on this node, and
-//! is never stored or sent.
 
 use std::sync::Arc;
 
 use bailiwick_keyspace::PrefixMap;
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage, is_reclaimed};
 
-/// The lowest number that stands for an open prefix. Groups are counted from 0.
-const FIRST_OPEN_ROUTE: GroupId = GroupId(1 << 31);
-
-/// Whether a number stands for an open prefix rather than for a group.
-#[must_use]
-#[inline]
-pub fn is_open_route(id: GroupId) -> bool {
-    id >= FIRST_OPEN_ROUTE
-}
+use crate::proposal::OpenPrefixId;
 
 /// Invariant: `routes` has the prefixes whose records are in an open stage.
 #[derive(Clone, Debug)]
 pub struct OpenPrefixes {
-    records: PrefixMap<(GroupId, Arc<OpenRecord>)>,
-    routes: PrefixMap<GroupId>,
+    records: PrefixMap<(OpenPrefixId, Arc<OpenRecord>)>,
+    routes: PrefixMap<OpenPrefixId>,
 }
 
 impl OpenPrefixes {
@@ -42,7 +30,7 @@ impl OpenPrefixes {
 
     /// The open prefix of a key, with its number.
     #[inline]
-    pub fn route<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], GroupId)> {
+    pub fn route<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], OpenPrefixId)> {
         if self.is_empty() {
             return None;
         }
@@ -50,7 +38,7 @@ impl OpenPrefixes {
     }
 
     /// The open prefixes that begin with these bytes, with their numbers.
-    pub fn under(&self, head: &[u8]) -> impl Iterator<Item = (&[u8], GroupId)> {
+    pub fn under(&self, head: &[u8]) -> impl Iterator<Item = (&[u8], OpenPrefixId)> {
         self.routes.under(head).map(|(prefix, id)| (prefix, *id))
     }
 
@@ -60,7 +48,7 @@ impl OpenPrefixes {
     }
 
     /// All records, closed ones included, with the numbers of their prefixes.
-    pub fn records(&self) -> impl Iterator<Item = &(GroupId, Arc<OpenRecord>)> {
+    pub fn records(&self) -> impl Iterator<Item = &(OpenPrefixId, Arc<OpenRecord>)> {
         self.records.iter().map(|(_, known)| known)
     }
 
@@ -69,7 +57,7 @@ impl OpenPrefixes {
         let id = match self.records.get(&record.prefix) {
             Some((_, known)) if known.version >= record.version => return false,
             Some((id, _)) => *id,
-            None => GroupId(FIRST_OPEN_ROUTE.0 + self.records.len() as u32),
+            None => OpenPrefixId(self.records.len() as u32),
         };
         self.records
             .insert(&record.prefix, (id, Arc::new(record.clone())));
@@ -114,7 +102,7 @@ mod tests {
         let mut open = OpenPrefixes::new();
         assert!(open.learn(&record));
         assert!(!open.note_epoch(b"c:", 1) && !open.note_epoch(b"c:", 1 + LEAP));
-        assert_eq!(open.route(b"c:1"), Some((&b"c:"[..], FIRST_OPEN_ROUTE)));
+        assert_eq!(open.route(b"c:1"), Some((&b"c:"[..], OpenPrefixId(0))));
         assert!(open.note_epoch(b"c:", 2));
         assert!(!open.learn(&record.next(OpenStage::Open)));
         assert_eq!(open.route(b"c:1"), None);

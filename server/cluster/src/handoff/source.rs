@@ -52,7 +52,7 @@ pub struct Source {
     prefix: Vec<u8>,
     chunk_bytes: usize,
     /// The destination and its epoch; set at the first look.
-    target: Option<Target>,
+    target: Option<HandoffTarget>,
     attempt: u64,
     stage: Stage,
     copy: Option<Copying>,
@@ -67,7 +67,7 @@ pub struct Source {
 
 /// The destination of a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Target {
+struct HandoffTarget {
     to: GroupId,
     epoch: u64,
 }
@@ -380,19 +380,19 @@ impl Source {
         }
     }
 
-    fn target(&self) -> Target {
+    fn target(&self) -> HandoffTarget {
         self.target.expect("it is set at the first look")
     }
 }
 
 /// The destination and phase of the prefix; `None` if it is not to leave.
-fn leaving(state: &State, prefix: &[u8]) -> Option<(Target, Phase)> {
+fn leaving(state: &State, prefix: &[u8]) -> Option<(HandoffTarget, Phase)> {
     let owned = state.authority.domain(prefix)?.owned?;
     match owned.phase {
         Phase::Serving => None,
         Phase::Leaving { to } | Phase::Frozen { to, .. } => {
             let epoch = owned.epoch + 1;
-            Some((Target { to, epoch }, owned.phase))
+            Some((HandoffTarget { to, epoch }, owned.phase))
         }
     }
 }

@@ -13,9 +13,9 @@ use bailiwick_state_machine::state::MovedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::job::OpenJob;
-use super::replica::OpenReplica;
 use crate::handoff::copy::CHUNK_BYTES;
 use crate::handoff::order;
+use crate::open_replicas::OpenReplica;
 use crate::routing::fan_out::UNEXPECTED_REPLY;
 use crate::routing::listing::parse_scan_reply;
 

@@ -11,12 +11,12 @@ use bailiwick_state_machine::authority::{
 use bailiwick_state_machine::commands::Outcome;
 
 use super::job::OpenJob;
-use super::service::OpenService;
 use super::settings::OpenSettings;
 use super::{drain, fill};
 use crate::directory::record::Topic;
 use crate::handoff::order::{self, Decision};
 use crate::node_core::NodeCore;
+use crate::open_replicas::OpenService;
 use crate::threads;
 
 /// Pause before a job is tried again.

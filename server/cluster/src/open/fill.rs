@@ -10,8 +10,8 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::state::MovedKey;
 
 use super::job::{OpenJob, SUPERSEDED};
-use super::replica::OpenReplica;
 use crate::handoff::copy::{CHUNK_BYTES, CopyPiece, Copying};
+use crate::open_replicas::OpenReplica;
 
 /// Opens the prefix, or leaves it strong.
 pub(super) fn run(job: &mut OpenJob) -> Outcome {

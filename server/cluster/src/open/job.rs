@@ -11,13 +11,11 @@ use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order;
-use super::replica::OpenReplica;
-use super::report::OpenReport;
-use super::service::OpenService;
 use super::settings::OpenSettings;
 use crate::attention::Condition;
 use crate::group::Group;
 use crate::node_core::NodeCore;
+use crate::open_replicas::{OpenReplica, OpenReport, OpenService};
 
 /// Maximum wait for the nodes of the prefix, the same while writers wait too, and the interval
 /// between questions.

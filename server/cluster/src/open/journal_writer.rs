@@ -14,8 +14,8 @@ use std::time::{Duration, Instant};
 use bailiwick_state_machine::authority::OpenStage;
 
 use super::journal::Journal;
-use super::replica::OpenReplica;
 use crate::group::{Fsync, SYNC_INTERVAL, stop_process};
+use crate::open_replicas::OpenReplica;
 
 /// Interval for looking at the disk while there is nothing to write, or no room for it.
 const IDLE: Duration = Duration::from_millis(100);

@@ -1,9 +1,8 @@
-//! Open prefixes in a node: threads, files and links around the engines of `bailiwick-open`.
+//! The life of open prefixes in a node: their threads, files and moves.
 //!
-//! The directory says which prefixes are open. For each of them, [`OpenService`] keeps an
-//! `OpenReplica`, which answers proposals as a group would; on a node without copies it only forwards
-//! them. `batch` puts the replies in order, `journal` makes writes durable, and `record_file` lets a
-//! node serve the prefix after a restart without anybody's help.
+//! The directory says which prefixes are open, and `supervisor` runs a replica for each
+//! ([`crate::open_replicas`]). `journal` makes writes durable, and `record_file` lets a node serve
+//! the prefix after a restart without anybody's help.
 //!
 //! [`order`] logs what operators ask for in the prefix's home group. The leader of that group does
 //! the rest (`duty`), such as moving the keys from the group (`fill`) or into it (`drain`).
@@ -13,7 +12,6 @@
 //!
 //! Not here: versions, placement, quorums and repair (`bailiwick-open`).
 
-mod batch;
 mod drain;
 mod duty;
 mod fill;
@@ -23,15 +21,9 @@ mod journal_writer;
 mod manifest;
 pub mod order;
 mod record_file;
-mod replica;
-mod replica_state;
-mod report;
-mod service;
 mod settings;
 mod supervisor;
 
 pub use record_file::stored_prefixes;
-pub use report::{Figure, OpenReport};
-pub use service::OpenService;
 pub use settings::{OpenNode, OpenOptions, OpenSettings};
 pub use supervisor::start;

@@ -11,11 +11,11 @@ use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::authority::{AfterClosing, OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
-use super::service::OpenService;
 use super::settings::{OpenOptions, OpenSettings};
 use crate::group::ROOT_GROUP;
 use crate::handoff::order::{self, Decision, cluster_node, deadline, explain};
 use crate::node_core::NodeCore;
+use crate::open_replicas::OpenService;
 use crate::routing::internal_request::Reply;
 
 /// Maximum number of open prefixes: each takes two threads on every node.

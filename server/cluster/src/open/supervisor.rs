@@ -11,19 +11,18 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use bailiwick_open::{Engine, Options};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 
 use super::duty::OpenDuties;
 use super::journal::Journal;
 use super::journal_writer::JournalWriter;
 use super::record_file;
-use super::replica::{OpenReplica, now};
-use super::service::OpenService;
 use super::settings::OpenSettings;
 use crate::attention::Condition;
 use crate::cluster_node::ClusterNode;
 use crate::node_core::NodeCore;
+use crate::open_replicas::{OpenReplica, OpenService, now};
+use crate::proposal::OpenPrefixId;
 use crate::service::Service;
 use crate::threads;
 
@@ -41,10 +40,10 @@ struct OpenSupervisor {
     service: Arc<OpenService>,
     node: Arc<NodeCore>,
     cluster_node: Arc<ClusterNode>,
-    running: BTreeMap<GroupId, RunningReplica>,
+    running: BTreeMap<OpenPrefixId, RunningReplica>,
     /// The version of each prefix's record that is on disk, and the one that is carried out.
     saved: BTreeMap<Vec<u8>, u64>,
-    adopted: BTreeMap<GroupId, u64>,
+    adopted: BTreeMap<OpenPrefixId, u64>,
     /// The version that was carried out last, in this run or an earlier one.
     known: BTreeMap<Vec<u8>, u64>,
 }
@@ -66,13 +65,9 @@ struct RunningReplica {
 ///
 /// # Errors
 /// Their files cannot be used.
-pub fn start(
-    service: &Arc<OpenService>,
-    node: &Arc<NodeCore>,
-    cluster_node: &Arc<ClusterNode>,
-) -> io::Result<JoinHandle<()>> {
+pub fn start(node: &Arc<NodeCore>, cluster_node: &Arc<ClusterNode>) -> io::Result<JoinHandle<()>> {
     let mut supervisor = OpenSupervisor {
-        service: service.clone(),
+        service: node.open_prefixes.clone(),
         node: node.clone(),
         cluster_node: cluster_node.clone(),
         running: BTreeMap::new(),
@@ -83,8 +78,6 @@ pub fn start(
     let databases = record_file::read_databases(cluster_node.host().data().path());
     node.remembered_databases
         .store(databases, Ordering::Relaxed);
-    let service = service.clone();
-    node.serve_open_prefixes(Arc::new(move |proposals| service.submit(proposals)));
     for record in record_file::read_all(cluster_node.host().data().path())? {
         cluster_node.directory.learn_open(&record);
         supervisor.saved.insert(record.prefix, record.version);
@@ -155,7 +148,7 @@ impl OpenSupervisor {
         }
     }
 
-    fn adopt(&mut self, route: GroupId, record: &Arc<OpenRecord>) -> io::Result<()> {
+    fn adopt(&mut self, route: OpenPrefixId, record: &Arc<OpenRecord>) -> io::Result<()> {
         let (host, settings) = (self.cluster_node.host(), OpenSettings::of(record));
         if settings.is_none() && record.stage != OpenStage::Closed {
             return Err(io::Error::other(
@@ -202,7 +195,7 @@ impl OpenSupervisor {
         Ok(())
     }
 
-    fn note_adopted(&mut self, route: GroupId, record: &OpenRecord) {
+    fn note_adopted(&mut self, route: OpenPrefixId, record: &OpenRecord) {
         self.adopted.insert(route, record.version);
         self.known.insert(record.prefix.clone(), record.version);
     }

@@ -12,6 +12,7 @@ mod item;
 mod mailbox;
 mod outcome;
 mod request;
+mod target;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ pub use mailbox::Mailbox;
 pub(crate) use mailbox::deliver;
 pub use outcome::{ProposalOutcome, Timing, Unserved};
 pub use request::ProposalRequest;
+pub use target::{OpenPrefixId, Target};
 
 /// Size of a proposal's replies from which on its last reads are handed back.
 const HAND_BACK_BYTES: usize = 1 << 20;

@@ -7,13 +7,13 @@ use bailiwick_frame::{Args, Protocol, Requests};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler};
 
-use super::Item;
+use super::{Item, Target};
 use crate::trace::SpanContext;
 
 /// Requests of one connection, in pipeline order.
 pub struct ProposalRequest {
-    /// The group it is for.
-    pub group: GroupId,
+    /// The group or open prefix that it is for.
+    pub target: Target,
     /// The bytes that `requests` points into.
     pub buffer: Vec<u8>,
     /// The requests, including those that are not part of this proposal.
@@ -50,7 +50,7 @@ impl Default for ProposalRequest {
     /// No requests, for the root group.
     fn default() -> Self {
         Self {
-            group: GroupId(0),
+            target: Target::Group(GroupId(0)),
             buffer: Vec::new(),
             requests: Requests::default(),
             items: Vec::new(),
@@ -69,6 +69,12 @@ impl Default for ProposalRequest {
 }
 
 impl ProposalRequest {
+    /// The group of a request that cannot be for an open prefix.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.target.group().expect("the request is for a group")
+    }
+
     /// The arguments of the request at this index.
     #[must_use]
     #[inline]

@@ -85,7 +85,7 @@ impl ProxyHandler {
             self.last_ticket += 1;
             proposal.ticket = self.last_ticket;
             proposal.mailbox = mailbox.clone();
-            proposal.request.group = request_batch.group;
+            proposal.request.target = request_batch.group.into();
             proposal.outcome.room = Reservation::new(self.memory.account());
             proposal.request.allow_hand_back();
             if insists && proposal.ticket == first {

@@ -102,7 +102,10 @@ impl RequestSender {
     pub fn submit(&mut self, proposals: impl IntoIterator<Item = Box<Proposal>>, now: u64) {
         let deadline = now + self.timeouts.request_ns;
         for proposal in proposals {
-            let group_queue = self.group_queues.entry(proposal.request.group).or_default();
+            let group_queue = self
+                .group_queues
+                .entry(proposal.request.group())
+                .or_default();
             // A transaction is indivisible, and only the log keeps it together.
             let is_single = |item: &Item| matches!(item, Item::Command { .. });
             let reads =

@@ -8,14 +8,15 @@
 use std::collections::BTreeMap;
 
 use bailiwick_frame::{Encoder, ReplyRef};
-use bailiwick_replication::GroupId;
 
 use bailiwick_state_machine::commands::{CommandError, FanOut};
+
+use crate::proposal::Target;
 
 /// The part of a request that one group executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    pub group: GroupId,
+    pub target: Target,
     /// Indexes of the arguments that are its keys.
     pub keys: Vec<usize>,
 }
@@ -32,15 +33,15 @@ pub struct PartReply {
 /// Divides the keys among their groups. Parts and their keys are in the order of the request.
 pub fn divide(
     keys: impl Iterator<Item = usize>,
-    mut group_of: impl FnMut(usize) -> GroupId,
+    mut target_of: impl FnMut(usize) -> Target,
 ) -> Vec<Part> {
     let mut parts: Vec<Part> = Vec::new();
-    let mut places: BTreeMap<GroupId, usize> = BTreeMap::new();
+    let mut places: BTreeMap<Target, usize> = BTreeMap::new();
     for key in keys {
-        let group = group_of(key);
-        let place = *places.entry(group).or_insert_with(|| {
+        let target = target_of(key);
+        let place = *places.entry(target).or_insert_with(|| {
             let keys = Vec::new();
-            parts.push(Part { group, keys });
+            parts.push(Part { target, keys });
             parts.len() - 1
         });
         parts[place].keys.push(key);
@@ -134,6 +135,7 @@ pub fn error_of(reply: &[u8]) -> Option<CommandError> {
 #[cfg(test)]
 mod tests {
     use bailiwick_frame::Protocol;
+    use bailiwick_replication::GroupId;
     use proptest::prelude::*;
 
     use super::*;
@@ -160,10 +162,10 @@ mod tests {
     #[test]
     fn keys_go_to_their_groups_in_the_order_of_the_request() {
         let groups = [7, 2, 7, 2, 9].map(GroupId);
-        let parts = divide(1..6, |key| groups[key - 1]);
+        let parts = divide(1..6, |key| groups[key - 1].into());
         let shown: Vec<_> = parts
             .iter()
-            .map(|part| (part.group.0, &part.keys[..]))
+            .map(|part| (part.target.group().unwrap().0, &part.keys[..]))
             .collect();
         assert_eq!(shown, [(7, &[1, 3][..]), (2, &[2, 4]), (9, &[5])]);
     }
@@ -231,7 +233,7 @@ mod tests {
                     }
                 }
             };
-            let parts = divide(1..=groups.len(), |key| GroupId(groups[key - 1]));
+            let parts = divide(1..=groups.len(), |key| GroupId(groups[key - 1]).into());
             let pieces: Vec<PartReply> = parts.iter().map(|part| {
                 let mut reply = Vec::new();
                 write(&mut reply, &part.keys);

@@ -19,7 +19,7 @@ use bailiwick_state_machine::commands::{self, CommandError, Handler};
 
 use crate::attention::{Attention, Condition};
 use crate::node_core::NodeCore;
-use crate::proposal::{Item, Mailbox, Proposal};
+use crate::proposal::{Item, Mailbox, Proposal, Target};
 
 /// A group's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,13 +97,13 @@ pub fn send(node: &NodeCore, group: GroupId, args: &[&[u8]]) -> SentRequest {
 /// # Errors
 /// There is no such command.
 pub fn proposal(
-    group: GroupId,
+    target: impl Into<Target>,
     args: &[&[u8]],
     mailbox: Arc<Mailbox>,
     ticket: usize,
 ) -> Result<Box<Proposal>, Failure> {
     let mut proposal = Proposal::new(mailbox, ticket);
-    proposal.request.group = group;
+    proposal.request.target = target.into();
     fill(&mut proposal, args)?;
     Ok(proposal)
 }

@@ -30,6 +30,8 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_state_machine::authority::{Head, Share};
 use bailiwick_state_machine::commands::Page;
 
+use crate::proposal::Target;
+
 /// Minimum count that a group is asked for in a step of SCAN.
 const LEAST_COUNT: usize = 8;
 /// Maximum count for all groups together in a step, whatever the client requests.
@@ -101,8 +103,14 @@ pub enum ListingVerdict {
 
 /// Checks whether the groups' shares fit together.
 #[must_use]
-pub fn judge<'s>(shares: impl Iterator<Item = (GroupId, &'s Share)> + Clone) -> ListingVerdict {
-    let asked: BTreeSet<GroupId> = shares.clone().map(|(group, _)| group).collect();
+pub fn judge<'s>(
+    shares: impl Iterator<Item = (impl Into<Target>, &'s Share)> + Clone,
+) -> ListingVerdict {
+    // Nobody has claims on an open prefix.
+    let mut groups = shares
+        .clone()
+        .filter_map(|(of, share)| Some((of.into().group()?, share)));
+    let asked: BTreeSet<GroupId> = groups.clone().map(|(group, _)| group).collect();
     let mut claimed: BTreeMap<GroupId, u64> = BTreeMap::new();
     let mut missing = BTreeSet::new();
     for (_, share) in shares.clone() {
@@ -128,8 +136,7 @@ pub fn judge<'s>(shares: impl Iterator<Item = (GroupId, &'s Share)> + Clone) -> 
     if !missing.is_empty() {
         return ListingVerdict::Ask(missing);
     }
-    let misfit = shares
-        .clone()
+    let misfit = groups
         .find(|(group, share)| share.served != claimed.get(group).copied().unwrap_or_default());
     // A frozen prefix is listed here, and may be listed by its next owner in a moment.
     let frozen = shares.clone().find_map(|(_, share)| share.frozen.clone());
@@ -163,15 +170,15 @@ pub fn merge(pages: impl IntoIterator<Item = Page>) -> Page {
 /// Divides `count` among the groups so that all of them advance about equally far. `weights` are
 /// the groups' numbers of keys, as far as known.
 #[must_use]
-pub fn divide(
+pub fn divide<K: Copy + Ord>(
     count: usize,
-    groups: &BTreeSet<GroupId>,
-    weights: &BTreeMap<GroupId, u64>,
-) -> BTreeMap<GroupId, usize> {
+    groups: &BTreeSet<K>,
+    weights: &BTreeMap<K, u64>,
+) -> BTreeMap<K, usize> {
     let count = count.min(MOST_COUNT);
     let known: u64 = groups.iter().filter_map(|group| weights.get(group)).sum();
     let is_known = groups.iter().all(|group| weights.contains_key(group)) && known > 0;
-    let part = |group: &GroupId| {
+    let part = |group: &K| {
         let part = if is_known {
             let weight = u128::from(weights[group]);
             (count as u128 * weight).div_ceil(u128::from(known)) as usize
@@ -186,7 +193,7 @@ pub fn divide(
 /// The group that holds the `draw`-th key if all keys are numbered group by group. `None` if there
 /// are no keys.
 #[must_use]
-pub fn choose(draw: u64, keys: &BTreeMap<GroupId, u64>) -> Option<GroupId> {
+pub fn choose<K: Copy>(draw: u64, keys: &BTreeMap<K, u64>) -> Option<K> {
     let total: u64 = keys.values().sum();
     let mut left = draw.checked_rem(total)?;
     for (group, keys) in keys {

@@ -30,17 +30,17 @@ use bailiwick_state_machine::commands::{Command, CommandError, CommandRef, FanOu
 use bailiwick_state_machine::state::Watched;
 
 use crate::cluster_node::ClusterNode;
-use crate::directory::{View, is_open_route};
+use crate::directory::View;
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::overlay::{Overlay, WantedRecords};
-use crate::proposal::Proposal;
+use crate::proposal::{Proposal, Target};
 
 /// Where a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Route {
-    /// In this group.
-    Group(GroupId),
+    /// In one group or open prefix.
+    To(Target),
     /// It names no key.
     Keyless,
     /// Its keys belong to several groups.
@@ -79,12 +79,18 @@ impl Routes {
         &self.view
     }
 
-    /// The group that owns a key, or the number that stands for its open prefix.
+    /// The group that owns a key. For an open prefix, that is its home group.
     #[must_use]
     pub fn group_of(&self, key: &[u8]) -> GroupId {
+        self.view.owner(key).1.group
+    }
+
+    /// Who serves a key.
+    #[must_use]
+    pub fn target_of(&self, key: &[u8]) -> Target {
         match self.view.open().route(key).filter(|_| !self.groups_only) {
-            Some((_, route)) => route,
-            None => self.view.owner(key).1.group,
+            Some((_, id)) => Target::Open(id),
+            None => Target::Group(self.group_of(key)),
         }
     }
 
@@ -112,14 +118,12 @@ impl Routes {
     pub fn of(&self, command: &Command, args: Args<'_>) -> Route {
         let keys = command.keys.indexes(args);
         match self.of_keys(keys.map(|index| args.arg(index))) {
-            Route::Keyless if command.fan_out == FanOut::Anywhere => {
-                Route::Group(self.group_of(b""))
-            }
+            Route::Keyless if command.fan_out == FanOut::Anywhere => Route::To(self.target_of(b"")),
             // Its keys cannot be located, so the command is malformed, and any group will report
             // the error.
-            Route::Keyless if command.keys != Keys::None => Route::Group(ROOT_GROUP),
+            Route::Keyless if command.keys != Keys::None => Route::To(ROOT_GROUP.into()),
             Route::Keyless if command.fan_out == FanOut::Refused && self.is_undivided() => {
-                Route::Group(ROOT_GROUP)
+                Route::To(ROOT_GROUP.into())
             }
             route => route,
         }
@@ -133,12 +137,12 @@ impl Routes {
 
     /// Where a request with these keys runs.
     pub fn of_keys<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Route {
-        let mut groups = keys.into_iter().map(|key| self.group_of(key));
+        let mut groups = keys.into_iter().map(|key| self.target_of(key));
         let Some(first) = groups.next() else {
             return Route::Keyless;
         };
         if groups.all(|group| group == first) {
-            Route::Group(first)
+            Route::To(first)
         } else {
             Route::Several
         }
@@ -153,24 +157,24 @@ impl Routes {
         &self,
         watched: &[Watched],
         commands: impl IntoIterator<Item = (CommandRef, Args<'t>)>,
-    ) -> Result<Option<GroupId>, CommandError> {
+    ) -> Result<Option<Target>, CommandError> {
         let mut group = None;
-        let watched = watched.iter().map(|watched| self.group_of(&watched.key));
-        let mut routes: Vec<Route> = watched.map(Route::Group).collect();
+        let watched = watched.iter().map(|watched| self.target_of(&watched.key));
+        let mut routes: Vec<Route> = watched.map(Route::To).collect();
         for (command, args) in commands {
             let names_keys = command.keys.indexes(args).next().is_some();
             if command.fan_out == FanOut::Anywhere && !names_keys {
                 continue;
             }
             match self.of(&command, args) {
-                Route::Keyless if self.is_undivided() => routes.push(Route::Group(ROOT_GROUP)),
+                Route::Keyless if self.is_undivided() => routes.push(Route::To(ROOT_GROUP.into())),
                 Route::Keyless => return Err(keyless_in_transaction(&command)),
                 route => routes.push(route),
             }
         }
         for route in routes {
             match route {
-                Route::Group(id) if group.is_none_or(|group| group == id) => group = Some(id),
+                Route::To(id) if group.is_none_or(|group| group == id) => group = Some(id),
                 _ => return Err(CommandError::CROSSSLOT),
             }
         }
@@ -200,7 +204,9 @@ impl NodeCore {
         let (Some(routes), Some(host)) = (self.routes(), self.host()) else {
             return false;
         };
-        let (group, cluster) = (routes.group_of(key), host.cluster());
+        let (Target::Group(group), cluster) = (routes.target_of(key), host.cluster()) else {
+            return false;
+        };
         // A replica of this node knows whether the guess is right.
         let is_confirmed = self.group_replicas.get(group).is_some_and(|replica| {
             let state = replica
@@ -208,7 +214,7 @@ impl NodeCore {
                 .filter(|_| replica.standing().serves());
             state.is_some_and(|state| state.authority.place(key) == Place::Here)
         });
-        if is_open_route(group) || is_confirmed {
+        if is_confirmed {
             return false;
         }
         let region_of = |node| cluster.node(node).map(|it| &it.region);

@@ -14,8 +14,8 @@ use super::slots::{SlotMap, slot_of};
 pub trait RedirectContext {
     /// This node.
     fn me(&self) -> NodeId;
-    /// The group that owns a key.
-    fn group_of(&self, key: &[u8]) -> GroupId;
+    /// The group that serves a key; `None` if it is in an open prefix.
+    fn group_of(&self, key: &[u8]) -> Option<GroupId>;
     /// The leader of a group, if this node knows it.
     fn leader_of(&self, group: GroupId) -> Option<NodeId>;
     /// Whether this node can execute the request although it does not lead the group.
@@ -31,9 +31,9 @@ pub fn decide<'k>(
     context: &impl RedirectContext,
 ) -> Option<(u16, NodeId)> {
     let first = keys.clone().next()?;
-    let group = context.group_of(first);
+    let group = context.group_of(first)?;
     let fits = |key: &[u8]| {
-        context.group_of(key) == group && (asks_for_all || slots.group(slot_of(key)) == group)
+        context.group_of(key) == Some(group) && (asks_for_all || slots.group(slot_of(key)) == group)
     };
     if !keys.clone().all(fits) {
         return None;
@@ -59,15 +59,15 @@ mod tests {
             NodeId(self.me)
         }
 
-        fn group_of(&self, key: &[u8]) -> GroupId {
+        fn group_of(&self, key: &[u8]) -> Option<GroupId> {
             let is = |prefix: &[u8]| key.starts_with(prefix);
-            GroupId(if is(b"eu:") || is(b"{eu}") {
+            Some(GroupId(if is(b"eu:") || is(b"{eu}") {
                 1
             } else if is(b"us:") {
                 2
             } else {
                 0
-            })
+            }))
         }
 
         fn leader_of(&self, group: GroupId) -> Option<NodeId> {

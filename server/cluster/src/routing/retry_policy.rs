@@ -17,8 +17,7 @@ use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::{Route, Routes, keyless_in_transaction};
-use crate::directory::is_open_route;
-use crate::proposal::{Item, Proposal};
+use crate::proposal::{Item, Proposal, Target};
 
 /// The first and the longest wait before a request is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
@@ -35,15 +34,15 @@ pub struct RetryPolicy {
     pause: Duration,
     hops: u32,
     /// The group that issued the versions of the transaction's watched keys.
-    watched_in: Option<GroupId>,
+    watched_in: Option<Target>,
 }
 
 /// The next thing to do.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Next {
-    /// Ask a group.
+    /// Ask a group or an open prefix.
     Ask {
-        group: GroupId,
+        target: Target,
         /// Pause before the group is asked.
         pause: Duration,
     },
@@ -67,7 +66,7 @@ impl RetryPolicy {
         Self {
             pause: FIRST_PAUSE,
             hops: 0,
-            watched_in: watches.then_some(proposal.request.group),
+            watched_in: watches.then_some(proposal.request.target),
         }
     }
 
@@ -94,43 +93,45 @@ impl RetryPolicy {
         if let (Item::Command { command, .. }, NotServed::Held { prefix }) =
             (&proposal.request.items[0], not_served)
             && command.runs_script()
-            && routes.is_some_and(|routes| is_open_route(routes.group_of(prefix)))
+            && routes.is_some_and(|routes| matches!(routes.target_of(prefix), Target::Open(_)))
         {
             // The home group holds these keys for as long as they are open.
             return Next::Refused(SCRIPT_IN_OPEN);
         }
         let route = match routes.map(|routes| (route_of(routes, proposal), routes)) {
-            Some((Ok(Route::Group(group)), routes)) => {
-                Some((group, knows_better(routes, not_served)))
+            Some((Ok(Route::To(target)), routes)) => {
+                Some((target, knows_better(routes, not_served)))
             }
             Some((Ok(Route::Several), _)) => return Next::FanOut,
             Some((Err(error), _)) => return Next::Refused(error),
             Some((Ok(Route::Keyless), _)) | None => None,
         };
-        let hint = hint(not_served).filter(|_| self.hops < MAX_HOPS);
-        let (group, pause) = match (route, hint) {
-            (Some((group, true)), _) => (group, Duration::ZERO),
-            (_, Some(group)) => {
+        let hint = hint(not_served)
+            .map(Target::Group)
+            .filter(|_| self.hops < MAX_HOPS);
+        let (target, pause) = match (route, hint) {
+            (Some((target, true)), _) => (target, Duration::ZERO),
+            (_, Some(target)) => {
                 self.hops += 1;
-                (group, Duration::ZERO)
+                (target, Duration::ZERO)
             }
             (route, None) => {
                 let pause = self.pause;
                 self.pause = (pause * 2).min(LONGEST_PAUSE);
                 self.hops = 0;
                 (
-                    route.map_or(proposal.request.group, |(group, _)| group),
+                    route.map_or(proposal.request.target, |(target, _)| target),
                     pause,
                 )
             }
         };
         if self
             .watched_in
-            .is_some_and(|watched_in| watched_in != group)
+            .is_some_and(|watched_in| watched_in != target)
         {
             return Next::Changed;
         }
-        Next::Ask { group, pause }
+        Next::Ask { target, pause }
     }
 }
 
@@ -165,7 +166,7 @@ fn route_of(routes: &Routes, proposal: &Proposal) -> Result<Route, CommandError>
             let commands = transaction.commands();
             let commands = commands.map(|(command, _, args)| (command, args));
             let group = routes.of_transaction(&transaction.watched, commands)?;
-            Ok(group.map_or(Route::Keyless, Route::Group))
+            Ok(group.map_or(Route::Keyless, Route::To))
         }
         Item::Expire(_) => Ok(Route::Keyless),
     }
@@ -184,7 +185,7 @@ mod tests {
 
     fn exec(watched: Vec<Watched>) -> Box<Proposal> {
         let mut proposal = Proposal::new(Arc::default(), 0);
-        proposal.request.group = GroupId(1);
+        proposal.request.target = GroupId(1).into();
         proposal
             .request
             .items
@@ -219,11 +220,23 @@ mod tests {
         for group in [2, 1, 2] {
             let next = retry_policy.next(None, &proposal, &gone(group));
             let (group, pause) = (GroupId(group), Duration::ZERO);
-            assert_eq!(next, Next::Ask { group, pause });
+            assert_eq!(
+                next,
+                Next::Ask {
+                    target: group.into(),
+                    pause
+                }
+            );
         }
         let next = retry_policy.next(None, &proposal, &gone(2));
         let (group, pause) = (GroupId(1), FIRST_PAUSE);
-        assert_eq!(next, Next::Ask { group, pause });
+        assert_eq!(
+            next,
+            Next::Ask {
+                target: group.into(),
+                pause
+            }
+        );
     }
 
     #[test]
@@ -238,7 +251,7 @@ mod tests {
             prefix: b"a:".to_vec(),
         };
         let waits = retry_policy.next(None, &proposal, &held);
-        assert!(matches!(waits, Next::Ask { group, .. } if group == GroupId(1)));
+        assert!(matches!(waits, Next::Ask { target, .. } if target == GroupId(1).into()));
         assert_eq!(retry_policy.next(None, &proposal, &gone(2)), Next::Changed);
     }
 }

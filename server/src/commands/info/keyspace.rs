@@ -47,7 +47,7 @@ pub(crate) fn databases(node: &Node, detail: Detail) -> BTreeMap<usize, Database
             }
         }
     }
-    for (number, keys) in node.open_prefixes.keys_by_database() {
+    for (number, keys) in node.core.open_prefixes.keys_by_database() {
         sizes.entry(number as usize).or_default().keys += keys;
     }
     sizes

@@ -37,14 +37,14 @@ pub(super) struct Row {
 
 /// Destination of a prefix.
 #[derive(Debug, PartialEq, Eq)]
-enum Target {
+enum NewOwner {
     /// An existing group.
     Group(Vec<u8>),
     /// A new group of these nodes, with this name or one that follows from the prefix.
     Nodes(Vec<NodeId>, Option<String>),
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for NewOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(name) => write!(f, "GROUP {}", name.escape_ascii()),
@@ -72,8 +72,8 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node.clone();
     context.blocking(move |out| {
         let to = match target {
-            Target::Group(name) => order::group_named(&node.core, &name)?,
-            Target::Nodes(nodes, name) => {
+            NewOwner::Group(name) => order::group_named(&node.core, &name)?,
+            NewOwner::Nodes(nodes, name) => {
                 let name = name.unwrap_or_else(|| order::name_after(&prefix));
                 order::create_group(&node.core, &name, &nodes)?
             }
@@ -107,7 +107,7 @@ fn order_open(
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
     context.blocking(move |out| {
         order(&node.core, &prefix, &options)?;
-        open::order::await_nodes(&node.core, &node.open_prefixes, &prefix);
+        open::order::await_nodes(&node.core, &node.core.open_prefixes, &prefix);
         out.ok();
         Ok(())
     })
@@ -146,7 +146,7 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let (words, rule) = words.split_at(words.len().min(2));
     let keeps_newest = OpenOptions::parse_rule(rule)?;
-    let Target::Group(name) = target(words)? else {
+    let NewOwner::Group(name) = target(words)? else {
         return Err(CommandError::Syntax);
     };
     let prefix = context.args.arg(2).to_vec();
@@ -341,10 +341,10 @@ fn without_literal(args: Args<'_>) -> (Vec<&[u8]>, bool) {
 }
 
 /// Parses the destination from the arguments behind a prefix.
-fn target(words: &[&[u8]]) -> Result<Target, CommandError> {
+fn target(words: &[&[u8]]) -> Result<NewOwner, CommandError> {
     let is = |at: usize, word: &[u8]| words[at].eq_ignore_ascii_case(word);
     if is(0, b"GROUP") && words.len() == 2 {
-        return Ok(Target::Group(words[1].to_vec()));
+        return Ok(NewOwner::Group(words[1].to_vec()));
     }
     if !is(0, b"NODES") || words.len() < 2 {
         return Err(CommandError::Syntax);
@@ -354,7 +354,7 @@ fn target(words: &[&[u8]]) -> Result<Target, CommandError> {
     let name = has_name.then(|| std::str::from_utf8(words[end + 1]));
     let name = name.transpose().map_err(|_| CommandError::Syntax)?;
     let nodes = words[1..end].iter().copied().map(node_id);
-    Ok(Target::Nodes(
+    Ok(NewOwner::Nodes(
         nodes.collect::<Result<_, _>>()?,
         name.map(str::to_owned),
     ))
@@ -366,7 +366,7 @@ mod tests {
 
     use super::*;
 
-    fn with_literal(line: &str) -> (Result<Target, CommandError>, bool) {
+    fn with_literal(line: &str) -> (Result<NewOwner, CommandError>, bool) {
         let range = |word: &str| {
             let start = (word.as_ptr() as usize - line.as_ptr() as usize) as u32;
             ArgRange {
@@ -379,16 +379,16 @@ mod tests {
         (target(&words), is_literal)
     }
 
-    fn parsed(line: &str) -> Result<Target, CommandError> {
+    fn parsed(line: &str) -> Result<NewOwner, CommandError> {
         with_literal(line).0
     }
 
     #[test]
     fn a_last_word_can_say_that_a_prefix_is_meant_as_it_is_written() {
-        let group = |name: &str| Ok(Target::Group(name.as_bytes().to_vec()));
+        let group = |name: &str| Ok(NewOwner::Group(name.as_bytes().to_vec()));
         assert_eq!(with_literal("GROUP eu literal"), (group("eu"), true));
         assert_eq!(with_literal("GROUP literal"), (group("literal"), false));
-        let named = |name: &str| Ok(Target::Nodes(vec![NodeId(1)], Some(name.to_owned())));
+        let named = |name: &str| Ok(NewOwner::Nodes(vec![NodeId(1)], Some(name.to_owned())));
         assert_eq!(
             with_literal("NODES 1 AS literal"),
             (named("literal"), false)
@@ -398,12 +398,15 @@ mod tests {
 
     #[test]
     fn a_target_is_a_group_or_the_nodes_of_a_new_one() {
-        assert_eq!(parsed("group eu"), Ok(Target::Group(b"eu".to_vec())));
+        assert_eq!(parsed("group eu"), Ok(NewOwner::Group(b"eu".to_vec())));
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
-        assert_eq!(parsed("NODES 3 1"), Ok(Target::Nodes(nodes(&[3, 1]), None)));
+        assert_eq!(
+            parsed("NODES 3 1"),
+            Ok(NewOwner::Nodes(nodes(&[3, 1]), None))
+        );
         assert_eq!(
             parsed("nodes 7 as asia"),
-            Ok(Target::Nodes(nodes(&[7]), Some("asia".to_owned())))
+            Ok(NewOwner::Nodes(nodes(&[7]), Some("asia".to_owned())))
         );
         for nonsense in [
             "GROUP a AS b",

@@ -4,7 +4,8 @@
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-use bailiwick_cluster::open::{Figure, OpenNode, OpenReport, OpenSettings};
+use bailiwick_cluster::open::{OpenNode, OpenSettings};
+use bailiwick_cluster::open_replicas::{Figure, OpenReport};
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 
@@ -29,7 +30,7 @@ pub(crate) fn write(
     settings: &OpenSettings,
     out: &mut Encoder<'_>,
 ) {
-    let reports = node.open_prefixes.reports(&record.prefix);
+    let reports = node.core.open_prefixes.reports(&record.prefix);
     let is_settled = |member: &OpenNode| {
         let report = reports.get(&member.id).filter(|_| member.weight > 0);
         report.is_some_and(|report| report.is_settled && report.version == record.version)
@@ -95,7 +96,7 @@ pub(crate) fn write(
 /// Writes this node's part in each open prefix. The prefix comes last, since it can contain any
 /// character.
 pub(crate) fn fields(node: &Node, lines: &mut Lines) {
-    let reports = node.open_prefixes.own_reports();
+    let reports = node.core.open_prefixes.own_reports();
     lines.field("open_prefixes", reports.len());
     for (at, (prefix, report)) in reports.iter().enumerate() {
         let line = format!(

@@ -33,7 +33,7 @@ impl Connection {
         let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
         let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut unblocked = false;
-        let groups = copies.seen.iter().map(|seen| seen.group);
+        let groups = copies.seen.iter().map(|seen| seen.target);
         for group in groups.filter_map(|group| group_replica(&worker.node, group)) {
             if let Some(replica) = group.group_replica() {
                 replica.hurry_copies();
@@ -49,7 +49,7 @@ impl Connection {
             self.guard.client.begin_blocking();
             while !copies.suffice(&wanted) {
                 let is_elsewhere =
-                    |seen: &KnownCopies| group_replica(&worker.node, seen.group).is_none();
+                    |seen: &KnownCopies| group_replica(&worker.node, seen.target).is_none();
                 let pause = match copies.seen.iter().any(is_elsewhere) {
                     true => ASK_EVERY,
                     false if copies.feed.is_some() || started.elapsed() < LOOK_EVERY => LOOK_SOON,
@@ -77,7 +77,7 @@ impl Connection {
                 copies.look_at_replicas(&wanted);
                 copies.look_at_disk(&worker.node, &mut wanted);
                 for seen in &mut copies.seen {
-                    match group_replica(&worker.node, seen.group) {
+                    match group_replica(&worker.node, seen.target) {
                         Some(group_replica) => seen.look(&group_replica),
                         None => self.ask_for_copies(seen, deadline).await,
                     }
@@ -118,7 +118,7 @@ impl Connection {
         let database = self.session.database;
         let (ticket, mut asking, _) =
             prepared(&worker, internal_request.get(0), database, Protocol::Resp2);
-        asking.request.group = seen.group;
+        asking.request.target = seen.target;
         let asked = ask_on(&worker, (ticket, asking));
         let answered = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline, asked).await.ok(),

@@ -86,14 +86,20 @@ impl Waiting {
             Blocked::Waits { .. }
         );
         let is_held = || {
-            let group_replica = worker.node.core.group_replicas.get(answered.request.group);
+            let group_replica = worker.node.core.group_replicas.get(answered.request.target);
             group_replica.is_some_and(|group_replica| group_replica.state_unless_held().is_none())
         };
         while waits && is_held() {
             tokio::time::sleep(LOOK_AGAIN).await;
         }
         let blocked_request = &mut self.blocked_request;
-        blocked_request.answered(answered.request.group, &answered.outcome.replies, &*worker)
+        // An open prefix only refuses, so a waiter can only be where it was.
+        let group = answered
+            .request
+            .target
+            .group()
+            .unwrap_or(blocked_request.group());
+        blocked_request.answered(group, &answered.outcome.replies, &*worker)
     }
 
     /// Returns the time at which [`Waiting::recheck`] is due, if the request needs it.
@@ -167,7 +173,7 @@ impl BlockingContext for Worker {
 /// Sends a group a command about a waiter.
 async fn ask_after(worker: &Rc<Worker>, words: &RequestBuf, group: GroupId) -> Box<Proposal> {
     let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
-    proposal.request.group = group;
+    proposal.request.target = group.into();
     ticket.submit(proposal).await
 }
 

@@ -166,11 +166,11 @@ impl Connection {
         }
         let node = &self.guard.worker.node;
         let routes = node.core.routes();
-        let group = match routes.map(|routes| routes.of(&command, args)) {
-            Some(Route::Group(group)) => group,
-            _ => ROOT_GROUP,
+        let target = match routes.map(|routes| routes.of(&command, args)) {
+            Some(Route::To(target)) => target,
+            _ => ROOT_GROUP.into(),
         };
-        let group_replica = node.core.group_replicas.get(group);
+        let group_replica = node.core.group_replicas.get(target);
         let state = group_replica
             .as_ref()
             .and_then(|group_replica| group_replica.state_unless_held());

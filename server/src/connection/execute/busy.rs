@@ -5,9 +5,9 @@
 //! groups, the connection or the node. FUNCTION STATS shows the running function.
 
 use bailiwick_cluster::group::{ROOT_GROUP, RunningScript, clock};
+use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
     CommandError, CommandRef, Flag, Handler, NodeCommand, RunningFunction, write_function_stats,
 };
@@ -23,13 +23,13 @@ impl Connection {
         let node = &self.guard.worker.node;
         match command.handler {
             Handler::Read(_) | Handler::Write(_) => {
-                let group = match node.core.routes().map(|routes| routes.of(command, args)) {
-                    None => ROOT_GROUP,
-                    Some(Route::Group(group)) => group,
+                let target = match node.core.routes().map(|routes| routes.of(command, args)) {
+                    None => ROOT_GROUP.into(),
+                    Some(Route::To(target)) => target,
                     // The groups concerned answer for themselves.
                     Some(Route::Keyless | Route::Several) => return None,
                 };
-                self.busy_group(group)
+                self.busy_group(target)
             }
             Handler::Node(which) if shows_state(which) => node.core.group()?.busy(),
             Handler::Node(_) | Handler::Container => None,
@@ -37,13 +37,13 @@ impl Connection {
     }
 
     /// Returns the error if a script keeps a group of this node busy.
-    pub(super) fn busy_group(&self, group: GroupId) -> Option<CommandError> {
+    pub(super) fn busy_group(&self, target: Target) -> Option<CommandError> {
         self.guard
             .worker
             .node
             .core
             .group_replicas
-            .get(group)?
+            .get(target)?
             .busy()
     }
 

@@ -9,10 +9,9 @@
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{self, CommandRef};
 
 use super::Run;
@@ -85,7 +84,7 @@ impl Connection {
         run.reads.run_fast(
             (self.session.database, batch, next),
             encoder,
-            |group, args| self.simple_command(routes, group, args),
+            |group, args| self.simple_command(routes, group.into(), args),
             |command, error, out| self.note_failure(command, error, out),
             |command, args, reply_bytes| count(routes, command, args, reply_bytes),
         )
@@ -103,7 +102,7 @@ impl Connection {
         while next < proposal.request.requests.len() {
             let args = proposal.request.args(next);
             let Some(command) =
-                self.simple_command(run.routes.as_ref(), proposal.request.group, args)
+                self.simple_command(run.routes.as_ref(), proposal.request.target, args)
             else {
                 break;
             };
@@ -125,7 +124,7 @@ impl Connection {
     fn simple_command(
         &self,
         routes: Option<&Routes>,
-        group: GroupId,
+        target: Target,
         args: Args<'_>,
     ) -> Option<CommandRef> {
         let command = commands::lookup_simple(args)?;
@@ -134,8 +133,8 @@ impl Connection {
             return None;
         }
         let is_here = match routes {
-            None => group == ROOT_GROUP,
-            Some(routes) => routes.of(&command, args) == Route::Group(group),
+            None => target == ROOT_GROUP.into(),
+            Some(routes) => routes.of(&command, args) == Route::To(target),
         };
         is_here.then_some(command)
     }

@@ -32,10 +32,9 @@ mod transaction;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::client_memory::Reservation;
-use bailiwick_cluster::directory::is_open_route;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::group::clock::boot_ns;
-use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_cluster::routing::{Route, Routes};
 use bailiwick_frame::{Args, Encoder, reply};
 use bailiwick_replication::GroupId;
@@ -85,8 +84,8 @@ enum Step {
 
 /// Decision about a request.
 enum Disposition {
-    /// It reads or writes keys of this group.
-    Keyed(GroupId, CommandRef),
+    /// It reads or writes keys of this group or open prefix.
+    Keyed(Target, CommandRef),
     /// It concerns the connection or the node.
     Own(CommandRef),
     /// It may have to wait for its keys, which belong to this group.
@@ -178,9 +177,9 @@ impl Connection {
             // What is skipped depends on the number of replies.
             _ => proposal.request.repeatable_from = usize::MAX,
         }
-        let group = proposal.request.group;
+        let target = proposal.request.target;
         proposal.request.may_be_stale =
-            self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(group);
+            self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(target);
         let told = self.listeners_for(&proposal);
         proposal.request.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
@@ -191,9 +190,9 @@ impl Connection {
         if has_items {
             self.session
                 .marks
-                .note_answer(group, proposal.outcome.ran_here);
+                .note_answer(target, proposal.outcome.ran_here);
             if !proposal.request.is_read_only() {
-                self.session.marks.note_write(group);
+                self.session.marks.note_write(target);
             }
         }
         if let Some(meter) = &mut self.meter {
@@ -282,7 +281,7 @@ impl Connection {
         out: &mut Vec<u8>,
     ) -> Step {
         let ProposalRequest {
-            group,
+            target,
             buffer,
             requests,
             items,
@@ -293,12 +292,12 @@ impl Connection {
         let room = &proposal.outcome.room;
         let args = requests.args(at, buffer);
         let database = self.session.database;
-        match self.disposition(run, args, (!items.is_empty()).then_some(*group), out) {
+        match self.disposition(run, args, (!items.is_empty()).then_some(*target), out) {
             Disposition::Keyed(id, command) => {
-                let handler = match items.is_empty() {
-                    true => run.reads.handler(id, (database, command, args)),
-                    false => None,
-                };
+                let handler = id
+                    .group()
+                    .filter(|_| items.is_empty())
+                    .and_then(|group| run.reads.handler(group, (database, command, args)));
                 let is_read = handler.is_some_and(|handler| {
                     run.reads
                         .prefetch((database, command), (requests, buffer), at);
@@ -313,7 +312,7 @@ impl Connection {
                         return Step::Before(Stop::Propose);
                     }
                     self.remember(id, command, args);
-                    *group = id;
+                    *target = id;
                     if command.runs_script() {
                         *runs_script = true;
                         *reader = self.reader().max(*reader);
@@ -329,7 +328,7 @@ impl Connection {
             Disposition::Own(command) => {
                 run.reads.finish();
                 let reader = self.reader();
-                let step = self.run_own(command, args, (group, items), out);
+                let step = self.run_own(command, args, (target, items), out);
                 if matches!(step, Step::Behind(Stop::Propose)) {
                     proposal.request.note_scripts();
                     if proposal.request.runs_script {
@@ -339,14 +338,14 @@ impl Connection {
                 return step;
             }
             Disposition::Blocking(id, command) => {
-                self.session.marks.note_write(id);
+                self.session.marks.note_write(id.into());
                 // A read first checks whether it has to wait.
                 let handler = match command.handler {
                     Handler::Read(_) => run.reads.handler(id, (database, command, args)),
                     _ => None,
                 };
                 let is_read = handler.is_some_and(|handler| {
-                    self.read(run, id, (command, handler), args, (out, room))
+                    self.read(run, id.into(), (command, handler), args, (out, room))
                 });
                 if room.missing.get() > 0 {
                     return Step::Before(Stop::Propose);
@@ -378,7 +377,7 @@ impl Connection {
         &mut self,
         run: &mut Run<'_>,
         args: Args<'_>,
-        gathered: Option<GroupId>,
+        gathered: Option<Target>,
         out: &mut Vec<u8>,
     ) -> Disposition {
         let found = commands::lookup(args);
@@ -412,7 +411,7 @@ impl Connection {
         };
         match (&disposition, gathered) {
             (_, None) => disposition,
-            (Disposition::Keyed(id, _), Some(group)) if *id == group => disposition,
+            (Disposition::Keyed(id, _), Some(target)) if *id == target => disposition,
             // A request that another group or this node runs must not overtake the gathered ones.
             (_, Some(_)) => Disposition::Later,
         }
@@ -442,8 +441,8 @@ impl Connection {
             }
             None => ROOT_GROUP,
             // An open prefix neither waits for keys nor runs scripts, and says so itself.
-            Some(Route::Group(id)) if is_open_route(id) => return Disposition::Keyed(id, command),
-            Some(Route::Group(id)) => id,
+            Some(Route::To(id @ Target::Open(_))) => return Disposition::Keyed(id, command),
+            Some(Route::To(Target::Group(id))) => id,
             Some(Route::Keyless | Route::Several) => return Disposition::FanOut,
         };
         if self.may_ask(id, &command, args) {
@@ -454,7 +453,7 @@ impl Connection {
         if is_blocking {
             Disposition::Blocking(id, command)
         } else {
-            Disposition::Keyed(id, command)
+            Disposition::Keyed(id.into(), command)
         }
     }
 
@@ -464,7 +463,7 @@ impl Connection {
     fn read(
         &mut self,
         run: &mut Run<'_>,
-        id: GroupId,
+        id: Target,
         (command, handler): (CommandRef, ReadHandler),
         args: Args<'_>,
         (out, room): (&mut Vec<u8>, &Reservation),
@@ -520,7 +519,7 @@ impl Connection {
         &mut self,
         command: CommandRef,
         args: Args<'_>,
-        (group, items): (&mut GroupId, &mut Vec<Item>),
+        (target, items): (&mut Target, &mut Vec<Item>),
         out: &mut Vec<u8>,
     ) -> Step {
         let before = out.len();
@@ -530,7 +529,7 @@ impl Connection {
                 Flow::Continue => self.carry_pushes(out),
                 Flow::Propose(id, item) => {
                     self.end_caching(command);
-                    *group = id;
+                    *target = id;
                     items.push(item);
                     return Step::Behind(Stop::Propose);
                 }

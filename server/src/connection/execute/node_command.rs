@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::ProposalOutcome;
+use bailiwick_cluster::proposal::{ProposalOutcome, Target};
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_keyspace::WatchState;
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
 use bailiwick_state_machine::state::replace_reply;
 
@@ -149,7 +148,7 @@ impl Connection {
         ) {
             // Any node may answer these requests.
             for group in self.guard.worker.node.core.group_replicas.all().keys() {
-                self.session.marks.note_answer(*group, false);
+                self.session.marks.note_answer((*group).into(), false);
             }
         }
         if let Pending::Keys { has_looked } = pending {
@@ -164,7 +163,7 @@ impl Connection {
         match pending {
             Pending::Pause { until_ms } => self.wait_for_pause(until_ms).await,
             Pending::Blocking(run) => self.wait_for_work(run, request).await?,
-            Pending::Watch(group) => self.watch_by_asking(group, request).await,
+            Pending::Watch(target) => self.watch_by_asking(target, request).await,
             Pending::Limited => {
                 self.run_limited(request).await;
                 self.count_separate(request);
@@ -187,7 +186,7 @@ impl Connection {
 
     /// Asks the group for the state of the watched keys. This node's own copy may be out of date;
     /// EXEC would then find them changed although nobody changed them.
-    async fn watch_by_asking(&mut self, group: GroupId, request: usize) {
+    async fn watch_by_asking(&mut self, target: Target, request: usize) {
         let started = Instant::now();
         let worker = self.guard.worker.clone();
         let proposal = self.proposal.take().expect("nothing is under way");
@@ -200,7 +199,7 @@ impl Connection {
             self.session.database,
             Protocol::Resp2,
         );
-        asking.request.group = group;
+        asking.request.target = target;
         let answered = ask_on(&worker, (ticket, asking)).await;
         let outcome = watch_states(&answered.outcome.replies, args.len() - 1);
         let mut reply = Vec::new();
@@ -208,7 +207,7 @@ impl Connection {
             self.note_asked(command, args, started);
             match outcome {
                 Ok(states) => {
-                    self.note_watched(answered.request.group, args.from(1), &states);
+                    self.note_watched(answered.request.target, args.from(1), &states);
                     Encoder::new(&mut reply, self.session.protocol).ok();
                 }
                 Err(error) => self.note_failure(command, &error, &mut reply),

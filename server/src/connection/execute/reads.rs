@@ -14,6 +14,7 @@ use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Group, Observer};
+use bailiwick_cluster::proposal::Target;
 use bailiwick_frame::{Args, Encoder, Requests};
 use bailiwick_keyspace::{AccessClock, LOOK_AHEAD};
 use bailiwick_replication::GroupId;
@@ -38,7 +39,7 @@ pub(crate) struct Reads<'a> {
     /// True if the client accepts this node's state even if it is out of date.
     may_be_stale: bool,
     /// Groups for which it does not.
-    ahead: BTreeSet<GroupId>,
+    ahead: BTreeSet<Target>,
     /// True if even a fast command can be slow enough to be recorded, so each is timed separately.
     watches_fast: bool,
     /// Number of requests whose keys have been prefetched into the cache.
@@ -136,7 +137,7 @@ impl<'a> Reads<'a> {
             let Some(group) = self.group_replicas.get(&id) else {
                 return false;
             };
-            let state = group.readable(self.may_be_stale && !self.ahead.contains(&id));
+            let state = group.readable(self.may_be_stale && !self.ahead.contains(&id.into()));
             self.view = state.map(|state| View::new(group, state));
             if self.worker.node.notifications.wants_misses()
                 && let Some(view) = &self.view

@@ -7,9 +7,8 @@
 //! that applies the group's log, before it announces the changes of that entry and later ones. If a
 //! script ran elsewhere, the client has to drop its whole cache, behind the reply.
 
-use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_frame::{Args, RequestBuf};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, Flag};
 
 use crate::clients::ClientFlag;
@@ -19,11 +18,11 @@ use crate::session::QueuedStep;
 impl Connection {
     /// Remembers the keys of a command that is about to run in a group.
     #[inline]
-    pub(super) fn remember(&self, group: GroupId, command: CommandRef, args: Args<'_>) {
+    pub(super) fn remember(&self, target: Target, command: CommandRef, args: Args<'_>) {
         // The keys that a script reads are known after it has run (`Connection::reader`).
         let reads = command.has(Flag::Readonly) && !command.runs_script();
         if self.session.tracking.is_some() && reads {
-            self.remember_keys(group, command, args);
+            self.remember_keys(target, command, args);
         }
     }
 
@@ -47,7 +46,7 @@ impl Connection {
         }
     }
 
-    fn remember_keys(&self, group: GroupId, command: CommandRef, args: Args<'_>) {
+    fn remember_keys(&self, target: Target, command: CommandRef, args: Args<'_>) {
         let mode = self.session.tracking.as_ref();
         if !mode.is_some_and(|mode| mode.remembers()) {
             return;
@@ -60,7 +59,7 @@ impl Connection {
         let (worker, client) = (&self.guard.worker, &self.guard.client);
         let may_be_stale = client.has(ClientFlag::Readonly);
         let notifications = &worker.node.notifications;
-        notifications.remember(client.id, group, may_be_stale, &keys);
+        notifications.remember(client.id, target, may_be_stale, &keys);
     }
 
     /// Invalidates again those keys of a proposal's reads whose invalidations have been put before
@@ -96,13 +95,13 @@ impl Connection {
     /// Remembers the keys of a transaction that is about to run in a group.
     pub(super) fn remember_steps(
         &self,
-        group: GroupId,
+        target: Target,
         steps: &[QueuedStep],
         arguments: &RequestBuf,
     ) {
         if self.session.tracking.is_some() {
             for step in steps {
-                self.remember(group, step.command, arguments.get(step.request));
+                self.remember(target, step.command, arguments.get(step.request));
             }
         }
     }
@@ -123,9 +122,9 @@ impl Connection {
         let may_be_stale = client.has(ClientFlag::Readonly);
         for index in command.keys.indexes(args) {
             let key = args.arg(index);
-            let group = routes.group_of(key);
+            let target = routes.target_of(key);
             let notifications = &self.guard.worker.node.notifications;
-            notifications.remember(client.id, group, may_be_stale, &[key]);
+            notifications.remember(client.id, target, may_be_stale, &[key]);
         }
     }
 

@@ -14,11 +14,10 @@ use std::sync::atomic::Ordering;
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::{Eviction, ROOT_GROUP};
-use bailiwick_cluster::proposal::{Item, Transaction, TransactionStep};
+use bailiwick_cluster::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::WatchState;
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::Place;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
 use bailiwick_state_machine::state::{State, Watched};
@@ -160,16 +159,16 @@ impl Connection {
                 return Err(self.deny(denied, step.command, args).aborting_exec());
             }
         }
-        let group = self.group_of_transaction(&transaction, &queued.steps)?;
-        if let Some(busy) = self.busy_group(group) {
+        let target = self.target_of_transaction(&transaction, &queued.steps)?;
+        if let Some(busy) = self.busy_group(target) {
             return Err(busy.aborting_exec());
         }
         self.database_before_exec = self.session.database;
         // States that were recorded in another group could equal this one's by chance.
-        let is_same_group = watched_in.is_none_or(|watched_in| watched_in == group);
-        if is_same_group && self.may_be_unchanged(group, &transaction.watched) {
+        let is_same_group = watched_in.is_none_or(|watched_in| watched_in == target);
+        if is_same_group && self.may_be_unchanged(target, &transaction.watched) {
             self.show_queued(&queued.steps, &transaction.arguments);
-            self.remember_steps(group, &queued.steps, &transaction.arguments);
+            self.remember_steps(target, &queued.steps, &transaction.arguments);
             self.session.runs_transaction = true;
             transaction.steps = self.resolve_steps(&queued.steps, &transaction.arguments);
             self.session.runs_transaction = false;
@@ -180,18 +179,18 @@ impl Connection {
             let watched = transaction.watched.iter_mut();
             watched.for_each(|watched| watched.state = WatchState::CHANGED);
         }
-        Ok(Flow::Propose(group, Item::Transaction(transaction)))
+        Ok(Flow::Propose(target, Item::Transaction(transaction)))
     }
 
     /// Returns the group that runs a transaction: all its keys belong to it.
-    fn group_of_transaction(
+    fn target_of_transaction(
         &self,
         transaction: &Transaction,
         steps: &[QueuedStep],
-    ) -> Result<GroupId, CommandError> {
+    ) -> Result<Target, CommandError> {
         let node = &self.guard.worker.node;
         let Some(routes) = node.core.routes() else {
-            return Ok(ROOT_GROUP);
+            return Ok(ROOT_GROUP.into());
         };
         let commands = steps
             .iter()
@@ -200,15 +199,20 @@ impl Connection {
             let args = transaction.arguments.get(step.request);
             (step.command, args)
         });
-        let group = routes.of_transaction(&transaction.watched, commands)?;
+        let target = routes.of_transaction(&transaction.watched, commands)?;
         // There are only commands about the connection: any group will do, preferably one that is
         // here.
-        let here = || node.core.group_replicas.first().map(|group| group.id());
-        Ok(group.or_else(here).unwrap_or(ROOT_GROUP))
+        let here = || {
+            node.core
+                .group_replicas
+                .first()
+                .map(|group| group.id().into())
+        };
+        Ok(target.or_else(here).unwrap_or(ROOT_GROUP.into()))
     }
 
     /// False if a watched key has changed, as far as this node can tell.
-    fn may_be_unchanged(&self, group: GroupId, watched: &[Watched]) -> bool {
+    fn may_be_unchanged(&self, target: Target, watched: &[Watched]) -> bool {
         if watched.is_empty() {
             return true;
         }
@@ -218,7 +222,7 @@ impl Connection {
         {
             return false;
         }
-        let group_replica = self.guard.worker.node.core.group_replicas.get(group);
+        let group_replica = self.guard.worker.node.core.group_replicas.get(target);
         // Another group decides when the transaction runs.
         let group_replica = group_replica.filter(|group_replica| group_replica.standing().serves());
         let Some(group_replica) = group_replica else {
@@ -289,7 +293,7 @@ impl Connection {
         if self.exec_ran_admin && replies[start..].starts_with(b"-CLUSTERDOWN") {
             replies.truncate(start);
             Encoder::new(replies, self.session.protocol).error(
-                "UNCERTAIN The group cannot be reached. Commands about keys were not executed, but \
+                "UNCERTAIN The target cannot be reached. Commands about keys were not executed, but \
                  those about users and the node may have been",
             );
         }
@@ -311,23 +315,23 @@ impl Connection {
         }
         let node = &self.guard.worker.node;
         let keys = args.from(1);
-        let group = match node.core.routes() {
-            None => ROOT_GROUP,
+        let target = match node.core.routes() {
+            None => ROOT_GROUP.into(),
             Some(routes) => match routes.of_keys(keys.iter()) {
-                Route::Group(group) => group,
+                Route::To(target) => target,
                 Route::Keyless | Route::Several => return Err(CommandError::CROSSSLOT),
             },
         };
-        if self.session.watched_in.is_some_and(|other| other != group) {
+        if self.session.watched_in.is_some_and(|other| other != target) {
             return Err(CommandError::CROSSSLOT);
         }
-        let group_replica = node.core.group_replicas.get(group);
+        let group_replica = node.core.group_replicas.get(target);
         if group_replica
             .as_ref()
             .is_some_and(|group_replica| group_replica.busy().is_some())
         {
             // While a script runs, the state of the keys is unknown, so EXEC will not run.
-            self.note_watched(group, keys, &vec![WatchState::CHANGED; keys.len()]);
+            self.note_watched(target, keys, &vec![WatchState::CHANGED; keys.len()]);
             return Ok(Flow::Continue);
         }
         let readable = group_replica.as_ref().and_then(|group_replica| {
@@ -335,13 +339,13 @@ impl Connection {
             Some((group_replica.time_ms(&state), state))
         });
         let Some((now_ms, state)) = readable else {
-            return Ok(Flow::Pending(Pending::Watch(group)));
+            return Ok(Flow::Pending(Pending::Watch(target)));
         };
         if keys
             .iter()
             .any(|key| state.authority.place(key) != Place::Here)
         {
-            return Ok(Flow::Pending(Pending::Watch(group)));
+            return Ok(Flow::Pending(Pending::Watch(target)));
         }
         let database = self.session.database;
         let states: Vec<WatchState> = keys
@@ -349,12 +353,12 @@ impl Connection {
             .map(|key| state.keyspace.watch_state(database, key, now_ms))
             .collect();
         drop(state);
-        self.note_watched(group, keys, &states);
+        self.note_watched(target, keys, &states);
         Ok(Flow::Continue)
     }
 
     /// Remembers the current state of a group's keys, unless they are already watched.
-    pub(super) fn note_watched(&mut self, group: GroupId, keys: Args<'_>, states: &[WatchState]) {
+    pub(super) fn note_watched(&mut self, target: Target, keys: Args<'_>, states: &[WatchState]) {
         let database = self.session.database;
         let watched = &mut self.session.watched;
         // Comparing each key with each would take minutes for one large request.
@@ -371,7 +375,7 @@ impl Connection {
                 });
             }
         }
-        self.session.watched_in = Some(group);
+        self.session.watched_in = Some(target);
         let count = self.session.watched.len();
         self.guard
             .client

@@ -106,7 +106,7 @@ impl Connection {
             .node
             .core
             .group_replicas
-            .get(proposal.request.group);
+            .get(proposal.request.target);
         let member = group.filter(|group| group.standing().serves());
         match member {
             Some(group) if group.group_replica().is_none() => latency::DISK,

@@ -47,14 +47,14 @@ pub(crate) async fn ask_for(
     (ticket, mut asking, command): (Ticket, Box<Proposal>, CommandRef),
     args: Args<'_>,
 ) -> Box<Proposal> {
-    asking.request.group = match worker
+    asking.request.target = match worker
         .node
         .core
         .routes()
         .map(|routes| routes.of(&command, args))
     {
-        None | Some(Route::Keyless) => ROOT_GROUP,
-        Some(Route::Group(group)) => group,
+        None | Some(Route::Keyless) => ROOT_GROUP.into(),
+        Some(Route::To(target)) => target,
         Some(Route::Several) => {
             asking.fail(&CommandError::CROSSSLOT);
             return asking;

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::{GroupId, Level};
@@ -47,8 +47,8 @@ impl Connection {
                 self.note_failure(command, &error, &mut reply);
             }
             if command.is_write() {
-                for group in FanOutRequest::new(self, command).groups_of(command, args) {
-                    self.session.marks.note_write(group);
+                for target in FanOutRequest::new(self, command).targets_of(command, args) {
+                    self.session.marks.note_write(target);
                 }
             }
         }
@@ -84,6 +84,10 @@ impl Connection {
         }
         outcome
     }
+}
+
+pub(super) fn targets(groups: BTreeSet<GroupId>) -> BTreeSet<Target> {
+    groups.into_iter().map(Target::Group).collect()
 }
 
 /// A request that is sent to several groups.
@@ -160,27 +164,27 @@ impl FanOutRequest {
     }
 
     /// Returns the groups that a command concerns, as far as this node knows.
-    fn groups_of(&self, command: CommandRef, args: Args<'_>) -> BTreeSet<GroupId> {
+    fn targets_of(&self, command: CommandRef, args: Args<'_>) -> BTreeSet<Target> {
         match self.worker.node.core.routes() {
             Some(routes) if command.keys != Keys::None => {
                 let keys = command.keys.indexes(args);
-                keys.map(|key| routes.group_of(args.arg(key))).collect()
+                keys.map(|key| routes.target_of(args.arg(key))).collect()
             }
-            _ => self.groups_with(b""),
+            _ => targets(self.groups_with(b"")),
         }
     }
 
     /// Builds a proposal of one command for a group.
     pub(crate) fn proposal(
         &self,
-        group: GroupId,
+        target: impl Into<Target>,
         command: CommandRef,
         words: &RequestBuf,
         protocol: Protocol,
     ) -> (Ticket, Box<Proposal>) {
         let ticket = self.worker.ticket();
         let mut proposal = ticket.proposal();
-        proposal.request.group = group;
+        proposal.request.target = target.into();
         proposal.request.protocol = protocol;
         proposal.request.author = self.author;
         proposal.request.set_request(words.get(0));
@@ -247,7 +251,7 @@ impl FanOutRequest {
             let keys = command.keys.indexes(args);
             fan_out::divide(keys, |key| {
                 let routes = routes.as_ref();
-                routes.map_or(ROOT_GROUP, |routes| routes.group_of(args.arg(key)))
+                routes.map_or(ROOT_GROUP.into(), |routes| routes.target_of(args.arg(key)))
             })
         };
         let asked = parts
@@ -269,7 +273,7 @@ impl FanOutRequest {
         let deadline = reroute::deadline(&self.worker);
         let keys = part.keys.iter().map(|key| {
             let part = Part {
-                group: part.group,
+                target: part.target,
                 keys: vec![*key],
             };
             self.ask_unserved((command, args), part, unserved.not_served.clone(), deadline)
@@ -302,6 +306,6 @@ impl FanOutRequest {
     fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> (Ticket, Box<Proposal>) {
         let keys = part.keys.iter().map(|key| args.arg(*key));
         let words = RequestBuf::of(std::iter::once(args.arg(0)).chain(keys));
-        self.proposal(part.group, command, &words, self.protocol)
+        self.proposal(part.target, command, &words, self.protocol)
     }
 }

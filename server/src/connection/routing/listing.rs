@@ -12,7 +12,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::directory::is_open_route;
+use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
@@ -22,7 +22,7 @@ use bailiwick_state_machine::commands::{
 };
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::fan_out::FanOutRequest;
+use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
 use crate::clock;
 use crate::session::Weights;
@@ -140,10 +140,11 @@ impl FanOutRequest {
         Ok(())
     }
 
-    async fn random_key(&self, group: GroupId) -> Result<Option<Vec<u8>>, CommandError> {
-        if is_open_route(group) {
-            return self.random_open_key(group, draw()).await;
-        }
+    async fn random_key(&self, target: Target) -> Result<Option<Vec<u8>>, CommandError> {
+        let group = match target {
+            Target::Group(group) => group,
+            Target::Open(id) => return self.random_open_key(id, draw()).await,
+        };
         let words = RequestBuf::of([&b"_RANDOMKEY"[..]]);
         let reply = self.ask(group, &words).await;
         let reply = reply.map_err(|error| self.explain(&error, group, b""))?;
@@ -176,8 +177,8 @@ impl FanOutRequest {
     async fn listing(
         &self,
         head: &[u8],
-        words: impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
-    ) -> Result<BTreeMap<GroupId, ListingAnswer>, CommandError> {
+        words: impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
+    ) -> Result<BTreeMap<Target, ListingAnswer>, CommandError> {
         let mut pause = FIRST_PAUSE;
         loop {
             let parts = self.parts_with(head);
@@ -209,17 +210,19 @@ impl FanOutRequest {
     pub(super) async fn owners(&self) -> Result<BTreeSet<GroupId>, CommandError> {
         let words = |_: &_, _| RequestBuf::of([&b"_COUNT"[..]]);
         // It does not matter if a prefix is changing hands: both groups are named.
-        let (answers, _) = self.ask_round(self.groups_with(b""), b"", &words).await?;
-        Ok(answers.into_keys().collect())
+        let (answers, _) = self
+            .ask_round(targets(self.groups_with(b"")), b"", &words)
+            .await?;
+        Ok(answers.into_keys().filter_map(Target::group).collect())
     }
 
     /// Asks the groups that are known to be concerned, and those that they name.
     async fn ask_round(
         &self,
-        mut ask: BTreeSet<GroupId>,
+        mut ask: BTreeSet<Target>,
         head: &[u8],
-        words: &impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
-    ) -> Result<(BTreeMap<GroupId, ListingAnswer>, ListingVerdict), CommandError> {
+        words: &impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
+    ) -> Result<(BTreeMap<Target, ListingAnswer>, ListingVerdict), CommandError> {
         let mut answers = BTreeMap::new();
         loop {
             answers.append(&mut self.ask_all(&ask, head, words).await?);
@@ -227,7 +230,7 @@ impl FanOutRequest {
                 .iter()
                 .map(|(group, answer): (_, &ListingAnswer)| (*group, &answer.share));
             match listing::judge(shares) {
-                ListingVerdict::Ask(more) => ask = more,
+                ListingVerdict::Ask(more) => ask = targets(more),
                 verdict => return Ok((answers, verdict)),
             }
         }
@@ -235,20 +238,23 @@ impl FanOutRequest {
 
     async fn ask_all(
         &self,
-        groups: &BTreeSet<GroupId>,
+        parts: &BTreeSet<Target>,
         head: &[u8],
-        words: &impl Fn(&BTreeSet<GroupId>, GroupId) -> RequestBuf,
-    ) -> Result<BTreeMap<GroupId, ListingAnswer>, CommandError> {
-        let asked = groups.iter().map(|&group| {
-            let words = words(groups, group);
+        words: &impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
+    ) -> Result<BTreeMap<Target, ListingAnswer>, CommandError> {
+        let asked = parts.iter().map(|&part| {
+            let words = words(parts, part);
             async move {
-                if is_open_route(group) {
-                    return Ok((group, self.ask_open(group, head, words.get(0)).await?));
-                }
+                let group = match part {
+                    Target::Group(group) => group,
+                    Target::Open(id) => {
+                        return Ok((part, self.ask_open(id, head, words.get(0)).await?));
+                    }
+                };
                 let reply = self.ask(group, &words).await;
                 let reply = reply.map_err(|error| self.explain(&error, group, head))?;
                 let answer = ReplyRef::bulk(&reply).and_then(ListingAnswer::read);
-                Ok((group, answer.ok_or(UNEXPECTED_REPLY)?))
+                Ok((part, answer.ok_or(UNEXPECTED_REPLY)?))
             }
         });
         all(asked).await.into_iter().collect()
@@ -257,11 +263,11 @@ impl FanOutRequest {
     /// Executes an internal command in a group; the reply is in RESP2.
     pub(crate) async fn ask(
         &self,
-        group: GroupId,
+        target: impl Into<Target>,
         words: &RequestBuf,
     ) -> Result<Vec<u8>, CommandError> {
         let command = lookup_logged(words.get(0))?;
-        let (ticket, proposal) = self.proposal(group, command, words, Protocol::Resp2);
+        let (ticket, proposal) = self.proposal(target, command, words, Protocol::Resp2);
         let mut proposal = ticket.submit(proposal).await;
         match fan_out::error_of(&proposal.outcome.replies) {
             Some(error) => Err(error),
@@ -300,13 +306,13 @@ impl FanOutRequest {
 }
 
 /// Checks that no prefix of this node's share is being moved.
-fn own_verdict(answers: &BTreeMap<GroupId, ListingAnswer>) -> ListingVerdict {
+fn own_verdict(answers: &BTreeMap<Target, ListingAnswer>) -> ListingVerdict {
     let mut answers = answers.iter();
     let frozen = answers.find_map(|(group, answer)| Some((*group, answer.share.frozen.clone()?)));
     match frozen {
-        Some((group, prefix)) => ListingVerdict::Moving {
+        Some((part, prefix)) => ListingVerdict::Moving {
             prefix: Some(prefix),
-            group: Some(group),
+            group: part.group(),
         },
         None => ListingVerdict::Complete,
     }

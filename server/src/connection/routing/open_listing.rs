@@ -7,16 +7,16 @@
 use std::collections::BTreeSet;
 
 use bailiwick_cluster::open::OpenSettings;
+use bailiwick_cluster::proposal::{OpenPrefixId, Target};
 use bailiwick_cluster::routing::fan_out::UNEXPECTED_REPLY;
 use bailiwick_cluster::routing::listing::{ListingAnswer, parse_scan_reply};
 use bailiwick_frame::{Args, ReplyRef, RequestBuf};
 use bailiwick_keyspace::KeyHash;
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{Head, Share, served_hash};
 use bailiwick_state_machine::commands::{CommandError, Page, scan_request};
 
-use super::fan_out::FanOutRequest;
+use super::fan_out::{FanOutRequest, targets};
 
 /// The cursor of an open prefix is a range: the upper bits of a key's hash. That of a client is a
 /// position, which has more of them.
@@ -26,8 +26,8 @@ const RANGES: u64 = 1 << RANGE_BITS;
 
 impl FanOutRequest {
     /// Returns the groups and open prefixes that this node lists for a head.
-    pub(super) fn parts_with(&self, head: &[u8]) -> BTreeSet<GroupId> {
-        let mut parts = self.only.clone().unwrap_or_else(|| self.groups_with(head));
+    pub(super) fn parts_with(&self, head: &[u8]) -> BTreeSet<Target> {
+        let mut parts = targets(self.only.clone().unwrap_or_else(|| self.groups_with(head)));
         let Some(routes) = self.worker.node.core.routes() else {
             return parts;
         };
@@ -40,7 +40,7 @@ impl FanOutRequest {
         for (prefix, route) in view.open().under(head).chain(above) {
             let home = view.owner(prefix).1.group;
             if self.only.as_ref().is_none_or(|only| only.contains(&home)) {
-                parts.insert(route);
+                parts.insert(Target::Open(route));
             }
         }
         parts
@@ -49,29 +49,26 @@ impl FanOutRequest {
     /// Has an open prefix answer what a group is asked by `_SCAN`, `_COUNT` or `_FLUSH`.
     pub(super) async fn ask_open(
         &self,
-        route: GroupId,
+        route: OpenPrefixId,
         head: &[u8],
         args: Args<'_>,
     ) -> Result<ListingAnswer, CommandError> {
         let (prefix, mut share, seed) = self.share_of(route, head).ok_or(UNEXPECTED_REPLY)?;
-        let command = |name: &[u8]| RequestBuf::of([name]);
+        let ask = async |name: &[u8]| self.ask(Target::Open(route), &RequestBuf::of([name])).await;
         let rest = match (args.arg(0), args.get(1)) {
             (b"_SCAN", _) => self.open_page(route, args, seed).await,
-            (b"_FLUSH", Some(b"ALL")) => self.ask(route, &command(b"FLUSHALL")).await,
-            (b"_FLUSH", _) => self.ask(route, &command(b"FLUSHDB")).await,
-            _ => self
-                .ask(route, &command(b"DBSIZE"))
-                .await
-                .and_then(|reply| {
-                    let mut rest = Vec::new();
-                    put_varint(
-                        &mut rest,
-                        ReplyRef::integer(&reply)
-                            .ok_or(UNEXPECTED_REPLY)?
-                            .unsigned_abs(),
-                    );
-                    Ok(rest)
-                }),
+            (b"_FLUSH", Some(b"ALL")) => ask(b"FLUSHALL").await,
+            (b"_FLUSH", _) => ask(b"FLUSHDB").await,
+            _ => ask(b"DBSIZE").await.and_then(|reply| {
+                let mut rest = Vec::new();
+                put_varint(
+                    &mut rest,
+                    ReplyRef::integer(&reply)
+                        .ok_or(UNEXPECTED_REPLY)?
+                        .unsigned_abs(),
+                );
+                Ok(rest)
+            }),
         };
         let rest = rest.or_else(|error| match error.to_string().split_once(' ') {
             Some(("TRYAGAIN", _)) => {
@@ -91,14 +88,14 @@ impl FanOutRequest {
     /// Returns a key of an open prefix, from the first range with keys behind a random one.
     pub(super) async fn random_open_key(
         &self,
-        route: GroupId,
+        route: OpenPrefixId,
         draw: u64,
     ) -> Result<Option<Vec<u8>>, CommandError> {
         for start in [draw % RANGES, 0] {
             let mut range = Some(start);
             while let Some(from) = range {
                 let words = RequestBuf::of([&b"SCAN"[..], from.to_string().as_bytes()]);
-                let reply = self.ask(route, &words).await?;
+                let reply = self.ask(Target::Open(route), &words).await?;
                 let (next, keys) = parse_scan_reply(&reply).ok_or(UNEXPECTED_REPLY)?;
                 if let Some(at) = ((draw / RANGES) as usize).checked_rem(keys.len()) {
                     return Ok(Some(keys[at].to_vec()));
@@ -110,7 +107,7 @@ impl FanOutRequest {
     }
 
     /// Returns the name of an open prefix, its share and the seed of its hashes.
-    fn share_of(&self, route: GroupId, head: &[u8]) -> Option<(Vec<u8>, Share, u64)> {
+    fn share_of(&self, route: OpenPrefixId, head: &[u8]) -> Option<(Vec<u8>, Share, u64)> {
         let view = self.worker.node.core.cluster_node()?.directory.view();
         let (_, record) = view.open().records().find(|(id, _)| *id == route)?;
         let (prefix, settings) = (record.prefix.clone(), OpenSettings::of(record));
@@ -130,7 +127,7 @@ impl FanOutRequest {
 
     async fn open_page(
         &self,
-        route: GroupId,
+        route: OpenPrefixId,
         args: Args<'_>,
         seed: u64,
     ) -> Result<Vec<u8>, CommandError> {
@@ -139,7 +136,10 @@ impl FanOutRequest {
         let cursor = first.to_string();
         let words = [&b"SCAN"[..], cursor.as_bytes()].into_iter();
         let reply = self
-            .ask(route, &RequestBuf::of(words.chain(args.from(2).iter())))
+            .ask(
+                Target::Open(route),
+                &RequestBuf::of(words.chain(args.from(2).iter())),
+            )
             .await?;
         let (next, keys) = parse_scan_reply(&reply).ok_or(UNEXPECTED_REPLY)?;
         let ranges = if next > first { next } else { RANGES } - first;

@@ -52,9 +52,9 @@ impl RedirectContext for LocalView<'_> {
         self.me
     }
 
-    fn group_of(&self, key: &[u8]) -> GroupId {
+    fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         let routes = self.routes.as_ref();
-        routes.map_or(ROOT_GROUP, |routes| routes.group_of(key))
+        routes.map_or(Some(ROOT_GROUP), |routes| routes.target_of(key).group())
     }
 
     fn leader_of(&self, group: GroupId) -> Option<NodeId> {

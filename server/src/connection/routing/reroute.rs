@@ -74,8 +74,8 @@ impl Connection {
             found.check_answered();
             self.session
                 .marks
-                .note_answer(found.request.group, found.outcome.ran_here);
-            self.session.marks.note_write(found.request.group);
+                .note_answer(found.request.target, found.outcome.ran_here);
+            self.session.marks.note_write(found.request.target);
             if !proposal.add_reply(lost.item, &found.outcome.replies) {
                 return;
             }
@@ -117,7 +117,7 @@ impl Connection {
 /// Makes a proposal of one item of another proposal.
 fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) {
     let mut proposal = ticket.proposal();
-    proposal.request.group = of.request.group;
+    proposal.request.target = of.request.target;
     proposal.request.protocol = of.request.protocol;
     proposal.request.author = of.request.author;
     let item = match item {
@@ -188,8 +188,8 @@ async fn pursue(
         };
         // The last group's answer is not a reply as long as another group can be asked.
         proposal.outcome.ask_again();
-        let (group, pause) = match next {
-            Next::Ask { group, pause } => (group, pause),
+        let (target, pause) = match next {
+            Next::Ask { target, pause } => (target, pause),
             Next::Changed => {
                 Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
                 proposal.outcome.is_discarded = true;
@@ -205,7 +205,7 @@ async fn pursue(
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }
-        proposal.request.group = group;
+        proposal.request.target = target;
         proposal = ticket.submit(proposal).await;
         match take_lost(&mut proposal) {
             Some(lost) if Instant::now() < deadline => not_served = lost,

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_cluster::proposal::{Proposal, Target};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, RequestBuf};
-use bailiwick_replication::GroupId;
 use bailiwick_state_machine::acl::{Denied, Reason, refusal};
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
@@ -33,12 +32,12 @@ fn restricted(permissions: &str, rules: &str) -> String {
 }
 
 /// Returns the group that will run a request, as far as this node knows.
-fn group_of(worker: &Worker, args: Args<'_>) -> GroupId {
+fn target_of(worker: &Worker, args: Args<'_>) -> Target {
     let routes = worker.node.core.routes();
     let command = lookup_logged(args).expect("the request was looked up, and wrapping is ours");
     match routes.map(|routes| routes.of(&command, args)) {
-        Some(Route::Group(group)) => group,
-        _ => ROOT_GROUP,
+        Some(Route::To(target)) => target,
+        _ => ROOT_GROUP.into(),
     }
 }
 
@@ -136,8 +135,8 @@ impl Connection {
             proposal.request.author = self.guard.client.author();
             proposal.request.reader = self.reader();
             proposal.request.note_scripts();
-            proposal.request.group = group_of(&worker, wrapped);
-            if self.tells(proposal.request.group) {
+            proposal.request.target = target_of(&worker, wrapped);
+            if self.tells(proposal.request.target) {
                 let answers = answers.get_or_insert_with(|| {
                     let listeners = self.listeners_for(proposal);
                     listeners.unwrap_or_default()
@@ -157,7 +156,7 @@ impl Connection {
         };
         let nanos = began.elapsed().as_nanos() as u64;
         self.note_denied_calls(&mut answered, command);
-        self.session.marks.note_write(answered.request.group);
+        self.session.marks.note_write(answered.request.target);
         self.note_reader(&mut answered);
         self.note_blocking(command, request, &answered.outcome.replies, nanos);
         self.reply_later(&answered.outcome.replies);

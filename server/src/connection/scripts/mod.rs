@@ -19,9 +19,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::directory::is_open_route;
 use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Mailbox, Proposal};
+use bailiwick_cluster::proposal::{Mailbox, Proposal, Target};
 use bailiwick_cluster::routing::{Route, fan_out, internal_request, libraries};
 use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
 use bailiwick_replication::GroupId;
@@ -160,7 +159,7 @@ impl Connection {
             let command = lookup(args)
                 .ok()
                 .filter(|it| it.name.starts_with("evalsha"))?;
-            let Route::Group(group) = routes.of(&command, args) else {
+            let Route::To(Target::Group(group)) = routes.of(&command, args) else {
                 return None;
             };
             let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
@@ -176,8 +175,7 @@ impl Connection {
                     .is_some(),
                 None => PLACED.with_borrow(|placed| placed.contains(&place)),
             };
-            let may_run =
-                || !is_open_route(group) && self.session.user.denies(command, args).is_none();
+            let may_run = || self.session.user.denies(command, args).is_none();
             (!is_there && may_run()).then_some(place)
         };
         (0..proposal.request.requests.len())
@@ -251,7 +249,7 @@ impl Round {
         }
         let mut proposal = self.answered.pop()?;
         Some((
-            proposal.request.group,
+            proposal.request.group(),
             std::mem::take(&mut proposal.outcome.replies),
         ))
     }

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{
@@ -69,8 +69,8 @@ impl Connection {
     }
 
     /// Whether scripts of a group may receive answers from this node.
-    pub(super) fn tells(&self, group: GroupId) -> bool {
-        let group_replica = self.guard.worker.node.core.group_replicas.get(group);
+    pub(super) fn tells(&self, target: Target) -> bool {
+        let group_replica = self.guard.worker.node.core.group_replicas.get(target);
         group_replica.is_some_and(|group_replica| group_replica.has_level_6())
     }
 
@@ -79,7 +79,7 @@ impl Connection {
         let subscription_table = self.guard.worker.node.pubsub.subscription_table();
         if !proposal.request.runs_script
             || !subscription_table.has_listeners()
-            || !self.tells(proposal.request.group)
+            || !self.tells(proposal.request.target)
         {
             return None;
         }

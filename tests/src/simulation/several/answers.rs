@@ -36,9 +36,9 @@ impl World {
             return self.take_reply(client, &proposal.outcome.replies);
         }
         match retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served) {
-            Next::Ask { group, pause } => {
-                proposal.request.group = group;
-                asked.group = group;
+            Next::Ask { target, pause } => {
+                proposal.request.target = target;
+                asked.group = proposal.request.group();
                 proposal.outcome.ask_again();
                 asked.waits = Some(proposal);
                 let serial = asked.serial;

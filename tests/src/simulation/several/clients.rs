@@ -6,7 +6,7 @@
 //! are commands of all kinds on their own keys (`mixed`), which must leave all replicas equal, and
 //! keys that are written once, which listings must return.
 
-use bailiwick_cluster::proposal::Proposal;
+use bailiwick_cluster::proposal::{Proposal, Target};
 use bailiwick_cluster::routing::retry_policy::RetryPolicy;
 use bailiwick_cluster::routing::{Route, Routes, internal_request};
 use bailiwick_keyspace::WatchState;
@@ -409,10 +409,10 @@ impl World {
         let Some(process) = &self.nodes[&node].running else {
             return;
         };
-        proposal.request.group = group_of(process.routes().as_ref(), key);
+        proposal.request.target = group_of(process.routes().as_ref(), key).into();
         proposal.mailbox = process.services.mail.clients.clone();
         if let Some(asked) = &mut self.clients[client].asked {
-            asked.group = proposal.request.group;
+            asked.group = proposal.request.group();
         }
         self.submit(node, proposal);
     }
@@ -424,7 +424,7 @@ impl World {
         let Some(process) = running.and_then(Node::process_mut) else {
             return;
         };
-        let group = proposal.request.group;
+        let group = proposal.request.group();
         let group_replica = process.group_replicas.get_mut(&group);
         match group_replica.filter(|group_replica| group_replica.shared.standing().takes_part()) {
             Some(group_replica) => {
@@ -439,7 +439,7 @@ impl World {
 /// The group to which a node sends requests for a key.
 pub(super) fn group_of(routes: Option<&Routes>, key: &str) -> GroupId {
     match routes.map(|routes| routes.of_keys([key.as_bytes()])) {
-        Some(Route::Group(group)) => group,
+        Some(Route::To(Target::Group(group))) => group,
         _ => GroupId(0),
     }
 }

@@ -98,7 +98,7 @@ impl World {
         };
         let routes = process.routes();
         let parts = fan_out::divide(1..=keys.len(), |at| {
-            group_of(routes.as_ref(), &keys[at - 1])
+            group_of(routes.as_ref(), &keys[at - 1]).into()
         });
         drop(routes);
         let operation = match name {
@@ -144,7 +144,7 @@ impl World {
             .chain(keys)
             .collect();
         let mail = process.services.mail.fan_outs.clone();
-        let proposal = internal_request::proposal(part.group, &words, mail, ticket);
+        let proposal = internal_request::proposal(part.target, &words, mail, ticket);
         let track = Track {
             keys: part.keys,
             retry_policy,
@@ -187,7 +187,7 @@ impl World {
             // By now, each key may belong to a different group.
             for at in track.keys {
                 let part = Part {
-                    group: proposal.request.group,
+                    target: proposal.request.target,
                     keys: vec![at],
                 };
                 self.ask_part(client, part, None);
@@ -199,8 +199,8 @@ impl World {
             .get_or_insert_with(|| (RetryPolicy::new(&proposal), now + REQUEST_TIMEOUT_NS));
         let next = retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served);
         match next {
-            Next::Ask { group, pause } if now < *deadline => {
-                proposal.request.group = group;
+            Next::Ask { target, pause } if now < *deadline => {
+                proposal.request.target = target;
                 proposal.outcome.ask_again();
                 track.rests = Some(proposal);
                 if let Some(spreading) = &mut self.clients[client].spreading {

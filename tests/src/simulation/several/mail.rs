@@ -38,7 +38,7 @@ impl World {
             } else if is(&mail.listings) {
                 self.take_share(
                     proposal.ticket,
-                    proposal.request.group,
+                    proposal.request.group(),
                     &proposal.outcome.replies,
                 );
             } else if is(&mail.internal_requests) {

@@ -288,10 +288,10 @@ impl World {
                 .get_or_insert_with(|| (RetryPolicy::new(&proposal), now + REQUEST_TIMEOUT_NS));
             let next =
                 retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served);
-            if let Next::Ask { group, pause } = next
+            if let Next::Ask { target, pause } = next
                 && now < *deadline
             {
-                proposal.request.group = group;
+                proposal.request.target = target;
                 proposal.outcome.ask_again();
                 wait.rests = Some(proposal);
                 let at = now + pause.as_nanos() as u64 + self.rng.u64(..MS / 5);
@@ -303,10 +303,10 @@ impl World {
         if self.is_told {
             let reply = proposal.outcome.replies.escape_ascii();
             let id = wait.blocked_request.wakeup().id();
-            println!("{id:?} hears from {}: {reply}", proposal.request.group);
+            println!("{id:?} hears from {}: {reply}", proposal.request.group());
         }
         let step = wait.blocked_request.answered(
-            proposal.request.group,
+            proposal.request.group(),
             &proposal.outcome.replies,
             process,
         );

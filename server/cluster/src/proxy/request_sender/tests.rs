@@ -62,7 +62,7 @@ fn proposal(words: &[&str]) -> Box<Proposal> {
         .collect();
     let args = Args::new(&bytes, &ranges);
     let mut proposal = Proposal::new(Arc::new(Mailbox::default()), 0);
-    proposal.request.group = GROUP;
+    proposal.request.target = GROUP.into();
     proposal.request.set_request(args);
     proposal.request.items.push(Item::Command {
         request: 0,

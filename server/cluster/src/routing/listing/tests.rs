@@ -51,7 +51,7 @@ fn a_random_key_is_drawn_from_all_keys() {
     let keys: BTreeMap<_, _> = [(group(1), 2), (group(2), 0), (group(5), 1)].into();
     let chosen: Vec<_> = (0..4).filter_map(|draw| choose(draw, &keys)).collect();
     assert_eq!(chosen, [1, 1, 5, 1].map(group));
-    assert_eq!(choose(7, &BTreeMap::new()), None);
+    assert_eq!(choose::<GroupId>(7, &BTreeMap::new()), None);
     assert_eq!(choose(7, &[(group(1), 0)].into()), None);
 }
 

@@ -140,7 +140,7 @@ impl OpenReport {
         self.figures[at.expect("callers name a figure of the table")]
     }
 
-    pub(super) fn of(engine: &Engine, me: NodeId) -> Self {
+    pub(crate) fn of(engine: &Engine, me: NodeId) -> Self {
         let status = engine.status();
         let own = status.members.iter().find(|member| member.id == me.0);
         Self {
@@ -154,14 +154,14 @@ impl OpenReport {
         }
     }
 
-    pub(super) fn put(&self, out: &mut Vec<u8>) {
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let head = [self.version, self.is_settled.into(), self.is_drained.into()];
         head.iter()
             .chain(&self.figures)
             .for_each(|number| put_varint(out, *number));
     }
 
-    pub(super) fn take(reader: &mut Reader<'_>) -> Option<Self> {
+    pub(crate) fn take(reader: &mut Reader<'_>) -> Option<Self> {
         let mut next = || reader.varint().ok();
         Some(Self {
             version: next()?,

@@ -26,23 +26,23 @@ enum OpenWaiter {
     Thread(mpsc::Sender<Result<Vec<u8>, Failure>>, usize),
 }
 
-pub(super) struct OpenState {
-    pub(super) engine: Engine,
+pub(crate) struct OpenState {
+    pub(crate) engine: Engine,
     /// The record that the engine follows.
-    pub(super) record: Arc<OpenRecord>,
-    pub(super) tuning: Tuning,
+    pub(crate) record: Arc<OpenRecord>,
+    pub(crate) tuning: Tuning,
     lacks_memory: bool,
     /// True if the disk has more free space than its reserve.
     has_room: bool,
     /// True if the last write to the journal has fitted, if only into the reserve.
     is_writable: bool,
     /// True if the engine is about to be replaced, and only finishes what it has begun.
-    pub(super) is_retiring: bool,
-    pub(super) is_closed: bool,
+    pub(crate) is_retiring: bool,
+    pub(crate) is_closed: bool,
     /// The latest report of each other node, with the number of the question that it answers.
-    pub(super) reports: BTreeMap<NodeId, (u64, OpenReport)>,
+    pub(crate) reports: BTreeMap<NodeId, (u64, OpenReport)>,
     /// Time when messages were last sent, in nanoseconds.
-    pub(super) sent_ns: u64,
+    pub(crate) sent_ns: u64,
     /// Bounded by the number of connections and jobs, each of which waits for its replies.
     waiters: Vec<Option<OpenWaiter>>,
     vacant: Vec<usize>,
@@ -54,7 +54,7 @@ pub(super) struct OpenState {
 }
 
 impl OpenState {
-    pub(super) fn new(engine: Engine, record: Arc<OpenRecord>) -> Self {
+    pub(crate) fn new(engine: Engine, record: Arc<OpenRecord>) -> Self {
         Self {
             engine,
             record,
@@ -76,7 +76,7 @@ impl OpenState {
     }
 
     /// Begins the requests of a connection.
-    pub(super) fn submit(&mut self, mut proposal: Box<Proposal>) {
+    pub(crate) fn submit(&mut self, mut proposal: Box<Proposal>) {
         let is_served = match self.record.stage {
             OpenStage::Sealed => proposal.request.is_read_only(),
             stage => stage.is_open(),
@@ -100,7 +100,7 @@ impl OpenState {
 
     /// Begins `count` requests of the node; `ask` gets the number and the ticket of each. The
     /// channel ends behind the last reply, or with the replica.
-    pub(super) fn call(
+    pub(crate) fn call(
         &mut self,
         count: usize,
         ask: &dyn Fn(&mut Engine, usize, u64),
@@ -115,7 +115,7 @@ impl OpenState {
     }
 
     /// Takes the engine's changes and replies. Returns the proposals that are answered by now.
-    pub(super) fn collect(&mut self) -> Vec<Box<Proposal>> {
+    pub(crate) fn collect(&mut self) -> Vec<Box<Proposal>> {
         let limits = self.tuning.reply_limits;
         (self.engine).set_reply_limits(limits.each_bytes, limits.total_bytes);
         let flush = self.engine.take_journal(&mut self.unwritten);
@@ -143,12 +143,12 @@ impl OpenState {
         std::mem::take(&mut self.answered)
     }
 
-    pub(super) fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
+    pub(crate) fn set_has_room(&mut self, has_room: bool, is_writable: bool) {
         (self.has_room, self.is_writable) = (has_room, is_writable);
         self.set_lacks_memory(self.lacks_memory);
     }
 
-    pub(super) fn set_lacks_memory(&mut self, lacks_memory: bool) {
+    pub(crate) fn set_lacks_memory(&mut self, lacks_memory: bool) {
         self.lacks_memory = lacks_memory;
         let error = lacks_memory.then(|| CommandError::OUT_OF_MEMORY.to_string());
         let error = match self.has_room {
@@ -158,12 +158,12 @@ impl OpenState {
         self.engine.set_refusal(error, self.is_writable);
     }
 
-    pub(super) fn has_unwritten(&self) -> bool {
+    pub(crate) fn has_unwritten(&self) -> bool {
         !self.unwritten.is_empty() || self.must_sync
     }
 
     /// Appends the collected changes. Returns their position, and whether they must be synced.
-    pub(super) fn take_unwritten(&mut self, into: &mut Vec<u8>) -> (u64, bool) {
+    pub(crate) fn take_unwritten(&mut self, into: &mut Vec<u8>) -> (u64, bool) {
         match into.is_empty() {
             true => std::mem::swap(into, &mut self.unwritten),
             false => into.append(&mut self.unwritten),
@@ -171,12 +171,12 @@ impl OpenState {
         (self.position, std::mem::take(&mut self.must_sync))
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.vacant.len() == self.waiters.len()
     }
 
     /// Lets go of all waiters. Connections are only among them after the node's workers have ended.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         (self.is_retiring, self.is_closed) = (true, true);
         self.waiters.fill_with(|| None);
     }

@@ -15,7 +15,7 @@ use super::report::OpenReport;
 use crate::group::NodeServices;
 use crate::group::clock::boot_ns;
 use crate::node_key::PublicKey;
-use crate::proposal::{Proposal, deliver};
+use crate::proposal::{OpenPrefixId, Proposal, deliver};
 
 /// Limits for messages about prefixes that this node has yet to hear of.
 const EARLY_MAX_BYTES: usize = 8 << 20;
@@ -30,7 +30,7 @@ pub struct OpenService {
 #[derive(Default)]
 struct OpenTable {
     /// Replicas with their prefixes, by the numbers that routing uses.
-    replicas: BTreeMap<GroupId, (Vec<u8>, Arc<OpenReplica>)>,
+    replicas: BTreeMap<OpenPrefixId, (Vec<u8>, Arc<OpenReplica>)>,
     links: BTreeMap<NodeId, Link>,
     early: VecDeque<EarlyMessage>,
     early_bytes: usize,
@@ -79,18 +79,9 @@ impl OpenService {
         owners.into_iter().flatten().map(NodeId).collect()
     }
 
-    /// Runs proposals that are all for the same prefix.
-    pub(super) fn submit(&self, mut proposals: Vec<Box<Proposal>>) {
-        let replica = proposals.first().and_then(|first| {
-            Some(
-                self.table
-                    .lock()
-                    .replicas
-                    .get(&first.request.group)?
-                    .1
-                    .clone(),
-            )
-        });
+    /// Runs proposals for a prefix.
+    pub(crate) fn submit(&self, id: OpenPrefixId, mut proposals: Vec<Box<Proposal>>) {
+        let replica = self.table.lock().replicas.get(&id).map(|it| it.1.clone());
         if let Some(replica) = replica {
             return replica.submit(proposals);
         }
@@ -102,13 +93,13 @@ impl OpenService {
         deliver(&mut proposals);
     }
 
-    pub(super) fn replica(&self, prefix: &[u8]) -> Option<Arc<OpenReplica>> {
+    pub(crate) fn replica(&self, prefix: &[u8]) -> Option<Arc<OpenReplica>> {
         let table = self.table.lock();
         let found = table.replicas.values().find(|(known, _)| known == prefix);
         found.map(|(_, replica)| replica.clone())
     }
 
-    pub(super) fn add(&self, route: GroupId, prefix: &[u8], replica: Arc<OpenReplica>) {
+    pub(crate) fn add(&self, route: OpenPrefixId, prefix: &[u8], replica: Arc<OpenReplica>) {
         let mut table = self.table.lock();
         let mut state = replica.state.lock();
         state.engine.set_time(now());
@@ -129,7 +120,7 @@ impl OpenService {
         table.replicas.insert(route, (prefix.to_vec(), replica));
     }
 
-    pub(super) fn remove(&self, route: GroupId) {
+    pub(crate) fn remove(&self, route: OpenPrefixId) {
         self.table.lock().replicas.remove(&route);
     }
 

@@ -46,25 +46,25 @@ const REPORT_POLL: Duration = Duration::from_millis(2);
 const ENDED: CommandError = CommandError::text("TRYAGAIN The open prefix was changed meanwhile");
 
 /// News from the links.
-pub(super) enum OpenEvent {
+pub(crate) enum OpenEvent {
     Link(NodeId, Link),
     /// A message without its tag.
     Message(NodeId, Frame),
 }
 
-pub(super) struct OpenReplica {
-    pub(super) tag: u64,
-    pub(super) host: Arc<Host>,
-    pub(super) state: Mutex<OpenState>,
+pub(crate) struct OpenReplica {
+    pub(crate) tag: u64,
+    pub(crate) host: Arc<Host>,
+    pub(crate) state: Mutex<OpenState>,
     /// Signals that there are changes to write, or that the replica is closed.
-    pub(super) changed: Condvar,
+    pub(crate) changed: Condvar,
     /// Events, and the size of their messages.
     inbox: Mutex<(Vec<OpenEvent>, usize)>,
     filled: Condvar,
 }
 
 impl OpenReplica {
-    pub(super) fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
+    pub(crate) fn new(host: Arc<Host>, engine: Engine, record: Arc<OpenRecord>) -> Self {
         Self {
             tag: xxh3_64_with_seed(&record.prefix, record.instance),
             host,
@@ -76,7 +76,7 @@ impl OpenReplica {
     }
 
     /// Runs proposals of connections. Answered ones are put into their mailboxes.
-    pub(super) fn submit(&self, proposals: Vec<Box<Proposal>>) {
+    pub(crate) fn submit(&self, proposals: Vec<Box<Proposal>>) {
         let mut state = self.state.lock();
         state.engine.set_time(now());
         let keys = proposals.iter().flat_map(|it| batch::likely_keys(it));
@@ -88,7 +88,7 @@ impl OpenReplica {
     }
 
     /// Makes requests as [`OpenState::call`] does. Blocks until all replies are there, or an error.
-    pub(super) fn call(
+    pub(crate) fn call(
         &self,
         count: usize,
         ask: &dyn Fn(&mut Engine, usize, u64),
@@ -103,7 +103,7 @@ impl OpenReplica {
     }
 
     /// Returns new reports of those nodes with copies that answer. Blocks.
-    pub(super) fn reports(&self) -> BTreeMap<NodeId, OpenReport> {
+    pub(crate) fn reports(&self) -> BTreeMap<NodeId, OpenReport> {
         let (question, until) = (boot_ns(), Instant::now() + REPORT_TIMEOUT);
         let mut content = Vec::new();
         put_varint(&mut content, question);
@@ -131,7 +131,7 @@ impl OpenReplica {
     }
 
     /// Queues an event, without waiting for the engine.
-    pub(super) fn push(&self, event: OpenEvent) {
+    pub(crate) fn push(&self, event: OpenEvent) {
         let (events, bytes) = &mut *self.inbox.lock();
         if let OpenEvent::Message(_, frame) = &event {
             if *bytes > INBOX_MAX_BYTES {
@@ -144,7 +144,7 @@ impl OpenReplica {
     }
 
     /// Handles events and time until the replica is closed.
-    pub(super) fn run(&self) {
+    pub(crate) fn run(&self) {
         let mut next_tick = Instant::now();
         loop {
             let mut inbox = self.inbox.lock();
@@ -173,7 +173,7 @@ impl OpenReplica {
     }
 
     /// Passes on everything that the engine has produced.
-    pub(super) fn finish_turn(&self, mut state: MutexGuard<'_, OpenState>) {
+    pub(crate) fn finish_turn(&self, mut state: MutexGuard<'_, OpenState>) {
         let mut answered = state.collect();
         let now_ns = boot_ns();
         if state.is_closed
@@ -237,7 +237,7 @@ impl OpenReplica {
 }
 
 /// Reads the node's clocks.
-pub(super) fn now() -> Now {
+pub(crate) fn now() -> Now {
     Now {
         unix_ms: clock_ms().max(0).unsigned_abs(),
         steady_ms: boot_ns() / 1_000_000,
