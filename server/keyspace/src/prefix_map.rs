@@ -183,13 +183,13 @@ impl<T: Clone> FromIterator<(Vec<u8>, T)> for PrefixMap<T> {
         entries.dedup_by(|next, kept| next.0 == kept.0);
         let len = entries.len();
         // Prefixes that the next one may begin with.
-        let mut open: Vec<Prefix> = Vec::new();
+        let mut ancestors: Vec<Prefix> = Vec::new();
         let entries = entries.into_iter().map(|(prefix, value)| {
-            while open.pop_if(|last| !prefix.starts_with(last)).is_some() {}
+            while ancestors.pop_if(|last| !prefix.starts_with(last)).is_some() {}
             let len = Len::of(&prefix);
-            let parent = open.last().map(|parent| Len::of(parent));
+            let parent = ancestors.last().map(|parent| Len::of(parent));
             let prefix = Prefix::from(&prefix[..]);
-            open.push(prefix.clone());
+            ancestors.push(prefix.clone());
             (prefix, PrefixEntry { len, parent, value })
         });
         Self {

@@ -157,8 +157,8 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
 /// Returns the reply to a client that is not served in protected mode.
 fn denial(worker: &Worker, client: &Client) -> Option<&'static [u8]> {
     let is_protected = worker.node.settings.load().protected_mode;
-    let is_open = worker.node.users.default_user().needs_no_password();
-    (is_protected && is_open && !client.is_near()).then_some(
+    let needs_no_password = worker.node.users.default_user().needs_no_password();
+    (is_protected && needs_no_password && !client.is_near()).then_some(
         b"-DENIED Bailiwick runs in protected mode: no password is set, so only clients on the \
           same machine are served. Set a password (requirepass), or switch protected-mode off if \
           the network is trusted.\r\n",

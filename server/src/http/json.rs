@@ -107,19 +107,19 @@ pub(super) fn write_outcome<'r>(
 /// Writes the first reply without recursion, since scripts can nest theirs deeply.
 fn write_value<'r>(mut replies: &'r [u8], strings: Strings, out: &mut Vec<u8>) -> &'r [u8] {
     // Number of missing elements of each open array.
-    let mut open = Vec::new();
+    let mut unfinished = Vec::new();
     while let Some((element, rest)) = ReplyRef::split(replies) {
         replies = rest;
         if let ReplyRef::Array(count @ 1..) = element {
             out.push(b'[');
-            open.push(count);
+            unfinished.push(count);
             continue;
         }
         write_leaf(element, strings, out);
-        while open.pop_if(|missing| *missing == 1).is_some() {
+        while unfinished.pop_if(|missing| *missing == 1).is_some() {
             out.push(b']');
         }
-        let Some(missing) = open.last_mut() else {
+        let Some(missing) = unfinished.last_mut() else {
             return replies;
         };
         *missing -= 1;

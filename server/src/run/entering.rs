@@ -188,7 +188,7 @@ impl ClusterEntrance for Entrance {
             (seed, Ok(())) => {
                 let roster = apply_at(seed, &applicant)?;
                 self.enter(node, applicant, roster)?;
-                wait_until_open(node)
+                wait_until_loaded(node)
             }
         }
     }
@@ -228,7 +228,7 @@ fn invite(node: &Node, other: LoneNode) -> Result<(), JoinError> {
     invited.map_err(|error| JoinError::Refused(format!("the other node answers: {error}")))
 }
 
-fn wait_until_open(node: &Node) -> Result<(), JoinError> {
+fn wait_until_loaded(node: &Node) -> Result<(), JoinError> {
     let until = Instant::now() + PATIENCE;
     while node.attention.has(Condition::Loading) {
         if Instant::now() >= until || node.attention.has(Condition::Closing) {

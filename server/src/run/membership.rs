@@ -207,8 +207,8 @@ impl Applicant {
         self.entry.id = row.entry.id;
         let host = config_of_flags(settings, &roster, &self.entry)?;
         let is_local = self.listener.local_addr()?.ip().is_loopback();
-        let is_open = host.secret.is_none() && host.certificates.is_none();
-        if !is_local && is_open && settings.requirepass.is_empty() {
+        let is_unprotected = host.secret.is_none() && host.certificates.is_none();
+        if !is_local && is_unprotected && settings.requirepass.is_empty() {
             tracing::warn!(
                 "unless the cluster has a password, whoever reaches the peer port can join; see --cluster-secret-file"
             );

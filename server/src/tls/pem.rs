@@ -28,7 +28,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<Block>, String> {
 }
 
 /// A block whose end has not been read.
-struct Open<'t> {
+struct UnfinishedBlock<'t> {
     label: &'t str,
     line: usize,
     body: String,
@@ -39,33 +39,37 @@ fn parse(bytes: Vec<u8>) -> Result<Vec<Block>, String> {
     let bytes = text_file::decode(bytes).map_err(|error| error.to_string())?;
     // Text between the blocks may be in any encoding.
     let text = String::from_utf8_lossy(&bytes);
-    let (mut blocks, mut open) = (Vec::new(), None);
+    let (mut blocks, mut unfinished) = (Vec::new(), None);
     for (at, content) in text.lines().map(str::trim).enumerate() {
         let line = at + 1;
         if let Some(label) = between(content, "-----BEGIN ") {
-            open = Some(Open {
+            unfinished = Some(UnfinishedBlock {
                 label,
                 line,
                 body: String::new(),
                 dek_info: None,
             });
         } else if let Some(label) = between(content, "-----END ") {
-            let begun = open.take().filter(|open| open.label == label);
+            let begun = unfinished
+                .take()
+                .filter(|unfinished| unfinished.label == label);
             let begun = begun.ok_or_else(|| {
                 format!("line {line}: the end of a {label} without its beginning")
             })?;
             blocks.push(begun.close()?);
-        } else if let Some(open) = &mut open {
-            open.read(content);
+        } else if let Some(unfinished) = &mut unfinished {
+            unfinished.read(content);
         }
     }
-    match open {
-        Some(Open { label, line, .. }) => Err(format!("line {line}: the {label} has no end")),
+    match unfinished {
+        Some(UnfinishedBlock { label, line, .. }) => {
+            Err(format!("line {line}: the {label} has no end"))
+        }
         None => Ok(blocks),
     }
 }
 
-impl Open<'_> {
+impl UnfinishedBlock<'_> {
     fn read(&mut self, content: &str) {
         // Old keys have a header; it says whether they are encrypted.
         if let Some(value) = content.strip_prefix("DEK-Info:") {

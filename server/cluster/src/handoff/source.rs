@@ -40,7 +40,7 @@ use super::step::{Answer, End, Order, Step, code, failed};
 const COMMITTED: &str = "COMMITTED";
 
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
-const MAX_OPEN: usize = 4;
+const MAX_PENDING: usize = 4;
 
 /// Number of low bits of an attempt's number that identify the node.
 const NODE_BITS: u32 = 20;
@@ -58,7 +58,7 @@ pub struct Source {
     copy: Option<Copying>,
     chunk: u64,
     /// Number of chunks without an answer.
-    open: usize,
+    pending: usize,
     /// True if everything that can be sent at this stage has been sent.
     is_drained: bool,
     /// Reason why the attempt is being given up.
@@ -130,7 +130,7 @@ impl Source {
             stage: Stage::Looking,
             copy: None,
             chunk: 0,
-            open: 0,
+            pending: 0,
             is_drained: false,
             reason: String::new(),
         }
@@ -161,7 +161,7 @@ impl Source {
     pub fn sends_ahead(&self) -> bool {
         matches!(self.stage, Stage::Copying | Stage::Finishing)
             && !self.is_drained
-            && self.open < MAX_OPEN
+            && self.pending < MAX_PENDING
     }
 
     /// The next step, given the answer to the last request, or `None` while it sends ahead. The
@@ -211,11 +211,11 @@ impl Source {
                 self.copy(state)
             }
             Stage::Copying => {
-                self.open -= 1;
+                self.pending -= 1;
                 self.copy(state)
             }
             Stage::Finishing => {
-                self.open -= 1;
+                self.pending -= 1;
                 self.finish(state, phase)
             }
             Stage::Freezing => {
@@ -251,7 +251,7 @@ impl Source {
     }
 
     fn copy(&mut self, state: &State) -> Step {
-        if self.is_drained && self.open > 0 {
+        if self.is_drained && self.pending > 0 {
             return Step::Await;
         }
         self.is_drained = false;
@@ -261,7 +261,7 @@ impl Source {
             .expect("it was made before the first chunk");
         match copy.next_piece(state) {
             CopyPiece::Chunk(payload) => self.import(payload),
-            CopyPiece::Settled if self.open > 0 => {
+            CopyPiece::Settled if self.pending > 0 => {
                 self.is_drained = true;
                 Step::Await
             }
@@ -282,7 +282,7 @@ impl Source {
             return self.give_up("another attempt has frozen it");
         }
         if self.is_drained {
-            return if self.open > 0 {
+            return if self.pending > 0 {
                 Step::Await
             } else {
                 self.commit(state)
@@ -324,7 +324,7 @@ impl Source {
     fn import(&mut self, payload: Vec<u8>) -> Step {
         let chunk = self.chunk;
         self.chunk += 1;
-        self.open += 1;
+        self.pending += 1;
         let order = Order::new("_IMPORT", &self.prefix).number(self.target().epoch);
         let order = order.number(self.attempt).number(chunk).bytes(payload);
         order.send(self.target().to)

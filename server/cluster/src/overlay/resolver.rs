@@ -33,8 +33,9 @@ pub(super) struct Resolver {
     directory: Arc<Directory>,
     cached: HashMap<Vec<u8>, CachedPrefix>,
     keeps_all_until_ms: u64,
-    /// Open look-ups and echoes with their callers. A caller is woken when its last handle is gone.
-    open: BTreeMap<u64, Vec<Arc<oneshot::Sender<()>>>>,
+    /// Pending look-ups and echoes with their callers. A caller is woken when its last handle is
+    /// gone.
+    pending: BTreeMap<u64, Vec<Arc<oneshot::Sender<()>>>>,
 }
 
 impl Resolver {
@@ -43,7 +44,7 @@ impl Resolver {
             directory,
             cached: HashMap::new(),
             keeps_all_until_ms: 0,
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
         }
     }
 
@@ -68,13 +69,13 @@ impl Resolver {
             WantedRecords::Under(head) => {
                 self.keeps_all_until_ms = net.now_ms + LISTED_MS;
                 let number = net.ring.gather(&Note::List(head).encode());
-                self.open.insert(number, Vec::new());
+                self.pending.insert(number, Vec::new());
                 BTreeSet::from([number])
             }
         };
         let done = Arc::new(done);
         for number in numbers {
-            if let Some(callers) = self.open.get_mut(&number)
+            if let Some(callers) = self.pending.get_mut(&number)
                 && !done.is_closed()
             {
                 callers.push(done.clone());
@@ -84,7 +85,7 @@ impl Resolver {
 
     /// Handles the end of a look-up or echo, which may be another one's.
     pub(super) fn finish(&mut self, number: u64) {
-        self.open.remove(&number);
+        self.pending.remove(&number);
     }
 
     /// Returns the look-ups, new or earlier ones, that find the prefixes of these keys.
@@ -104,7 +105,7 @@ impl Resolver {
             if !self.cached.get(prefix).is_some_and(is_fresh) {
                 self.make_room();
                 let (lookup, asked_ms) = (find(&self.directory, prefix, net), net.now_ms);
-                self.open.insert(lookup, Vec::new());
+                self.pending.insert(lookup, Vec::new());
                 self.cached
                     .insert(prefix.to_vec(), CachedPrefix { lookup, asked_ms });
             }

@@ -34,12 +34,12 @@ pub(super) struct LeaderHint {
 pub(super) struct BatchQueue {
     /// Waiting proposals with their deadlines, the earliest first.
     pub(super) waiting: VecDeque<(u64, Box<Proposal>)>,
-    pub(super) open: BTreeMap<u64, OpenBatch>,
+    pub(super) pending: BTreeMap<u64, PendingBatch>,
     pub(super) last: u64,
 }
 
 /// A request batch whose clients wait.
-pub(super) struct OpenBatch {
+pub(super) struct PendingBatch {
     pub(super) proposals: Vec<Box<Proposal>>,
     pub(super) body: Bytes,
     pub(super) deadline: u64,
@@ -54,7 +54,7 @@ pub(super) struct OpenBatch {
     pub(super) bounced: u32,
 }
 
-impl OpenBatch {
+impl PendingBatch {
     /// Creates a request batch that is to be sent at once.
     pub(super) fn new(proposals: Vec<Box<Proposal>>, body: Bytes, deadline: u64) -> Self {
         Self {
@@ -110,6 +110,6 @@ impl GroupQueue {
 
 impl BatchQueue {
     pub(super) fn is_idle(&self) -> bool {
-        self.waiting.is_empty() && self.open.is_empty()
+        self.waiting.is_empty() && self.pending.is_empty()
     }
 }

@@ -23,8 +23,8 @@ pub(super) fn distribute(
     let outcomes = decode_replies(body)?;
     let has_reply = |item: &&Item| matches!(item, Item::Command { .. } | Item::Transaction(_));
     let requests = proposals.iter().flat_map(|proposal| {
-        let open = proposal.request.items[proposal.outcome.answered..].iter();
-        open.filter(has_reply)
+        let pending = proposal.request.items[proposal.outcome.answered..].iter();
+        pending.filter(has_reply)
     });
     let count = requests.clone().count();
     let makes_sense = match part_is_enough {
@@ -45,10 +45,10 @@ pub(super) fn distribute(
     }
     let mut outcomes = outcomes.into_iter();
     for proposal in proposals {
-        let open = proposal.request.items[proposal.outcome.answered..]
+        let pending = proposal.request.items[proposal.outcome.answered..]
             .iter()
             .filter(has_reply);
-        let mut own = outcomes.by_ref().take(open.count());
+        let mut own = outcomes.by_ref().take(pending.count());
         while !proposal.is_answered() {
             let at = proposal.outcome.answered;
             if has_reply(&&proposal.request.items[at]) {

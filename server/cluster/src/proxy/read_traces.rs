@@ -10,20 +10,20 @@ use crate::group::clock::boot_ns;
 use crate::group::proxy_message::ProxyMessage;
 use crate::trace::{Span, SpanKind, TraceNotice, Tracer};
 
-/// Maximum number of open spans. The oldest gives way, since its reads may have been lost.
-const MAX_OPEN: usize = 1024;
+/// Maximum number of pending spans. The oldest gives way, since its reads may have been lost.
+const MAX_PENDING: usize = 1024;
 
-/// Open spans, each with the asking node and its number for the request batch.
+/// Pending spans, each with the asking node and its number for the request batch.
 pub(super) struct ReadTraces {
     tracer: Arc<Tracer>,
-    open: Mutex<VecDeque<((NodeId, u64), Span)>>,
+    pending: Mutex<VecDeque<((NodeId, u64), Span)>>,
 }
 
 impl ReadTraces {
     pub(super) fn new(tracer: Arc<Tracer>) -> Self {
         Self {
             tracer,
-            open: Mutex::default(),
+            pending: Mutex::default(),
         }
     }
 
@@ -33,11 +33,11 @@ impl ReadTraces {
         }
         let mut span = Span::begin("read", Some(notice.parent), boot_ns());
         span.kind = SpanKind::Server;
-        let mut open = self.open.lock();
-        if open.len() == MAX_OPEN {
-            open.pop_front();
+        let mut pending = self.pending.lock();
+        if pending.len() == MAX_PENDING {
+            pending.pop_front();
         }
-        open.push_back(((from, notice.sequence), span));
+        pending.push_back(((from, notice.sequence), span));
     }
 
     /// Ends the spans of the reads that a message answers.
@@ -53,9 +53,9 @@ impl ReadTraces {
         if !self.tracer.is_on() || !batch.reads {
             return;
         }
-        let mut open = self.open.lock();
-        while let Some(at) = open.iter().position(|(of, _)| *of == (to, batch.id))
-            && let Some((_, mut span)) = open.remove(at)
+        let mut pending = self.pending.lock();
+        while let Some(at) = pending.iter().position(|(of, _)| *of == (to, batch.id))
+            && let Some((_, mut span)) = pending.remove(at)
         {
             span.error = error.map(str::to_owned);
             self.tracer.finish(span, boot_ns());

@@ -14,10 +14,10 @@
 //! an error with group and prefix: `CLUSTERDOWN` if nothing can have been executed, and `UNCERTAIN`
 //! otherwise. After a whole timeout without the group, they get the first at once (`outages`).
 //!
-//! Invariants: a request batch is in `open` from when it is packed until its clients are answered.
-//! No two request batches of a node to the same group have the same number, even in different
-//! incarnations of the node; reads and writes are numbered separately. An answer may come late,
-//! when the clients were already answered through another member, or when the node has been
+//! Invariants: a request batch is in `pending` from when it is packed until its clients are
+//! answered. No two request batches of a node to the same group have the same number, even in
+//! different incarnations of the node; reads and writes are numbered separately. An answer may come
+//! late, when the clients were already answered through another member, or when the node has been
 //! restarted: it must never be taken for the answer to another request batch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,7 +27,7 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::Origin;
 use bytes::Bytes;
 
-use super::group_queue::{BatchQueue, GroupQueue, LastSend, LeaderHint, OpenBatch};
+use super::group_queue::{BatchQueue, GroupQueue, LastSend, LeaderHint, PendingBatch};
 use super::outages::{Outages, is_of_client};
 use super::outcome;
 use super::request_batch::{is_new_to_some, pack_reads, pack_writes};
@@ -38,7 +38,7 @@ use crate::trace::TraceNotice;
 /// Requests beyond this many bytes go into the next request batch.
 const REQUEST_BATCH_TARGET_BYTES: usize = 1 << 20;
 /// Maximum number of request batches of a kind that are on their way to a group at once.
-const MAX_OPEN: usize = 16;
+const MAX_PENDING: usize = 16;
 /// Number of bits by which the incarnation is shifted to give the first number of an incarnation's
 /// request batches.
 const INCARNATION_SHIFT: u32 = 20;
@@ -138,17 +138,17 @@ impl RequestSender {
             if group_queue.heard.leader == Some(node) {
                 group_queue.heard = LeaderHint::default();
             }
-            for open in group_queue
+            for pending in group_queue
                 .kinds()
                 .into_iter()
-                .flat_map(|kind| kind.open.values_mut())
+                .flat_map(|kind| kind.pending.values_mut())
             {
-                open.sent = open.sent.take().filter(|sent| sent.to != node);
+                pending.sent = pending.sent.take().filter(|sent| sent.to != node);
             }
         }
     }
 
-    /// Handles an answer. An answer to no open request batch is dropped: that batch was answered
+    /// Handles an answer. An answer to no pending request batch is dropped: that batch was answered
     /// before.
     pub fn receive(&mut self, from: NodeId, message: ProxyMessage, now: u64) {
         match message {
@@ -172,17 +172,17 @@ impl RequestSender {
                 if reason.starts_with(BUSY) && self.is_to_be_answered_still(request_batch) {
                     return;
                 }
-                let Some(open) = self.take(request_batch) else {
+                let Some(pending) = self.take(request_batch) else {
                     return;
                 };
                 // A batch that was sent several times may have been taken once and refused another
                 // time.
-                let error = if request_batch.reads || open.unanswered() <= 1 {
+                let error = if request_batch.reads || pending.unanswered() <= 1 {
                     CommandError::composed(reason)
                 } else {
                     CommandError::UNCERTAIN
                 };
-                self.fail(open.proposals, &error);
+                self.fail(pending.proposals, &error);
             }
             ProxyMessage::Read { .. } | ProxyMessage::Write { .. } | ProxyMessage::Woken { .. } => {
             }
@@ -244,23 +244,23 @@ impl RequestSender {
     /// been.
     fn is_to_be_answered_still(&mut self, request_batch: RequestBatch) -> bool {
         let group_queue = self.group_queues.get_mut(&request_batch.group);
-        let open = group_queue.and_then(|group_queue| {
+        let pending = group_queue.and_then(|group_queue| {
             group_queue
                 .kind(request_batch.reads)
-                .open
+                .pending
                 .get_mut(&request_batch.id)
         });
-        open.is_some_and(|open| {
-            open.bounced = (open.bounced + 1).min(open.times);
-            !request_batch.reads && open.was_taken()
+        pending.is_some_and(|pending| {
+            pending.bounced = (pending.bounced + 1).min(pending.times);
+            !request_batch.reads && pending.was_taken()
         })
     }
 
-    fn take(&mut self, request_batch: RequestBatch) -> Option<OpenBatch> {
+    fn take(&mut self, request_batch: RequestBatch) -> Option<PendingBatch> {
         let group_queue = self.group_queues.get_mut(&request_batch.group)?;
         group_queue
             .kind(request_batch.reads)
-            .open
+            .pending
             .remove(&request_batch.id)
     }
 
@@ -285,22 +285,22 @@ impl RequestSender {
     }
 
     fn done(&mut self, from: NodeId, request_batch: RequestBatch, body: &Bytes) {
-        let Some(mut open) = self.take(request_batch) else {
+        let Some(mut pending) = self.take(request_batch) else {
             return;
         };
-        if let Err(error) = outcome::distribute(body, &mut open.proposals, request_batch.reads) {
+        if let Err(error) = outcome::distribute(body, &mut pending.proposals, request_batch.reads) {
             tracing::error!(peer = from.0, %error, "malformed reply from another node");
-            self.fail(open.proposals, &CommandError::UNCERTAIN);
+            self.fail(pending.proposals, &CommandError::UNCERTAIN);
             return;
         }
-        let proposals = open.proposals.into_iter();
+        let proposals = pending.proposals.into_iter();
         let (mut answered, rest): (Vec<_>, Vec<_>) =
             proposals.partition(|proposal| proposal.is_answered());
         self.answered.append(&mut answered);
         if let Some(group_queue) = self.group_queues.get_mut(&request_batch.group) {
             let waiting = &mut group_queue.kind(request_batch.reads).waiting;
             for proposal in rest.into_iter().rev() {
-                waiting.push_front((open.deadline, proposal));
+                waiting.push_front((pending.deadline, proposal));
             }
         }
     }
@@ -321,15 +321,15 @@ impl RequestSender {
         group_queue.heard = LeaderHint { leader, at: now };
         group_queue.turn += 1;
         let is_known = leader.is_some();
-        if let Some(open) = group_queue
+        if let Some(pending) = group_queue
             .kind(request_batch.reads)
-            .open
+            .pending
             .get_mut(&request_batch.id)
-            && open.sent.as_ref().is_some_and(|sent| sent.to == from)
+            && pending.sent.as_ref().is_some_and(|sent| sent.to == from)
         {
-            open.sent = None;
-            open.bounced += 1;
-            open.not_before = if is_known && open.times < 3 {
+            pending.sent = None;
+            pending.bounced += 1;
+            pending.not_before = if is_known && pending.times < 3 {
                 now
             } else {
                 now + RETRY_NS
@@ -348,7 +348,7 @@ impl RequestSender {
     fn pack(&mut self, group_queue: &mut GroupQueue) {
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
-            while !kind.waiting.is_empty() && kind.open.len() < MAX_OPEN {
+            while !kind.waiting.is_empty() && kind.pending.len() < MAX_PENDING {
                 let (mut bytes, mut proposals, mut deadline) = (0, Vec::new(), u64::MAX);
                 while bytes < REQUEST_BATCH_TARGET_BYTES
                     && let Some((until, proposal)) = kind.waiting.pop_front()
@@ -372,14 +372,14 @@ impl RequestSender {
                     // the floor.
                     kind.last.max(self.origin.incarnation << INCARNATION_SHIFT) + 1
                 };
-                let floor = kind.open.keys().next().copied().unwrap_or(kind.last) - 1;
+                let floor = kind.pending.keys().next().copied().unwrap_or(kind.last) - 1;
                 let body = if reads {
                     pack_reads(&proposals)
                 } else {
                     pack_writes(&proposals, self.origin, kind.last, floor)
                 };
-                let open = OpenBatch::new(proposals, body, deadline);
-                kind.open.insert(kind.last, open);
+                let pending = PendingBatch::new(proposals, body, deadline);
+                kind.pending.insert(kind.last, pending);
             }
         }
     }
@@ -392,11 +392,11 @@ impl RequestSender {
         now: u64,
     ) {
         let resend_ns = self.timeouts.resend_ns;
-        let is_due = |open: &OpenBatch| match &open.sent {
-            None => now >= open.not_before,
-            Some(sent) => now >= open.resend_at(sent.at, resend_ns),
+        let is_due = |pending: &PendingBatch| match &pending.sent {
+            None => now >= pending.not_before,
+            Some(sent) => now >= pending.resend_at(sent.at, resend_ns),
         };
-        let has_due = |kind: &BatchQueue| kind.open.values().any(is_due);
+        let has_due = |kind: &BatchQueue| kind.pending.values().any(is_due);
         if !has_due(&group_queue.reads) && !has_due(&group_queue.writes) {
             return;
         }
@@ -414,32 +414,32 @@ impl RequestSender {
         }
         let turn = group_queue.turn;
         for reads in [true, false] {
-            for (&id, open) in &mut group_queue.kind(reads).open {
-                if !is_due(open) {
+            for (&id, pending) in &mut group_queue.kind(reads).pending {
+                if !is_due(pending) {
                     continue;
                 }
                 // The second time without an answer, the leader itself may be slow or gone.
-                let turn = turn + open.times as usize / 2;
+                let turn = turn + pending.times as usize / 2;
                 let to = match leader {
-                    Some(leader) if open.times % 3 < 2 => leader,
+                    Some(leader) if pending.times % 3 < 2 => leader,
                     _ => reachable[turn % reachable.len()],
                 };
-                let body = open.body.clone();
+                let body = pending.body.clone();
                 let message = if reads {
                     ProxyMessage::Read { group, id, body }
                 } else {
                     ProxyMessage::Write { group, body }
                 };
                 self.messages.push((to, message));
-                self.announce_traces(to, RequestBatch { group, reads, id }, open);
-                open.sent = Some(LastSend { to, at: now });
-                open.times += 1;
+                self.announce_traces(to, RequestBatch { group, reads, id }, pending);
+                pending.sent = Some(LastSend { to, at: now });
+                pending.times += 1;
             }
         }
     }
 
-    fn announce_traces(&mut self, to: NodeId, batch: RequestBatch, open: &OpenBatch) {
-        for parent in open.proposals.iter().filter_map(|it| it.request.trace) {
+    fn announce_traces(&mut self, to: NodeId, batch: RequestBatch, pending: &PendingBatch) {
+        for parent in pending.proposals.iter().filter_map(|it| it.request.trace) {
             let notice = TraceNotice {
                 group: batch.group,
                 reads: batch.reads,
@@ -491,24 +491,24 @@ impl RequestSender {
                 kind.waiting = kept;
                 down.extend(failed.into_iter().map(|(_, proposal)| proposal));
             }
-            let is_hopeless = |open: &OpenBatch| {
-                refusals.is_some_and(|refusals| open.bounced >= refusals)
-                    && !open.was_taken()
-                    && open.proposals.iter().all(|it| is_of_client(it))
+            let is_hopeless = |pending: &PendingBatch| {
+                refusals.is_some_and(|refusals| pending.bounced >= refusals)
+                    && !pending.was_taken()
+                    && pending.proposals.iter().all(|it| is_of_client(it))
             };
             while kind.waiting.front().is_some_and(|(until, _)| now >= *until) {
                 down.extend(kind.waiting.pop_front().map(|(_, proposal)| proposal));
             }
-            let open = kind.open.iter();
-            let over: Vec<u64> = open
-                .filter(|(_, open)| now >= open.deadline || is_hopeless(open))
+            let pending = kind.pending.iter();
+            let over: Vec<u64> = pending
+                .filter(|(_, pending)| now >= pending.deadline || is_hopeless(pending))
                 .map(|(id, _)| *id)
                 .collect();
-            for open in over.into_iter().filter_map(|id| kind.open.remove(&id)) {
-                if reads || !open.was_taken() {
-                    down.extend(open.proposals);
+            for pending in over.into_iter().filter_map(|id| kind.pending.remove(&id)) {
+                if reads || !pending.was_taken() {
+                    down.extend(pending.proposals);
                 } else {
-                    unknown.extend(open.proposals);
+                    unknown.extend(pending.proposals);
                 }
             }
         }

@@ -6,13 +6,13 @@
 //!
 //! A broadcast may ask for an *echo*, which returns along the same tree with the nodes' answers.
 
-use super::{Event, OPEN_MAX, Ring};
+use super::{Event, PENDING_MAX, Ring};
 use crate::message::{Broadcast, Message, PAYLOAD_BYTES_MAX};
 use crate::position::{Id, Interval};
 
 /// An echo that is not complete yet.
 #[derive(Debug)]
-pub(super) struct OpenEcho {
+pub(super) struct PendingEcho {
     /// The node to which it goes, and its number there; `None` at the origin.
     parent: Option<(Id, u64)>,
     missing: Vec<Id>,
@@ -57,16 +57,16 @@ impl Ring {
     }
 
     pub(super) fn take_echo(&mut self, number: u64, from: Id, is_complete: bool, answers: &[u8]) {
-        if let Some(open) = self.echoes.get_mut(&number)
-            && open.missing.contains(&from)
+        if let Some(pending) = self.echoes.get_mut(&number)
+            && pending.missing.contains(&from)
         {
-            open.missing.retain(|node| *node != from);
-            let fits = open.answers.len() + answers.len() <= PAYLOAD_BYTES_MAX;
-            open.is_complete &= is_complete && fits;
+            pending.missing.retain(|node| *node != from);
+            let fits = pending.answers.len() + answers.len() <= PAYLOAD_BYTES_MAX;
+            pending.is_complete &= is_complete && fits;
             if fits {
-                open.answers.extend_from_slice(answers);
+                pending.answers.extend_from_slice(answers);
             }
-            if open.missing.is_empty() {
+            if pending.missing.is_empty() {
                 self.end_echo(number);
             }
         }
@@ -81,8 +81,8 @@ impl Ring {
 
     /// Ends the echoes whose time is up. Deadlines rise with numbers.
     pub(super) fn end_echoes(&mut self) {
-        while let Some((&number, open)) = self.echoes.first_key_value()
-            && open.deadline_ms <= self.now_ms
+        while let Some((&number, pending)) = self.echoes.first_key_value()
+            && pending.deadline_ms <= self.now_ms
         {
             self.end_echo(number);
         }
@@ -107,27 +107,30 @@ impl Ring {
     }
 
     fn expect_echo(&mut self, number: u64, parent: Option<(Id, u64)>, missing: Vec<Id>) {
-        let ends_now = missing.is_empty() || self.echoes.len() >= OPEN_MAX;
+        let ends_now = missing.is_empty() || self.echoes.len() >= PENDING_MAX;
         let deadline_ms = self.now_ms + self.config.timeout_ms;
-        let open = OpenEcho {
+        let pending = PendingEcho {
             parent,
             missing,
             is_complete: true,
             answers: Vec::new(),
             deadline_ms,
         };
-        self.echoes.insert(number, open);
+        self.echoes.insert(number, pending);
         if ends_now {
             self.end_echo(number);
         }
     }
 
     fn end_echo(&mut self, number: u64) {
-        let Some(open) = self.echoes.remove(&number) else {
+        let Some(pending) = self.echoes.remove(&number) else {
             return;
         };
-        let (is_complete, answers) = (open.is_complete && open.missing.is_empty(), open.answers);
-        match open.parent {
+        let (is_complete, answers) = (
+            pending.is_complete && pending.missing.is_empty(),
+            pending.answers,
+        );
+        match pending.parent {
             Some((to, number)) => self.messages.push((
                 to,
                 Message::Echo {

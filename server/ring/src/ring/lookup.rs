@@ -4,7 +4,7 @@
 //! another neighbour if it is not. If the answer is lost, the node that asked starts over, so a
 //! question may arrive more than once.
 
-use super::{Event, OPEN_MAX, Ring};
+use super::{Event, PENDING_MAX, Ring};
 use crate::message::{Lookup, Message, PATH_MAX};
 use crate::position::{Id, Position};
 
@@ -16,7 +16,7 @@ const MAINTENANCE: u64 = 0;
 
 /// A look-up of this node without an answer.
 #[derive(Debug)]
-pub(super) struct OpenLookup {
+pub(super) struct PendingLookup {
     lookup: Lookup,
     attempts: u32,
     pub(super) deadline_ms: u64,
@@ -24,7 +24,7 @@ pub(super) struct OpenLookup {
 
 /// A step without an acknowledgement.
 #[derive(Debug)]
-pub(super) struct OpenHop {
+pub(super) struct PendingHop {
     lookup: Lookup,
     /// True if the look-up had passed its key when it came to this node.
     had_passed: bool,
@@ -104,10 +104,10 @@ impl Ring {
         let late = self
             .lookups
             .iter()
-            .filter(|(_, open)| open.deadline_ms <= self.now_ms);
+            .filter(|(_, pending)| pending.deadline_ms <= self.now_ms);
         for number in late.map(|(number, _)| *number).collect::<Vec<_>>() {
-            if let Some(open) = self.lookups.remove(&number) {
-                self.attempt(open.lookup, open.attempts + 1);
+            if let Some(pending) = self.lookups.remove(&number) {
+                self.attempt(pending.lookup, pending.attempts + 1);
             }
         }
     }
@@ -122,16 +122,16 @@ impl Ring {
     }
 
     fn attempt(&mut self, lookup: Lookup, attempts: u32) {
-        if attempts > ATTEMPTS || self.lookups.len() >= OPEN_MAX {
+        if attempts > ATTEMPTS || self.lookups.len() >= PENDING_MAX {
             return self.events.push(Event::NotFound(lookup.number));
         }
         let deadline_ms = self.now_ms + ATTEMPT_TIMEOUTS * self.config.timeout_ms;
-        let open = OpenLookup {
+        let pending = PendingLookup {
             lookup: lookup.clone(),
             attempts,
             deadline_ms,
         };
-        self.lookups.insert(lookup.number, open);
+        self.lookups.insert(lookup.number, pending);
         self.route(lookup, false);
     }
 
@@ -141,11 +141,11 @@ impl Ring {
             None => self.events.push(Event::Asked(lookup)),
             Some((to, has_passed)) => {
                 let (hop, deadline_ms) = (self.next_number(), self.now_ms + self.config.timeout_ms);
-                if self.hops.len() < OPEN_MAX {
+                if self.hops.len() < PENDING_MAX {
                     let lookup = lookup.clone();
                     self.hops.insert(
                         hop,
-                        OpenHop {
+                        PendingHop {
                             lookup,
                             had_passed,
                             to,

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::message::{Lookup, Message};
 use crate::position::Id;
 use crate::table::Table;
-use broadcast::OpenEcho;
-use lookup::{OpenHop, OpenLookup};
+use broadcast::PendingEcho;
+use lookup::{PendingHop, PendingLookup};
 
 /// Maximum number of look-ups, of their steps, and of echoes that a node waits for.
-const OPEN_MAX: usize = 4096;
+const PENDING_MAX: usize = 4096;
 
 /// Settings of a node. They may differ between nodes.
 #[derive(Clone, Copy, Debug)]
@@ -84,9 +84,9 @@ pub struct Ring {
     probes: BTreeMap<Id, u64>,
     /// Nodes that have failed, the next one to try again first.
     lost: VecDeque<Id>,
-    lookups: BTreeMap<u64, OpenLookup>,
-    hops: BTreeMap<u64, OpenHop>,
-    echoes: BTreeMap<u64, OpenEcho>,
+    lookups: BTreeMap<u64, PendingLookup>,
+    hops: BTreeMap<u64, PendingHop>,
+    echoes: BTreeMap<u64, PendingEcho>,
     messages: Vec<(Id, Message)>,
     events: Vec<Event>,
 }
@@ -172,8 +172,8 @@ impl Ring {
     #[must_use]
     pub fn next_tick_ms(&self) -> u64 {
         let answers = self.awaited().map(|(_, deadline_ms)| deadline_ms);
-        let lookups = self.lookups.values().map(|open| open.deadline_ms);
-        let echoes = self.echoes.values().map(|open| open.deadline_ms);
+        let lookups = self.lookups.values().map(|pending| pending.deadline_ms);
+        let echoes = self.echoes.values().map(|pending| pending.deadline_ms);
         answers
             .chain(lookups)
             .chain(echoes)

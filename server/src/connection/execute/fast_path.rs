@@ -90,7 +90,7 @@ impl Connection {
         )
     }
 
-    /// Adds requests to the open proposal. Also returns the last command.
+    /// Adds requests to the pending proposal. Also returns the last command.
     #[inline]
     fn gather_simple(
         &self,

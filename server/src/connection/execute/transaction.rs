@@ -151,8 +151,8 @@ impl Connection {
             arguments: queued.arguments,
         });
         // A wrapped script carries the user's rights, which are checked when it runs.
-        let is_open = |step: &&QueuedStep| !step.command.has(Flag::Internal);
-        for step in queued.steps.iter().filter(is_open) {
+        let is_public = |step: &&QueuedStep| !step.command.has(Flag::Internal);
+        for step in queued.steps.iter().filter(is_public) {
             let args = transaction.arguments.get(step.request);
             if let Some(denied) = self.session.user.denies(step.command, args) {
                 // It was allowed when it was queued.

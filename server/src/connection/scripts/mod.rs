@@ -219,7 +219,7 @@ async fn supply(worker: &Worker, (group, name): ScriptPlace) -> Option<()> {
 struct Round {
     mailbox: Arc<Mailbox>,
     answered: Vec<Box<Proposal>>,
-    open: usize,
+    pending: usize,
 }
 
 impl Round {
@@ -231,18 +231,18 @@ impl Round {
         proposals
             .iter_mut()
             .for_each(|it| it.request.note_scripts());
-        let open = proposals.len();
+        let pending = proposals.len();
         core.submit(&mut proposals);
         Self {
             mailbox,
             answered: Vec::new(),
-            open,
+            pending,
         }
     }
 
     /// The next group that answers, with its reply; `None` if none is left, or no time.
     async fn next(&mut self, until: Instant) -> Option<(GroupId, Vec<u8>)> {
-        self.open = self.open.checked_sub(1)?;
+        self.pending = self.pending.checked_sub(1)?;
         if self.answered.is_empty() {
             let filled = poll_fn(|context| self.mailbox.poll_take(context, &mut self.answered));
             tokio::time::timeout_at(until.into(), filled).await.ok()?;

@@ -283,7 +283,7 @@ impl Selector {
     fn allows_prefix(&self, prefix: &[u8]) -> bool {
         let covers = |held: &KeyPattern| {
             held.allows.writes
-                && is_open_ended(&held.pattern)
+                && ends_with_star(&held.pattern)
                 && glob_matches(&held.pattern, prefix)
         };
         self.keys.is_empty() || self.keys.iter().any(covers)
@@ -410,10 +410,10 @@ fn checked_pattern(pattern: &str) -> Result<Vec<u8>, RuleError> {
 }
 
 /// Whether a pattern ends with a wildcard `*`, rather than one that is escaped or in a class.
-fn is_open_ended(pattern: &[u8]) -> bool {
-    let (mut bytes, mut is_in_class, mut is_open) = (pattern.iter(), false, false);
+fn ends_with_star(pattern: &[u8]) -> bool {
+    let (mut bytes, mut is_in_class, mut is_star) = (pattern.iter(), false, false);
     while let Some(byte) = bytes.next() {
-        is_open = *byte == b'*' && !is_in_class;
+        is_star = *byte == b'*' && !is_in_class;
         match byte {
             b'\\' => _ = bytes.next(),
             b'[' => is_in_class = true,
@@ -421,7 +421,7 @@ fn is_open_ended(pattern: &[u8]) -> bool {
             _ => {}
         }
     }
-    is_open
+    is_star
 }
 
 fn changes_prefix(command: CommandRef) -> bool {

@@ -95,21 +95,21 @@ impl Rules {
     {
         let mut changed = self.clone();
         // A selector may be spread over several arguments.
-        let mut open: Option<Vec<u8>> = None;
+        let mut unfinished: Option<Vec<u8>> = None;
         for rule in rules {
-            let rule = match open.take() {
+            let rule = match unfinished.take() {
                 Some(begun) => [&begun, rule.as_ref()].join(&b' '),
                 None => rule.as_ref().to_vec(),
             };
             if rule.starts_with(b"(") && !rule.ends_with(b")") {
-                open = Some(rule);
+                unfinished = Some(rule);
                 continue;
             }
             changed
                 .apply(&rule)
                 .map_err(|error| RulesError::Rule(shown(&rule), error))?;
         }
-        match open {
+        match unfinished {
             Some(begun) => {
                 let first = begun.split(|byte| *byte == b' ').next();
                 Err(RulesError::Parenthesis(shown(first.unwrap_or_default())))

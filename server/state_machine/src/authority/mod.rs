@@ -147,7 +147,7 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Fence {
     /// Every key is served.
-    Open,
+    All,
     /// Keys with this prefix are served.
     One(Box<[u8]>),
     /// The domains must be searched.
@@ -261,7 +261,7 @@ impl Authority {
     #[must_use]
     #[inline]
     pub fn serves_all(&self) -> bool {
-        self.fence == Fence::Open
+        self.fence == Fence::All
     }
 
     /// Returns a frozen prefix, if there is one. While there is, commands about all keys of the
@@ -329,7 +329,7 @@ impl Authority {
             _ => None,
         };
         match only.filter(|(prefix, _)| self.open_stage(prefix) == OpenStage::Closed) {
-            Some((prefix, owned)) if !owned.is_frozen() && prefix.is_empty() => Fence::Open,
+            Some((prefix, owned)) if !owned.is_frozen() && prefix.is_empty() => Fence::All,
             Some((prefix, owned)) if !owned.is_frozen() => Fence::One(prefix.into()),
             _ => Fence::Domains,
         }

@@ -61,7 +61,7 @@ impl Authority {
     /// Decides to move a prefix to the group `to`.
     pub fn relocate(&mut self, prefix: &[u8], to: GroupId) -> Result<Effect, Refusal> {
         self.refuse_open(prefix)?;
-        let delegated = self.open_delegation(prefix)?;
+        let delegated = self.changeable_delegation(prefix)?;
         if delegated.moving.is_none() && delegated.group == to {
             return Ok(Effect::None);
         }
@@ -77,7 +77,7 @@ impl Authority {
         if self.retired.contains_key(prefix) {
             return Ok(Effect::None);
         }
-        let delegated = self.open_delegation(prefix)?;
+        let delegated = self.changeable_delegation(prefix)?;
         if delegated.moving.is_none() && delegated.group == self.group {
             self.retire(prefix, delegated.epoch);
             return Ok(Effect::Merge);
@@ -91,7 +91,7 @@ impl Authority {
         if self.retired.get(prefix) == Some(&(epoch + 1)) {
             return Ok(Effect::None);
         }
-        let delegated = self.open_delegation(prefix)?;
+        let delegated = self.changeable_delegation(prefix)?;
         // A settled prefix may be moving again, towards a new owner of the parent prefix.
         if (delegated.epoch, delegated.group) == (epoch, group) {
             return Ok(Effect::None);
@@ -126,7 +126,7 @@ impl Authority {
     }
 
     /// Returns the delegation of a prefix, if it may be changed now.
-    pub(super) fn open_delegation(&self, prefix: &[u8]) -> Result<Delegated, Refusal> {
+    pub(super) fn changeable_delegation(&self, prefix: &[u8]) -> Result<Delegated, Refusal> {
         let delegated = self.domain_or_empty(prefix).delegated;
         let delegated = delegated.ok_or_else(|| Refusal::NoPrefix(prefix.to_vec()))?;
         match self.governing_parent(prefix) {

@@ -32,7 +32,7 @@ impl Authority {
     #[inline]
     pub fn place<'a>(&'a self, key: &'a [u8]) -> Place<'a> {
         match &self.fence {
-            Fence::Open => Place::Here,
+            Fence::All => Place::Here,
             Fence::One(prefix) if key.starts_with(prefix) => Place::Here,
             _ => self.look_up(key),
         }

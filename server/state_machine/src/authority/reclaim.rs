@@ -45,7 +45,7 @@ impl Authority {
         }
         // The parent prefix may have changed hands since the operator's node looked.
         if decider == self.group {
-            self.open_delegation(prefix)?;
+            self.changeable_delegation(prefix)?;
         }
         if heir == self.group {
             self.inherit(prefix, epoch, below)
@@ -88,7 +88,7 @@ impl Authority {
     /// Assigns the prefix to another group. The last owner stays on record until that group has
     /// noted it: a group that learns that a prefix belongs to another one would drop its keys.
     fn assign(&mut self, prefix: &[u8], epoch: u64, heir: GroupId) -> Result<Effect, Refusal> {
-        let delegated = self.open_delegation(prefix)?;
+        let delegated = self.changeable_delegation(prefix)?;
         let moving = Moving {
             to: heir,
             epoch,

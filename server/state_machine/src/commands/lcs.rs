@@ -210,26 +210,26 @@ impl<'a> Table<'a> {
     /// longest subsequences, finds the same one as Redis.
     fn walk_back(&self, mut visit: impl FnMut(Match)) {
         let (mut i, mut j) = (self.a.len(), self.b.len());
-        let mut open: Option<Match> = None;
+        let mut unfinished: Option<Match> = None;
         while i > 0 && j > 0 {
             if self.a[i - 1] == self.b[j - 1] {
                 (i, j) = (i - 1, j - 1);
-                open = Some(Match {
+                unfinished = Some(Match {
                     a: i,
                     b: j,
-                    len: open.map_or(0, |open| open.len) + 1,
+                    len: unfinished.map_or(0, |unfinished| unfinished.len) + 1,
                 });
                 continue;
             }
             // Skipping a byte ends the current match.
-            open.take().into_iter().for_each(&mut visit);
+            unfinished.take().into_iter().for_each(&mut visit);
             if self.skips_a(i - 1, j - 1) {
                 i -= 1;
             } else {
                 j -= 1;
             }
         }
-        open.into_iter().for_each(visit);
+        unfinished.into_iter().for_each(visit);
     }
 }
 

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bytes::Bytes;
 
-use super::entry::{MAX_OPEN_PROPOSALS, Origin};
+use super::entry::{MAX_PENDING_PROPOSALS, Origin};
 
 /// Size from which the replies of a proposal count as long.
 const LONG_BYTES: usize = 64 << 10;
@@ -46,7 +46,7 @@ pub struct Origins {
 /// The proposals of one node in its latest incarnation.
 ///
 /// Invariants: every member of `applied` is above `floor + 1`; for proposals that the decoder let
-/// pass, `applied.len() < MAX_OPEN_PROPOSALS`; every key of `replies` is above `told` and was
+/// pass, `applied.len() < MAX_PENDING_PROPOSALS`; every key of `replies` is above `told` and was
 /// applied.
 #[derive(Clone, Debug, Default)]
 struct Window {
@@ -310,7 +310,7 @@ impl Window {
         };
         let malformed = DecodeError::Malformed(reader.at());
         let count = reader.varint()?;
-        if count >= MAX_OPEN_PROPOSALS {
+        if count >= MAX_PENDING_PROPOSALS {
             return Err(malformed);
         }
         let mut last = window.floor;

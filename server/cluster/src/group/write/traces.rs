@@ -3,7 +3,7 @@
 //!
 //! The log knows nothing of traces. A replica's thread recognises a traced proposal by its origin
 //! and sequence, in the entries that it writes and in the state. It looks only while a trace is
-//! open.
+//! pending.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ use crate::proposal::Proposal;
 use crate::service::Service;
 use crate::trace::{Span, SpanKind, TraceNotice, Tracer};
 
-/// Maximum number of open traces of a replica. Further writes get no spans here.
-const MAX_OPEN: usize = 1024;
+/// Maximum number of pending traces of a replica. Further writes get no spans here.
+const MAX_PENDING: usize = 1024;
 
 /// Times at which an entry went through the steps of the log.
 #[derive(Default)]
@@ -69,11 +69,11 @@ struct WriteTrace {
     times: EntryTimes,
 }
 
-/// The open traces of a replica's thread.
+/// The pending traces of a replica's thread.
 pub(crate) struct WriteTraces {
     host: Arc<Host>,
     shared: Arc<Shared>,
-    open: Vec<WriteTrace>,
+    pending: Vec<WriteTrace>,
 }
 
 impl WriteTraces {
@@ -81,18 +81,18 @@ impl WriteTraces {
         Self {
             host,
             shared,
-            open: Vec::new(),
+            pending: Vec::new(),
         }
     }
 
     /// Opens the trace of a proposal that comes from another node, or else from a local client.
     pub(crate) fn begin(&mut self, mut notice: TraceNotice, from: Option<NodeId>, now: u64) {
-        if self.shared.tracer().is_none() || self.open.len() == MAX_OPEN {
+        if self.shared.tracer().is_none() || self.pending.len() == MAX_PENDING {
             return;
         }
         // A batch that is sent again comes with its notices again.
-        let is_same = |open: &WriteTrace| open.log.parent_id == Some(notice.parent.span_id);
-        if self.open.iter().any(is_same) || is_applied(&self.shared, &notice) {
+        let is_same = |pending: &WriteTrace| pending.log.parent_id == Some(notice.parent.span_id);
+        if self.pending.iter().any(is_same) || is_applied(&self.shared, &notice) {
             return;
         }
         let mut log = Span::begin("log", Some(notice.parent), now);
@@ -100,7 +100,7 @@ impl WriteTraces {
             log.kind = SpanKind::Server;
         }
         notice.parent = log.context;
-        self.open.push(WriteTrace {
+        self.pending.push(WriteTrace {
             notice,
             log,
             forwards: from.is_none_or(|from| notice.origin.node == from.0 as u32 | PROXIED),
@@ -112,35 +112,42 @@ impl WriteTraces {
 
     /// Tells the leader of traced proposals. Must be called before they are sent.
     pub(crate) fn tell_leader(&mut self) {
-        for open in self.open.iter_mut().filter(|open| open.forwards) {
+        for pending in self.pending.iter_mut().filter(|pending| pending.forwards) {
             if let Some(leader) = self.shared.standing.leader()
-                && open.told.replace(leader) != Some(leader)
+                && pending.told.replace(leader) != Some(leader)
                 && leader != self.host.me().node
             {
-                self.host.send_trace_notice(leader, &open.notice);
+                self.host.send_trace_notice(leader, &pending.notice);
             }
         }
     }
 
     /// Notes the entries that the next write contains.
     pub(crate) fn note_entries(&mut self, entries: &[Bytes]) {
-        for open in self.open.iter_mut().filter(|open| !open.is_logged) {
-            let wanted = (open.notice.origin, open.notice.sequence);
+        for pending in self.pending.iter_mut().filter(|pending| !pending.is_logged) {
+            let wanted = (pending.notice.origin, pending.notice.sequence);
             let mut heads = entries.iter().flat_map(|entry| proposals_of(entry));
-            open.is_logged = heads.any(|head| (head.origin, head.sequence) == wanted);
+            pending.is_logged = heads.any(|head| (head.origin, head.sequence) == wanted);
         }
     }
 
     /// Reads the clock, if a trace may need it.
     pub(crate) fn now(&self) -> u64 {
-        if self.open.is_empty() { 0 } else { boot_ns() }
+        if self.pending.is_empty() {
+            0
+        } else {
+            boot_ns()
+        }
     }
 
     /// Notes that the write has just ended.
     pub(crate) fn note_written(&mut self, start_ns: u64, is_synced: bool) {
         let now = self.now();
-        for open in self.open.iter_mut().filter(|open| open.is_logged) {
-            open.times.written.get_or_insert((start_ns..now, is_synced));
+        for pending in self.pending.iter_mut().filter(|pending| pending.is_logged) {
+            pending
+                .times
+                .written
+                .get_or_insert((start_ns..now, is_synced));
         }
     }
 
@@ -153,15 +160,15 @@ impl WriteTraces {
             self.now(),
             self.host.config.request_timeout.as_nanos() as u64,
         );
-        let is_over = |open: &mut WriteTrace| {
-            if open.is_logged && is_applied(&self.shared, &open.notice) {
-                open.times.applied.get_or_insert(start_ns..now);
+        let is_over = |pending: &mut WriteTrace| {
+            if pending.is_logged && is_applied(&self.shared, &pending.notice) {
+                pending.times.applied.get_or_insert(start_ns..now);
             }
-            let is_complete = open.times.written.is_some() && open.times.applied.is_some();
-            is_complete || now > open.log.start_ns + timeout_ns
+            let is_complete = pending.times.written.is_some() && pending.times.applied.is_some();
+            is_complete || now > pending.log.start_ns + timeout_ns
         };
-        for open in self.open.extract_if(.., is_over) {
-            open.times.record(tracer, open.log);
+        for pending in self.pending.extract_if(.., is_over) {
+            pending.times.record(tracer, pending.log);
         }
     }
 }

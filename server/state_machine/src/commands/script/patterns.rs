@@ -52,7 +52,7 @@ pub(super) type Result<T> = std::result::Result<T, Problem>;
 #[derive(Clone, Copy)]
 pub(super) enum Capture {
     /// Opened at this offset, and not closed yet.
-    Open(usize),
+    Unfinished(usize),
     Text(usize, usize),
     Position(usize),
 }
@@ -141,7 +141,7 @@ impl<'t> Matcher<'t> {
             subject,
             pattern: &pattern[usize::from(is_anchored)..],
             is_anchored,
-            captures: [Capture::Open(0); MAX_CAPTURES],
+            captures: [Capture::Unfinished(0); MAX_CAPTURES],
             level: 0,
             // The cost of scanning the pattern.
             steps: (pattern.len() / BYTES_PER_STEP) as u64,
@@ -210,7 +210,7 @@ impl<'t> Matcher<'t> {
         match self.captures[..self.level].get(index) {
             Some(Capture::Text(start, end)) => Ok(Captured::Text(&self.subject[*start..*end])),
             Some(Capture::Position(at)) => Ok(Captured::Position(at + 1)),
-            Some(Capture::Open(_)) => Err(Problem::Wrong(c"unfinished capture")),
+            Some(Capture::Unfinished(_)) => Err(Problem::Wrong(c"unfinished capture")),
             None => Err(Problem::Wrong(c"invalid capture index")),
         }
     }
@@ -261,7 +261,7 @@ impl<'t> Matcher<'t> {
         let is_position = self.pattern.get(place.pattern + 1) == Some(&b')');
         self.captures[self.level] = match is_position {
             true => Capture::Position(place.subject),
-            false => Capture::Open(place.subject),
+            false => Capture::Unfinished(place.subject),
         };
         self.level += 1;
         choices.push(Choice::Opened);
@@ -270,7 +270,7 @@ impl<'t> Matcher<'t> {
 
     fn close(&mut self, place: MatchPosition, choices: &mut Vec<Choice>) -> Result<Next> {
         for index in (0..self.level).rev() {
-            if let Capture::Open(start) = self.captures[index] {
+            if let Capture::Unfinished(start) = self.captures[index] {
                 self.captures[index] = Capture::Text(start, place.subject);
                 choices.push(Choice::Closed(index, start));
                 return Ok(passed(place, 1));
@@ -332,7 +332,9 @@ impl<'t> Matcher<'t> {
             Some(Capture::Text(start, end)) => &self.subject[*start..*end],
             // A position capture has no text, and never matches.
             Some(Capture::Position(_)) => return Ok(Next::Fails),
-            Some(Capture::Open(_)) | None => return Err(Problem::Wrong(c"invalid capture index")),
+            Some(Capture::Unfinished(_)) | None => {
+                return Err(Problem::Wrong(c"invalid capture index"));
+            }
         };
         self.count(text.len() / SKIPPED_PER_STEP)?;
         if !self.subject[place.subject..].starts_with(text) {

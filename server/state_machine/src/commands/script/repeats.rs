@@ -24,7 +24,7 @@ impl Matcher<'_> {
         while let Some(choice) = choices.pop() {
             match choice {
                 Choice::Opened => self.level -= 1,
-                Choice::Closed(index, start) => self.captures[index] = Capture::Open(start),
+                Choice::Closed(index, start) => self.captures[index] = Capture::Unfinished(start),
                 Choice::Less {
                     mut place,
                     least,

@@ -3,14 +3,14 @@
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_replication::Level;
 
-use super::{ENTRY_VERSION, EntryHead, MAX_OPEN_PROPOSALS, Origin, PROPOSAL_HEAD_BYTES, SEAL};
+use super::{ENTRY_VERSION, EntryHead, MAX_PENDING_PROPOSALS, Origin, PROPOSAL_HEAD_BYTES, SEAL};
 
 /// The last version without floors and lengths.
 pub(super) const VERSION_1: u8 = 1;
 
 /// The head of a proposal, which precedes its items.
 ///
-/// Invariants: `floor < sequence <= floor + MAX_OPEN_PROPOSALS`, `items <= items_bytes`.
+/// Invariants: `floor < sequence <= floor + MAX_PENDING_PROPOSALS`, `items <= items_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProposalHead {
     /// The node that proposes.
@@ -145,9 +145,10 @@ pub(super) fn proposal_head(reader: &mut Reader<'_>) -> Result<ProposalHead, Dec
         items: u32::from_le_bytes(reader.array()?),
         items_bytes: u32::from_le_bytes(reader.array()?),
     };
-    let open = head.sequence.checked_sub(head.floor);
-    let is_open = open.is_some_and(|open| (1..=MAX_OPEN_PROPOSALS).contains(&open));
-    if !is_open || head.items > head.items_bytes {
+    let pending = head.sequence.checked_sub(head.floor);
+    let is_in_window =
+        pending.is_some_and(|pending| (1..=MAX_PENDING_PROPOSALS).contains(&pending));
+    if !is_in_window || head.items > head.items_bytes {
         return Err(malformed);
     }
     Ok(head)

@@ -29,7 +29,7 @@
 //!
 //! **Sequences.** An origin numbers its proposals from 1. The floor says that all proposals up to
 //! it are finished at the origin and will not be sent again, so `floor < sequence`, and
-//! `sequence - floor <= MAX_OPEN_PROPOSALS` bounds what every replica has to remember of an origin.
+//! `sequence - floor <= MAX_PENDING_PROPOSALS` bounds what every replica has to remember of an origin.
 //! A proposal that breaks this is malformed.
 //!
 //! **Proxied items** are reads and writes of a client whose node is not a member of the group.
@@ -78,7 +78,7 @@ use bailiwick_keyspace::WatchState;
 pub const ENTRY_VERSION: u8 = Level::CURRENT.0;
 
 /// Maximum distance of a proposal's sequence from its floor.
-pub const MAX_OPEN_PROPOSALS: u64 = 1 << 20;
+pub const MAX_PENDING_PROPOSALS: u64 = 1 << 20;
 
 /// Size of a proposal's head in bytes.
 pub const PROPOSAL_HEAD_BYTES: usize = 4 + 8 + 8 + 8 + 4 + 4;

@@ -322,7 +322,7 @@ fn proposals_are_divided_without_their_items() {
 #[test]
 fn heads_that_break_their_bounds_are_refused() {
     let mut good = Vec::new();
-    ProposalWriter::new(&mut good, origin(1), MAX_OPEN_PROPOSALS + 5, 5).finish();
+    ProposalWriter::new(&mut good, origin(1), MAX_PENDING_PROPOSALS + 5, 5).finish();
     assert!(decode_proposal_head(&good).is_ok());
     let with = |at: usize, bytes: &[u8]| {
         let mut changed = good.clone();
@@ -357,7 +357,7 @@ proptest! {
     #[test]
     fn any_proposals_read_back(
         proposals in proptest::collection::vec(
-            (any::<u32>(), any::<u64>(), 0..u64::MAX - MAX_OPEN_PROPOSALS, 1..=MAX_OPEN_PROPOSALS,
+            (any::<u32>(), any::<u64>(), 0..u64::MAX - MAX_PENDING_PROPOSALS, 1..=MAX_PENDING_PROPOSALS,
              proptest::collection::vec((0..6u8, any::<u64>(),
                 proptest::collection::vec(any::<u8>(), 0..20)), 0..8)),
             0..6,

@@ -9,9 +9,9 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
 use super::{
-    AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_OPEN_PROPOSALS, Origin,
-    PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, ProxiedStep, REFUSE_GROWTH, SEAL,
-    STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_PENDING_PROPOSALS,
+    Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, ProxiedStep, REFUSE_GROWTH,
+    SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
@@ -63,14 +63,14 @@ pub struct ProposalWriter<'a> {
 }
 
 impl<'a> ProposalWriter<'a> {
-    /// Starts a proposal. Panics unless `floor < sequence <= floor + MAX_OPEN_PROPOSALS`.
+    /// Starts a proposal. Panics unless `floor < sequence <= floor + MAX_PENDING_PROPOSALS`.
     pub fn new(out: &'a mut Vec<u8>, origin: Origin, sequence: u64, floor: u64) -> Self {
         assert!(
             floor < sequence,
             "proposal {sequence} is not above its floor {floor}"
         );
         assert!(
-            sequence - floor <= MAX_OPEN_PROPOSALS,
+            sequence - floor <= MAX_PENDING_PROPOSALS,
             "proposal {sequence} is too far above its floor {floor}"
         );
         let start = out.len();

@@ -76,11 +76,11 @@ pub struct LocalOrder {
     origin: Origin,
     /// Number of the last proposal of this incarnation; 0 before the first.
     pub(crate) sequence: u64,
-    suspended: Option<Box<(OpenEntry, Vec<Box<Proposal>>)>>,
+    suspended: Option<Box<(PendingEntry, Vec<Box<Proposal>>)>>,
 }
 
 /// An entry that is in the log, and is being applied.
-struct OpenEntry {
+struct PendingEntry {
     index: LogIndex,
     bytes: Bytes,
     counters: Counters,
@@ -150,7 +150,7 @@ impl LocalOrder {
             match appended {
                 Appended::Yes => {
                     let counters = shared.counters();
-                    let entry = OpenEntry {
+                    let entry = PendingEntry {
                         index,
                         bytes,
                         counters,
@@ -233,7 +233,7 @@ impl LocalOrder {
         &mut self,
         shared: &Shared,
         mut state: RwLockWriteGuard<'_, State>,
-        entry: OpenEntry,
+        entry: PendingEntry,
         proposals: &mut Vec<Box<Proposal>>,
         suspends_after: Option<u64>,
     ) -> Result<Committed, ExecuteError> {
@@ -281,7 +281,7 @@ impl LocalOrder {
 struct WaitingClients<'a> {
     sequence: u64,
     proposals: &'a mut [Box<Proposal>],
-    entry: &'a OpenEntry,
+    entry: &'a PendingEntry,
     environment: Environment<'a>,
     are_served: bool,
 }

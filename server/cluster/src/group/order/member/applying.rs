@@ -60,7 +60,7 @@ impl Member {
         let environment = self.shared.environment(&counters);
         let mut clients = OwnClients {
             origin: self.options.origin,
-            open: &mut self.proposal_batches,
+            pending: &mut self.proposal_batches,
             arrived: Vec::new(),
             environment,
         };
@@ -123,14 +123,14 @@ impl Member {
 /// The clients of this node that wait for their proposals.
 struct OwnClients<'a> {
     origin: Origin,
-    open: &'a mut ProposalBatches,
+    pending: &'a mut ProposalBatches,
     arrived: Vec<ProposalBatch>,
     environment: Environment<'a>,
 }
 
 impl LocalClients for OwnClients<'_> {
     fn sink_for(&mut self, origin: Origin, sequence: u64) -> Option<impl ReplySink> {
-        let batch = (origin == self.origin).then(|| self.open.take(sequence))??;
+        let batch = (origin == self.origin).then(|| self.pending.take(sequence))??;
         self.arrived.push(batch);
         let batch = self.arrived.last_mut()?;
         let Environment {

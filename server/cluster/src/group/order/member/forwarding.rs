@@ -15,9 +15,9 @@ use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::proposal::{Item, Proposal};
 use crate::trace::TraceNotice;
 
-/// Size of the requests in all open proposal batches, beyond which further ones wait. It bounds what
-/// this node adds to an entry, and to the leader's inbox.
-const OPEN_BYTES: usize = 8 << 20;
+/// Size of the requests in all pending proposal batches, beyond which further ones wait. It bounds
+/// what this node adds to an entry, and to the leader's inbox.
+const PENDING_BYTES: usize = 8 << 20;
 /// Maximum number of proposal batches under way at once.
 const MAX_PROPOSAL_BATCHES: usize = 4;
 
@@ -118,12 +118,12 @@ impl Member {
         self.set_reads_apart(now);
         while !self.waiting.is_empty() && self.proposal_batches.len() < MAX_PROPOSAL_BATCHES {
             let mut bytes = self.proposal_batches.bytes();
-            if bytes >= OPEN_BYTES {
+            if bytes >= PENDING_BYTES {
                 return;
             }
             let mut proposals = Vec::new();
             let mut deadline = u64::MAX;
-            while bytes < OPEN_BYTES
+            while bytes < PENDING_BYTES
                 && let Some((until, proposal)) = self.waiting.pop_front()
             {
                 bytes += proposal.request.bytes();

@@ -4,9 +4,9 @@
 //! a sequence of this node. It is sent, as leader or to the leader, until this node applies it;
 //! then its clients are answered. However often it is sent, it is applied once (`state::origins`).
 //!
-//! Invariants: open sequences are `<= last`. A proposal batch is encoded the same way each time,
-//! apart from the floor. An open batch was sent in the present configuration, or never, or is sent
-//! again in it before anything else happens to it.
+//! Invariants: pending sequences are `<= last`. A proposal batch is encoded the same way each time,
+//! apart from the floor. A pending batch was sent in the present configuration, or never, or is
+//! sent again in it before anything else happens to it.
 
 use std::collections::BTreeMap;
 
@@ -67,12 +67,12 @@ struct SentBatch {
     times: u32,
 }
 
-/// All open proposal batches.
+/// All pending proposal batches.
 pub(super) struct ProposalBatches {
     origin: Origin,
     /// The last sequence that was assigned; 0 before the first.
     pub(super) last: u64,
-    open: BTreeMap<u64, ProposalBatch>,
+    pending: BTreeMap<u64, ProposalBatch>,
     /// Time without an answer after which a proposal batch is sent again, in nanoseconds; doubled
     /// each time.
     resend_after: u64,
@@ -86,18 +86,18 @@ impl ProposalBatches {
         Self {
             origin,
             last: 0,
-            open: BTreeMap::new(),
+            pending: BTreeMap::new(),
             resend_after,
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.open.len()
+        self.pending.len()
     }
 
-    /// Total size of the requests in all open batches, in bytes.
+    /// Total size of the requests in all pending batches, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.open.values().map(ProposalBatch::bytes).sum()
+        self.pending.values().map(ProposalBatch::bytes).sum()
     }
 
     /// Origin, sequence and floor for a proposal that is sent at most once and has no client to
@@ -108,7 +108,7 @@ impl ProposalBatches {
 
     /// The floor: all sequences up to this one are finished. It is below `sequence`.
     pub(super) fn floor_below(&self, sequence: u64) -> u64 {
-        let first = self.open.keys().next().copied().unwrap_or(sequence);
+        let first = self.pending.keys().next().copied().unwrap_or(sequence);
         first.min(sequence) - 1
     }
 
@@ -128,17 +128,17 @@ impl ProposalBatches {
             sent: None,
             times_sent: 0,
         };
-        self.open.insert(sequence, proposal_batch);
+        self.pending.insert(sequence, proposal_batch);
         sequence
     }
 
     /// Removes a proposal batch that has arrived, or is given up.
     pub(super) fn take(&mut self, sequence: u64) -> Option<ProposalBatch> {
-        self.open.remove(&sequence)
+        self.pending.remove(&sequence)
     }
 
     pub(super) fn get(&self, sequence: u64) -> Option<&ProposalBatch> {
-        self.open.get(&sequence)
+        self.pending.get(&sequence)
     }
 
     /// The batches that have to be sent to this leader now: never sent, sent to another one or
@@ -154,14 +154,14 @@ impl ProposalBatches {
             }
         };
         let due = self
-            .open
+            .pending
             .iter()
             .filter(|(_, proposal_batch)| is_due(proposal_batch));
         due.map(|(sequence, _)| *sequence).collect()
     }
 
     pub(super) fn note_sent(&mut self, sequence: u64, to: LeaderTerm, now: u64) {
-        if let Some(proposal_batch) = self.open.get_mut(&sequence) {
+        if let Some(proposal_batch) = self.pending.get_mut(&sequence) {
             proposal_batch.times_sent += 1;
             let ballot = |post: LeaderTerm| (post.configuration, post.ballot);
             let before = proposal_batch
@@ -177,7 +177,7 @@ impl ProposalBatches {
 
     /// Notes that batches sent to this node may be lost, because its link was down.
     pub(super) fn forget_sent_to(&mut self, node: NodeId) {
-        for proposal_batch in self.open.values_mut() {
+        for proposal_batch in self.pending.values_mut() {
             if proposal_batch
                 .sent
                 .is_some_and(|sent| sent.to.leader == node)
@@ -189,13 +189,13 @@ impl ProposalBatches {
 
     /// Writes a proposal batch's items.
     pub(super) fn fill(&self, sequence: u64, writer: &mut ProposalWriter<'_>) {
-        let proposal_batch = &self.open[&sequence];
+        let proposal_batch = &self.pending[&sequence];
         encode_items(writer, &proposal_batch.proposals, &proposal_batch.refusals);
     }
 
     /// Encodes a proposal batch on its own.
     pub(super) fn encoded(&self, sequence: u64) -> Bytes {
-        let mut out = Vec::with_capacity(self.open[&sequence].bytes() + 256);
+        let mut out = Vec::with_capacity(self.pending[&sequence].bytes() + 256);
         let floor = self.floor_below(sequence);
         let mut writer = ProposalWriter::new(&mut out, self.origin, sequence, floor);
         self.fill(sequence, &mut writer);
@@ -203,9 +203,9 @@ impl ProposalBatches {
         out.into()
     }
 
-    /// Takes all open batches, by sequence.
+    /// Takes all pending batches, by sequence.
     pub(super) fn take_all(&mut self) -> BTreeMap<u64, ProposalBatch> {
-        std::mem::take(&mut self.open)
+        std::mem::take(&mut self.pending)
     }
 
     /// Takes the proposal batches for which `is_over` holds.
@@ -214,14 +214,14 @@ impl ProposalBatches {
         is_over: impl Fn(u64, &ProposalBatch) -> bool,
     ) -> Vec<ProposalBatch> {
         let over = self
-            .open
+            .pending
             .iter()
             .filter(|(sequence, proposal_batch)| is_over(**sequence, proposal_batch))
             .map(|(sequence, _)| *sequence);
         let over: Vec<u64> = over.collect();
         let proposal_batches = over
             .iter()
-            .filter_map(|sequence| self.open.remove(sequence));
+            .filter_map(|sequence| self.pending.remove(sequence));
         proposal_batches.collect()
     }
 }
