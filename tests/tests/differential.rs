@@ -1,7 +1,10 @@
 //! Random commands on Bailiwick and Redis side by side; the program `differential` runs more seeds.
 
+use std::thread;
+
 use bailiwick_frame::Protocol;
-use bailiwick_tests::differential::{Pair, run_seed};
+use bailiwick_harness::seeds::seeds;
+use bailiwick_tests::differential::{Pair, WAYS, Way, run_seed};
 
 const STEPS: usize = 300;
 
@@ -17,11 +20,27 @@ fn random_commands_get_the_replies_that_redis_gives_in_resp3() {
     compare(1001..1121, Protocol::Resp3);
 }
 
-fn compare(seeds: std::ops::Range<u64>, protocol: Protocol) {
-    let pair = Pair::start().unwrap();
-    for seed in seeds {
-        if let Some((_, text)) = run_seed(&pair, seed, STEPS, protocol).unwrap() {
-            panic!("{text}");
+#[test]
+fn every_way_gives_the_replies_that_redis_gives() {
+    thread::scope(|scope| {
+        for (offset, way) in (2000..).step_by(10_000).zip(WAYS) {
+            scope.spawn(move || {
+                let pair = Pair::start(way).unwrap();
+                for (seed, protocol) in seeds(8, 200).zip(pair.protocols().iter().cycle()) {
+                    check(&pair, offset + seed, *protocol);
+                }
+            });
         }
+    });
+}
+
+fn compare(seeds: std::ops::Range<u64>, protocol: Protocol) {
+    let pair = Pair::start(Way::named("alone").unwrap()).unwrap();
+    seeds.for_each(|seed| check(&pair, seed, protocol));
+}
+
+fn check(pair: &Pair, seed: u64, protocol: Protocol) {
+    if let Some((_, text)) = run_seed(pair, seed, STEPS, protocol).unwrap() {
+        panic!("{text}");
     }
 }

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use bailiwick_frame::Protocol;
-use bailiwick_tests::differential::{Pair, run_seed};
+use bailiwick_tests::differential::{Pair, WAYS, Way, run_seed};
 use clap::Parser;
 
 /// Compares Bailiwick with redis-server on random commands.
@@ -13,10 +12,13 @@ use clap::Parser;
 /// The Bailiwick program is the one beside this one, or in BAILIWICK_BIN.
 #[derive(Parser)]
 struct Arguments {
+    /// Only these ways, such as alone, follower or moving
+    #[arg(long, value_parser = way)]
+    way: Vec<&'static Way>,
     /// The first seed
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// Number of seeds
+    /// Number of seeds for each way
     #[arg(long, default_value_t = 100)]
     seeds: u64,
     /// Number of commands in a sequence
@@ -27,15 +29,38 @@ struct Arguments {
     keep_going: bool,
 }
 
+fn way(name: &str) -> Result<&'static Way, String> {
+    let names: Vec<_> = WAYS.iter().map(|way| way.name).collect();
+    Way::named(name).ok_or(format!("the ways are {}", names.join(", ")))
+}
+
 fn main() -> Result<ExitCode> {
-    let arguments = Arguments::parse();
-    let pair = Pair::start()?;
-    println!("comparing with Redis {}", pair.redis_version()?);
+    let mut arguments = Arguments::parse();
+    if arguments.way.is_empty() {
+        arguments.way.extend(WAYS);
+    }
+    let mut status = ExitCode::SUCCESS;
+    for way in &arguments.way {
+        if !compare(way, &arguments)? {
+            status = ExitCode::FAILURE;
+        }
+    }
+    Ok(status)
+}
+
+/// Returns whether the servers agree.
+fn compare(way: &'static Way, arguments: &Arguments) -> Result<bool> {
+    let pair = Pair::start(way)?;
+    println!(
+        "{}: comparing with Redis {}",
+        way.name,
+        pair.redis_version()?
+    );
     let mut seen = BTreeSet::new();
     let mut count = 0;
     for seed in arguments.first..arguments.first + arguments.seeds {
-        for protocol in [Protocol::Resp2, Protocol::Resp3] {
-            let Some((signature, text)) = run_seed(&pair, seed, arguments.steps, protocol)? else {
+        for protocol in pair.protocols() {
+            let Some((signature, text)) = run_seed(&pair, seed, arguments.steps, *protocol)? else {
                 continue;
             };
             count += 1;
@@ -43,7 +68,7 @@ fn main() -> Result<ExitCode> {
                 println!("{text}");
             }
             if !arguments.keep_going {
-                return Ok(ExitCode::FAILURE);
+                return Ok(false);
             }
         }
     }
@@ -52,9 +77,5 @@ fn main() -> Result<ExitCode> {
         arguments.seeds,
         seen.len()
     );
-    Ok(if count == 0 {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::FAILURE
-    })
+    Ok(count == 0)
 }

@@ -6,19 +6,21 @@
 //! reduced to a shorter one that still shows it ([`minimise`]); its seed reproduces it.
 //!
 //! *Joined* steps are sent in one write, so that reads behind writes in the same batch are tested,
-//! too.
+//! too. The same sequences go each of the `ways` that a command can take.
 
 mod generate;
+mod pair;
 mod rules;
+mod ways;
 
 use std::fmt;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bailiwick_frame::Protocol;
-use bailiwick_harness::client::{Client, Value, decode, request};
-use bailiwick_harness::server::{Launch, Server};
 
 pub use generate::{DATABASES, sequence};
+pub use pair::Pair;
+pub use ways::{WAYS, Way};
 
 /// Number of connections in a sequence.
 pub const CONNECTIONS: usize = 2;
@@ -47,6 +49,10 @@ impl Step {
             joined: false,
             pause_ms: 0,
         }
+    }
+
+    fn is(&self, command: &str) -> bool {
+        self.words[0].eq_ignore_ascii_case(command.as_bytes())
     }
 }
 
@@ -91,7 +97,7 @@ impl Difference {
     fn is_retry(&self) -> bool {
         let is_null = self.ours == b"*-1\r\n" || self.ours == b"_\r\n";
         let is_run = self.theirs.starts_with(b"*") && self.theirs != b"*-1\r\n";
-        self.step.words[0].eq_ignore_ascii_case(b"exec") && is_null && is_run
+        self.step.is("EXEC") && is_null && is_run
     }
 
     /// The command and the start of both replies, which are the same for differences with the same
@@ -120,212 +126,6 @@ impl fmt::Display for Difference {
         writeln!(f, "  {}", self.step)?;
         writeln!(f, "    Redis:     {}", shown(&self.theirs))?;
         write!(f, "    Bailiwick: {}", shown(&self.ours))
-    }
-}
-
-/// The two servers.
-pub struct Pair {
-    ours: Server,
-    theirs: Server,
-    has_digest: bool,
-}
-
-impl Pair {
-    /// Starts both servers.
-    ///
-    /// # Errors
-    /// A server does not start.
-    pub fn start() -> Result<Self> {
-        let debug = ["--enable-debug-command", "yes"];
-        let ours = Launch::bailiwick()?
-            .args(["--fsync", "never", "--threads", "1"])
-            .args(debug);
-        let ours = ours.start()?;
-        let theirs = Launch::redis()?.args(debug).start()?;
-        let digest = ours.connect()?.run("DEBUG DIGEST")?;
-        Ok(Self {
-            has_digest: !matches!(digest, Value::Error(_)),
-            ours,
-            theirs,
-        })
-    }
-
-    /// The version that Redis reports.
-    ///
-    /// # Errors
-    /// Redis does not answer.
-    pub fn redis_version(&self) -> Result<String> {
-        let info = self.theirs.connect()?.run("INFO server")?.text();
-        let line = info
-            .lines()
-            .find_map(|line| line.strip_prefix("redis_version:"));
-        Ok(line.unwrap_or("unknown").to_owned())
-    }
-
-    /// Runs a sequence on both, from empty keyspaces. Returns the first difference.
-    ///
-    /// # Errors
-    /// A connection broke: one of the servers failed.
-    pub fn run(&self, protocol: Protocol, steps: &[Step]) -> Result<Option<Difference>> {
-        for server in [&self.ours, &self.theirs] {
-            let flushed = server.connect()?.run("FLUSHALL")?;
-            ensure!(flushed == Value::ok(), "FLUSHALL: {flushed:?}");
-        }
-        let mut group_queues = Vec::new();
-        for _ in 0..CONNECTIONS {
-            group_queues.push(GroupQueue::connect(self, protocol)?);
-        }
-        let mut rest = steps;
-        while let Some(first) = rest.first() {
-            let joined = |pair: &[Step]| pair[0].joined && pair[1].connection == first.connection;
-            let count = 1 + rest.windows(2).take_while(|pair| joined(pair)).count();
-            let (batch, behind) = rest.split_at(count);
-            rest = behind;
-            let found = group_queues[first.connection].run(batch);
-            let found = found.with_context(|| format!("at {first}"))?;
-            if found.is_some() {
-                return Ok(found);
-            }
-            let pause_ms = batch.iter().map(|step| step.pause_ms).max().unwrap_or(0);
-            std::thread::sleep(std::time::Duration::from_millis(pause_ms));
-        }
-        // The digest includes expired keys that have not been removed yet.
-        let may_expire = steps.iter().any(|step| generate::has_time(&step.words));
-        self.compare_keyspaces(self.has_digest && !may_expire)
-    }
-
-    /// Compares everything that clients can see of both keyspaces.
-    fn compare_keyspaces(&self, with_digest: bool) -> Result<Option<Difference>> {
-        let mut group_queue = GroupQueue::connect(self, Protocol::Resp2)?;
-        for database in DATABASES {
-            let listing = [
-                Step::new(0, &["SELECT", database]),
-                Step::new(0, &["KEYS", "*"]),
-            ];
-            if let Some(difference) = group_queue.run(&listing)? {
-                return Ok(Some(difference));
-            }
-            let keys = self.ours_keys(database)?;
-            let looks = keys.iter().flat_map(|key| {
-                [
-                    &["GET"][..],
-                    &["HGETALL"],
-                    &["SMEMBERS"],
-                    &["DEBUG", "DIGEST-VALUE"],
-                    &["PEXPIRETIME"],
-                    &["OBJECT", "ENCODING"],
-                    &["TYPE"],
-                    &["ZRANGE", "*", "0", "-1", "WITHSCORES"],
-                    &["LRANGE", "*", "0", "-1"],
-                    &["XINFO", "STREAM", "*", "FULL", "COUNT", "0"],
-                ]
-                .map(|look| {
-                    let mut step = Step::new(0, look);
-                    match step.words.iter_mut().find(|word| *word == b"*") {
-                        Some(place) => place.clone_from(key),
-                        None => step.words.push(key.clone()),
-                    }
-                    step
-                })
-            });
-            let looks: Vec<_> = looks.collect();
-            if let Some(difference) = group_queue.run(&looks)? {
-                return Ok(Some(difference));
-            }
-        }
-        let digest = [Step::new(0, &["DEBUG", "DIGEST"])];
-        if with_digest {
-            group_queue.run(&digest)
-        } else {
-            Ok(None)
-        }
-    }
-
-    fn ours_keys(&self, database: &str) -> Result<Vec<Vec<u8>>> {
-        let mut client = self.ours.connect()?;
-        client.call(["SELECT", database])?;
-        let keys = client.call(["KEYS", "*"])?;
-        let bytes = keys.list().iter().filter_map(|key| match key {
-            Value::Bytes(bytes) => Some(bytes.clone()),
-            _ => None,
-        });
-        Ok(bytes.collect())
-    }
-}
-
-/// One connection to each server, and the steps queued on them.
-struct GroupQueue {
-    ours: Client,
-    theirs: Client,
-    protocol: Protocol,
-    queued: Vec<Vec<Vec<u8>>>,
-}
-
-impl GroupQueue {
-    fn connect(pair: &Pair, protocol: Protocol) -> Result<Self> {
-        let (mut ours, mut theirs) = (pair.ours.connect()?, pair.theirs.connect()?);
-        ours.hello(protocol)?;
-        theirs.hello(protocol)?;
-        Ok(Self {
-            ours,
-            theirs,
-            protocol,
-            queued: Vec::new(),
-        })
-    }
-
-    fn run(&mut self, batch: &[Step]) -> Result<Option<Difference>> {
-        let bytes: Vec<u8> = batch.iter().flat_map(|step| request(&step.words)).collect();
-        self.ours.send(&bytes)?;
-        self.theirs.send(&bytes)?;
-        let mut found = None;
-        for step in batch {
-            let ours = self.ours.read_raw().context("Bailiwick")?;
-            let theirs = self.theirs.read_raw().context("Redis")?;
-            if found.is_none() && !self.agree(&step.words, &ours, &theirs) {
-                let step = step.clone();
-                found = Some(Difference { step, ours, theirs });
-            }
-        }
-        Ok(found)
-    }
-
-    fn agree(&mut self, words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
-        let is_exec = words[0].eq_ignore_ascii_case(b"exec");
-        if ours == b"+QUEUED\r\n" && theirs == ours {
-            self.queued.push(words.to_vec());
-            return true;
-        }
-        if words[0].eq_ignore_ascii_case(b"multi") && ours == b"+OK\r\n" {
-            self.queued.clear();
-        }
-        if ours == theirs {
-            return true;
-        }
-        let parts = (
-            rules::elements(ours, self.protocol),
-            rules::elements(theirs, self.protocol),
-        );
-        let (true, (Some(ours_parts), Some(theirs_parts))) = (is_exec, parts) else {
-            return self.same(words, ours, theirs);
-        };
-        let count = self.queued.len();
-        count == ours_parts.len()
-            && count == theirs_parts.len()
-            && (0..count).all(|at| self.same(&self.queued[at], ours_parts[at], theirs_parts[at]))
-    }
-
-    fn same(&self, words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
-        if ours == theirs || rules::same_error(words, ours, theirs) {
-            return true;
-        }
-        if ours.first() != theirs.first() {
-            return false;
-        }
-        match (decode(ours, self.protocol), decode(theirs, self.protocol)) {
-            (Ok(ours), Ok(theirs)) => rules::equivalent(words, &ours, &theirs),
-            _ => false,
-        }
     }
 }
 
@@ -375,23 +175,26 @@ pub fn run_seed(
     count: usize,
     protocol: Protocol,
 ) -> Result<Option<(String, String)>> {
-    let steps = sequence(seed, count);
-    let Some(found) = pair.run(protocol, &steps)? else {
+    let run = format!(
+        "way {}, seed {seed}, {count} steps, {protocol:?}",
+        pair.way.name
+    );
+    let steps = pair.adapt(sequence(seed, count));
+    let Some(found) = pair.run(protocol, &steps).context(run.clone())? else {
         return Ok(None);
     };
     // Once in several thousand times, the creation of another key looks like that of a watched one.
     // Which keys collide depends on the node's hash seed: on another node it does not happen.
-    if found.is_retry() && Pair::start()?.run(protocol, &steps)?.is_none() {
+    if found.is_retry() && Pair::start(pair.way)?.run(protocol, &steps)?.is_none() {
         return Ok(None);
     }
     let (steps, found) = minimise(pair, protocol, &steps, found)?;
     // SETBIT converts a short string to the form that is edited in place, even if the bit was set
     // already. WATCH considers that a change, and Redis does not.
-    let is_setbit = |step: &Step| step.words[0].eq_ignore_ascii_case(b"setbit");
-    if found.is_retry() && steps.iter().any(is_setbit) {
+    if found.is_retry() && steps.iter().any(|step| step.is("SETBIT")) {
         return Ok(None);
     }
-    let mut text = format!("seed {seed}, {count} steps, {protocol:?}: the servers differ after\n");
+    let mut text = format!("{run}: the servers differ after\n");
     for step in &steps {
         text.push_str(&format!("  {step}\n"));
     }

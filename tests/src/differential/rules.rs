@@ -338,9 +338,11 @@ fn same_length(_: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
 }
 
 /// In addition, SORT makes Redis convert a small sorted set to a large one, although it only reads
-/// it; its keys in a sequence begin with `sort:z`.
+/// it; its keys in a sequence have `sort:z` in their names.
 fn newer_encoding(words: &[Vec<u8>], ours: &Value, theirs: &Value) -> bool {
-    let was_sorted = words.last().is_some_and(|key| key.starts_with(b"sort:z"));
+    let was_sorted = words
+        .last()
+        .is_some_and(|key| key.windows(6).any(|part| part == b"sort:z"));
     if was_sorted && *ours == Value::bytes("listpack") && *theirs == Value::bytes("skiplist") {
         return true;
     }

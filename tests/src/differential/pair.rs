@@ -1,0 +1,226 @@
+//! Runs a sequence on Redis and on one way of Bailiwick, and compares the replies.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bailiwick_frame::Protocol;
+use bailiwick_harness::client::{Client, Value, decode};
+use bailiwick_harness::server::{Launch, Server};
+
+use super::ways::{Connection, Deployment, Way};
+use super::{CONNECTIONS, DATABASES, Difference, Step, generate, rules};
+
+/// Everything that clients can see of a key, which stands in place of the star.
+const LOOKS: [&[&str]; 9] = [
+    &["GET", "*"],
+    &["HGETALL", "*"],
+    &["SMEMBERS", "*"],
+    &["PEXPIRETIME", "*"],
+    &["OBJECT", "ENCODING", "*"],
+    &["TYPE", "*"],
+    &["ZRANGE", "*", "0", "-1", "WITHSCORES"],
+    &["LRANGE", "*", "0", "-1"],
+    &["XINFO", "STREAM", "*", "FULL", "COUNT", "0"],
+];
+
+/// The two servers.
+pub struct Pair {
+    pub(super) way: &'static Way,
+    ours: Box<dyn Deployment>,
+    theirs: Server,
+}
+
+impl Pair {
+    /// Starts Redis, and the nodes of a way.
+    ///
+    /// # Errors
+    /// A server does not start.
+    pub fn start(way: &'static Way) -> Result<Self> {
+        let ours = (way.start)()?;
+        let theirs = Launch::redis()?
+            .args(["--enable-debug-command", "yes"])
+            .start()?;
+        Ok(Self { way, ours, theirs })
+    }
+
+    /// The versions of the protocol that the way speaks.
+    #[must_use]
+    pub fn protocols(&self) -> &'static [Protocol] {
+        self.ours.protocols()
+    }
+
+    /// The version that Redis reports.
+    ///
+    /// # Errors
+    /// Redis does not answer.
+    pub fn redis_version(&self) -> Result<String> {
+        let info = self.theirs.connect()?.run("INFO server")?.text();
+        let line = info
+            .lines()
+            .find_map(|line| line.strip_prefix("redis_version:"));
+        Ok(line.unwrap_or("unknown").to_owned())
+    }
+
+    /// The steps that the way takes, in the form in which it takes them.
+    pub(super) fn adapt(&self, mut steps: Vec<Step>) -> Vec<Step> {
+        let mut is_in_transaction = [false; CONNECTIONS];
+        steps.retain(|step| {
+            let is_inside = &mut is_in_transaction[step.connection];
+            *is_inside = step.is("MULTI") || *is_inside && !step.is("EXEC") && !step.is("DISCARD");
+            !self.way.leaves_out(step, *is_inside)
+        });
+        steps.iter_mut().for_each(|step| self.ours.adapt(step));
+        steps
+    }
+
+    /// Runs a sequence on both, from empty keyspaces. Returns the first difference.
+    ///
+    /// # Errors
+    /// A connection broke, or the commands did not go the way that they should.
+    pub fn run(&self, protocol: Protocol, steps: &[Step]) -> Result<Option<Difference>> {
+        let flushed = self
+            .connect(Protocol::Resp2)?
+            .run(&[Step::new(0, &["FLUSHALL"])])?;
+        ensure!(flushed.is_none(), "FLUSHALL: {flushed:?}");
+        let mut sessions = Vec::new();
+        for _ in 0..CONNECTIONS {
+            sessions.push(self.connect(protocol)?);
+        }
+        let batches = steps.chunk_by(|a, b| a.joined && a.connection == b.connection);
+        for (number, batch) in batches.enumerate() {
+            self.ours.before_batch(number)?;
+            let found = sessions[batch[0].connection].run(batch);
+            let found = found.with_context(|| format!("at {}", batch[0]))?;
+            if found.is_some() {
+                return Ok(found);
+            }
+            let pause_ms = batch.iter().map(|step| step.pause_ms).max().unwrap_or(0);
+            std::thread::sleep(Duration::from_millis(pause_ms));
+        }
+        if !steps.is_empty() {
+            self.ours
+                .confirm()
+                .context("the commands went another way")?;
+        }
+        // The digest includes expired keys that have not been removed yet.
+        let may_expire = steps.iter().any(|step| generate::has_time(&step.words));
+        self.compare_keyspaces(!may_expire)
+    }
+
+    fn connect(&self, protocol: Protocol) -> Result<Sessions> {
+        self.beside(self.ours.connect(protocol)?, protocol)
+    }
+
+    fn beside(&self, ours: Box<dyn Connection>, protocol: Protocol) -> Result<Sessions> {
+        let mut theirs = self.theirs.connect()?;
+        theirs.hello(protocol)?;
+        Ok(Sessions {
+            ours,
+            theirs,
+            protocol,
+            queued: Vec::new(),
+            cause: None,
+        })
+    }
+
+    /// Compares everything that clients can see of both keyspaces, and then their digests.
+    fn compare_keyspaces(&self, with_digest: bool) -> Result<Option<Difference>> {
+        let (mut looks, mut digests) = (Vec::new(), Vec::new());
+        let mut redis = self.theirs.connect()?;
+        for database in DATABASES {
+            let select = Step::new(0, &["SELECT", database]);
+            redis.call(&select.words)?;
+            looks.extend([select.clone(), Step::new(0, &["KEYS", "*"])]);
+            digests.push(select);
+            for key in redis.run("KEYS *")?.list() {
+                let Value::Bytes(key) = key else {
+                    anyhow::bail!("Redis lists the key {key:?}");
+                };
+                looks.extend(LOOKS.map(|look| with_key(look, key)));
+                digests.push(with_key(&["DEBUG", "DIGEST-VALUE", "*"], key));
+            }
+        }
+        digests.extend(with_digest.then(|| Step::new(0, &["DEBUG", "DIGEST"])));
+        if let Some(difference) = self.connect(Protocol::Resp2)?.run(&looks)? {
+            return Ok(Some(difference));
+        }
+        let copy = Box::new(self.ours.connect_to_copy()?);
+        self.beside(copy, Protocol::Resp2)?.run(&digests)
+    }
+}
+
+fn with_key(words: &[&str], key: &[u8]) -> Step {
+    let mut step = Step::new(0, words);
+    for word in step.words.iter_mut().filter(|word| *word == b"*") {
+        *word = key.to_vec();
+    }
+    step
+}
+
+/// One connection to each server, and the transaction that is queued on them.
+struct Sessions {
+    ours: Box<dyn Connection>,
+    theirs: Client,
+    protocol: Protocol,
+    queued: Vec<Vec<Vec<u8>>>,
+    /// The first command that Redis did not queue, and its error.
+    cause: Option<(Vec<Vec<u8>>, Vec<u8>)>,
+}
+
+impl Sessions {
+    fn run(&mut self, batch: &[Step]) -> Result<Option<Difference>> {
+        let ours = self.ours.exchange(batch).context("Bailiwick")?;
+        let theirs = self.theirs.exchange(batch).context("Redis")?;
+        for ((step, ours), theirs) in batch.iter().zip(ours).zip(theirs.into_iter().flatten()) {
+            self.note(step, &theirs);
+            if let Some(ours) = ours.filter(|ours| !self.agree(step, ours, &theirs)) {
+                let step = step.clone();
+                return Ok(Some(Difference { step, ours, theirs }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Follows the transaction by Redis's reply.
+    fn note(&mut self, step: &Step, reply: &[u8]) {
+        if reply == b"+QUEUED\r\n" {
+            self.queued.push(step.words.clone());
+        } else if step.is("MULTI") && reply == b"+OK\r\n" {
+            self.queued.clear();
+            self.cause = None;
+        } else if !step.is("MULTI") && self.cause.is_none() {
+            self.cause = Some((step.words.clone(), reply.to_vec()));
+        }
+    }
+
+    fn agree(&self, step: &Step, ours: &[u8], theirs: &[u8]) -> bool {
+        if ours == theirs {
+            return true;
+        }
+        if theirs.starts_with(b"-EXECABORT") && self.ours.aborts_with_cause() {
+            let cause = self.cause.as_ref();
+            return cause.is_some_and(|(words, error)| self.same(words, ours, error));
+        }
+        let parts = [ours, theirs].map(|reply| rules::elements(reply, self.protocol));
+        let (true, [Some(ours_parts), Some(theirs_parts)]) = (step.is("EXEC"), parts) else {
+            return self.same(&step.words, ours, theirs);
+        };
+        let count = self.queued.len();
+        count == ours_parts.len()
+            && count == theirs_parts.len()
+            && (0..count).all(|at| self.same(&self.queued[at], ours_parts[at], theirs_parts[at]))
+    }
+
+    fn same(&self, words: &[Vec<u8>], ours: &[u8], theirs: &[u8]) -> bool {
+        if ours == theirs || rules::same_error(words, ours, theirs) {
+            return true;
+        }
+        if ours.first() != theirs.first() {
+            return false;
+        }
+        match (decode(ours, self.protocol), decode(theirs, self.protocol)) {
+            (Ok(ours), Ok(theirs)) => rules::equivalent(words, &ours, &theirs),
+            _ => false,
+        }
+    }
+}
