@@ -3,7 +3,7 @@
 //! A cluster is upgraded node by node, so builds of two levels work side by side in a group. Nodes
 //! exchange their levels when they link up ([`link::Hello`](crate::link::Hello)). Anything that the
 //! previous level does not know (a kind of message, an entry of the log) is only written for nodes
-//! that understand it.
+//! that understand it. An entry begins with a byte that is its level.
 //!
 //! The differences between levels are documented where they are written.
 

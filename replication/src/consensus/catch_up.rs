@@ -14,7 +14,7 @@ use super::mark::{Mark, Origin, Tail};
 use super::message::Message;
 use super::{RETRY_TICKS, Replica};
 use crate::link::Class;
-use crate::{ConfigurationId, LogIndex, NodeId};
+use crate::{ConfigurationId, Level, LogIndex, NodeId};
 
 /// Size of one step in bytes. Small in tests, so that there are many steps.
 pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
@@ -148,7 +148,7 @@ impl Replica {
 
     /// Answers another node's request for entries.
     pub(super) fn serve(&mut self, to: NodeId, behind: LogIndex) {
-        let (decided, trimmed) = {
+        let (mut decided, trimmed) = {
             let log = self.log.lock();
             // This node's own log begins anew.
             if log.decided() < log.meta.configuration.begins_after.0 {
@@ -169,11 +169,18 @@ impl Replica {
             true => (decided, Class::Ordered),
             false => (behind, Class::Bulk),
         };
-        let entries = if behind < decided {
+        let mut entries = if behind < decided {
             self.log.lock().read_step(behind.0..decided.0, STEP_BYTES)
         } else {
             Vec::new()
         };
+        // A node that is no member does not hold the group's level down, and could not read on.
+        let level = self.levels.get(&to).filter(|it| **it < Level::CURRENT);
+        let is_newer = |entry: &Bytes| level.is_some_and(|it| entry.first() > Some(&it.0));
+        if let Some(readable) = entries.iter().position(is_newer) {
+            entries.truncate(readable);
+            decided = LogIndex(behind.0 + readable as u64);
+        }
         let steps = steps_of(&entries);
         if steps >= LARGE_STEPS {
             let until = self.ticks + RETRY_TICKS + steps as u64 * TICKS_PER_STEP;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol, Requests};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler};
 
 use super::{Item, Target};
@@ -40,7 +40,7 @@ pub struct ProposalRequest {
     pub may_be_stale: bool,
     /// The answers that this node has given to its scripts, and whether a script may ask for more;
     /// in that case it is the only item. Requires that the group's log supports such answers
-    /// ([`Level::V6`](bailiwick_replication::Level::V6)).
+    /// ([`Level::V6`]).
     pub given: Option<(Arc<Answers>, bool)>,
     /// The parent of its spans, if it is traced.
     pub trace: Option<SpanContext>,
@@ -126,6 +126,16 @@ impl ProposalRequest {
             Item::Transaction(transaction) => !transaction.has_write(),
             Item::Expire(_) => false,
         })
+    }
+
+    /// The first level that knows all of its commands.
+    pub(crate) fn level(&self) -> Level {
+        let levels = self.items.iter().filter_map(|item| match item {
+            Item::Command { command, .. } => Some(command.since()),
+            Item::Transaction(it) => it.commands().map(|(command, ..)| command.since()).max(),
+            Item::Expire(_) => None,
+        });
+        levels.max().unwrap_or(Level::V5)
     }
 
     /// Determines whether one of the items involves Lua.

@@ -1,7 +1,7 @@
 //! Packs clients' requests for another node.
 
 use bailiwick_frame::{Args, Protocol, put_request};
-use bailiwick_state_machine::commands::Flag;
+use bailiwick_replication::Level;
 use bailiwick_state_machine::state::{Origin, ProposalWriter, ProxiedStep};
 use bytes::Bytes;
 
@@ -10,9 +10,7 @@ use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
 
 /// Whether a proposal has a command that a member of an earlier build would not know.
 pub(super) fn is_new_to_some(proposal: &Proposal) -> bool {
-    let is_new =
-        |item: &Item| matches!(item, Item::Command { command, .. } if command.has(Flag::Level7));
-    proposal.request.items.iter().any(is_new)
+    proposal.request.level() >= Level::V7
 }
 
 /// Packs the sections of read-only proposals, without the items that are already answered.
@@ -129,7 +127,7 @@ mod tests {
 
     use bailiwick_frame::RequestBuf;
     use bailiwick_keyspace::AccessPolicy;
-    use bailiwick_replication::{GroupId, Level, LogIndex};
+    use bailiwick_replication::{GroupId, LogIndex};
     use bailiwick_state_machine::commands::key_change::ChangeKind;
     use bailiwick_state_machine::commands::{Counters, lookup};
     use bailiwick_state_machine::state::{EntryHead, EntryWriter, Executor, PROXIED, State};

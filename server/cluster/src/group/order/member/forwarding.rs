@@ -3,7 +3,7 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, NodeId};
+use bailiwick_replication::{ConfigurationId, Level, NodeId};
 use bailiwick_state_machine::state::{
     PROPOSAL_HEAD_BYTES, PROXIED, ProposalHead, decode_proposal_head,
 };
@@ -116,14 +116,22 @@ impl Member {
     /// Packs waiting requests into proposal batches, and sets reads apart.
     pub(super) fn form_batches(&mut self, now: u64) {
         self.set_reads_apart(now);
+        // The leader refuses a whole batch for a command that a member does not know, so such a
+        // proposal gets a batch of its own.
+        let level = self.shared.state().level;
+        let is_new = |it: &Proposal| level < Level::CURRENT && it.request.level() > level;
         while !self.waiting.is_empty() && self.proposal_batches.len() < MAX_PROPOSAL_BATCHES {
             let mut bytes = self.proposal_batches.bytes();
             if bytes >= PENDING_BYTES {
                 return;
             }
-            let mut proposals = Vec::new();
+            let mut proposals: Vec<Box<Proposal>> = Vec::new();
             let mut deadline = u64::MAX;
             while bytes < PENDING_BYTES
+                && let Some((_, next)) = self.waiting.front()
+                && proposals
+                    .last()
+                    .is_none_or(|last| !is_new(last) && !is_new(next))
                 && let Some((until, proposal)) = self.waiting.pop_front()
             {
                 bytes += proposal.request.bytes();

@@ -474,6 +474,9 @@ impl Member {
                     peer.progress = Some((decided, received));
                 }
             }
+            // A node that is no member may have a build that cannot read the checkpoint.
+            Message::PieceWanted { .. }
+                if self.replica.level_of(from) < self.shared.state().level => {}
             Message::PieceWanted { index, offset } => {
                 self.shipping.send_checkpoint_piece(from, index, offset)
             }
