@@ -4,11 +4,10 @@
 //! `SIMULATION_FIRST_SEED` and `SIMULATION_SEEDS` choose other seeds; `cargo run --release -p
 //! bailiwick-tests --bin simulate -- --groups 3` runs any number of them.
 
-use std::ops::Range;
-use std::time::Instant;
-
 use bailiwick_harness::seeds::seeds;
-use bailiwick_tests::simulation::{InjectedBug, Summary, run_joined, violation_of};
+use bailiwick_tests::simulation::{InjectedBug, Scenario};
+
+use super::{find, run};
 
 /// Number of groups in a cluster.
 const GROUPS: u32 = 3;
@@ -18,27 +17,11 @@ const MORE_GROUPS_SEEDS: u64 = 8;
 /// Number of seeds within which each injected bug must be found.
 const FOUND_WITHIN: u64 = 150;
 
-/// Runs these seeds, which must not break an invariant, and returns their statistics.
-fn run(groups: u32, seeds: Range<u64>) -> Summary {
-    let start = Instant::now();
-    let mut total = Summary::default();
-    for seed in seeds.clone() {
-        match violation_of(seed, groups, None) {
-            Ok(summary) => total.add(&summary),
-            Err(violation) => panic!("{violation}"),
-        }
-    }
-    let count = seeds.count();
-    let per_second = count as f64 / start.elapsed().as_secs_f64();
-    println!("{count} seeds of {groups} groups, {per_second:.1} a second: {total}");
-    total
-}
-
 #[test]
 fn prefixes_that_move_under_faults_break_no_promise() {
     let range = seeds(30, 600);
     let seeds = range.end - range.start;
-    let total = run(GROUPS, range);
+    let total = run(Scenario::Groups(GROUPS), range);
     let has_all = total.handoffs > 0
         && total.not_served > 0
         && total.swaps > 0
@@ -57,33 +40,33 @@ fn prefixes_that_move_under_faults_break_no_promise() {
 
 #[test]
 fn one_group_more_breaks_no_promise_either() {
-    let total = run(GROUPS + 1, seeds(MORE_GROUPS_SEEDS, 100));
+    let total = run(Scenario::Groups(GROUPS + 1), seeds(MORE_GROUPS_SEEDS, 100));
     assert!(total.handoffs > 0 && total.complete_listings > 0, "{total}");
 }
 
 #[test]
 fn a_cluster_that_was_made_by_joining_breaks_no_promise() {
-    let mut total = Summary::default();
-    for seed in seeds(10, 100) {
-        total.add(&run_joined(seed, GROUPS).unwrap_or_else(|violation| panic!("{violation}")));
-    }
+    let total = run(Scenario::Joined(GROUPS), seeds(10, 100));
     assert!(total.handoffs > 0 && total.changes > 0, "{total}");
 }
 
 #[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
-    let run = |()| violation_of(5, GROUPS, None).map(|summary| summary.to_string());
-    let runs = [(); 2].map(run);
+    let runs = [(); 2].map(|()| run(Scenario::Groups(GROUPS), 5..6).to_string());
     assert_eq!(runs[0], runs[1]);
 }
 
 #[test]
 fn the_checkers_find_bugs_of_handing_over() {
-    for (name, bug) in InjectedBug::OF_SEVERAL_GROUPS {
-        let found = (1..=FOUND_WITHIN).find_map(|seed| violation_of(seed, GROUPS, Some(bug)).err());
-        let found =
-            found.unwrap_or_else(|| panic!("{name} goes unnoticed for {FOUND_WITHIN} seeds"));
-        let text = found.to_string();
-        println!("{name}: {}", text.lines().next().unwrap_or_default());
-    }
+    find(
+        Scenario::Groups(GROUPS),
+        &InjectedBug::OF_SEVERAL_GROUPS,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
+fn prefixes_move_between_builds_of_different_levels() {
+    let total = run(Scenario::MixedLevels(GROUPS), seeds(6, 200));
+    assert!(total.handoffs > 0 && total.upgrades > 0, "{total}");
 }

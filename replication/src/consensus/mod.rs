@@ -135,6 +135,8 @@ pub struct Replica {
     peers: BTreeMap<NodeId, PeerSession>,
     /// Levels that nodes have reported, members or not.
     levels: BTreeMap<NodeId, Level>,
+    /// Its own level.
+    level: Level,
     sessions: u64,
     epoch: Option<Epoch>,
     lease: Lease,
@@ -212,6 +214,7 @@ impl Replica {
             engine: Engine::Idle,
             peers: BTreeMap::new(),
             levels: BTreeMap::new(),
+            level: Level::CURRENT,
             sessions: 0,
             epoch: None,
             lease: Lease::default(),

@@ -84,7 +84,7 @@ impl PeerSession {
 impl Replica {
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
-        self.levels.insert(node, level);
+        self.levels.insert(node, level.min(self.level));
         self.large_answers.remove(&node);
         self.remind(node);
         if matches!(self.engine, Engine::Paxos(_)) && self.number_of(node).is_some() {
@@ -98,10 +98,15 @@ impl Replica {
     #[must_use]
     pub fn lowest_level(&self) -> Level {
         let levels = self.others().into_iter().map(|node| self.level_of(node));
-        levels.min().unwrap_or(Level::CURRENT).min(Level::CURRENT)
+        levels.min().unwrap_or(self.level)
     }
 
-    /// The level that a node had when it was last linked.
+    /// Makes a replica without links use no more than this level, as an older build does.
+    pub fn limit_level(&mut self, level: Level) {
+        self.level = level;
+    }
+
+    /// The level that a node had when it was last linked, or this replica's if that is lower.
     #[must_use]
     pub fn level_of(&self, node: NodeId) -> Level {
         self.levels.get(&node).copied().unwrap_or(Level::V5)

@@ -50,6 +50,12 @@ pub enum InjectedBug {
     FlushForgotten,
     /// A node that runs alone applies an entry that its log has refused.
     RefusedEntryApplied,
+    /// A leader writes entries of its own level, whatever the members have.
+    LevelRaisedEarly,
+    /// A command is logged although a member does not know it.
+    NewerCommandLogged,
+    /// Members of level 5 get reports.
+    NewerMessageSent,
 }
 
 #[cfg(debug_assertions)]

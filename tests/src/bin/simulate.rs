@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_tests::ring::report::Plan;
-use bailiwick_tests::simulation::{InjectedBug, Summary, run, run_joined};
+use bailiwick_tests::simulation::{InjectedBug, Scenario, Summary, run};
 use clap::Parser;
 
 /// Runs whole clusters on simulated clocks, networks and disks, one for each seed, and checks what
@@ -29,8 +29,14 @@ struct Arguments {
     /// Begin with one node, which the others join; with two groups at least
     #[arg(long, conflicts_with = "bug")]
     joined: bool,
+    /// Let nodes begin with builds of different levels, and upgrade them
+    #[arg(long, conflicts_with = "joined")]
+    mixed_levels: bool,
+    /// Simulate a node without a cluster
+    #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
+    alone: bool,
     /// Simulate an open prefix instead of groups
-    #[arg(long, conflicts_with_all = ["groups", "joined"])]
+    #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels", "alone"])]
     open: bool,
     /// Number of parallel simulations
     #[arg(long, default_value_t = 2)]
@@ -58,6 +64,19 @@ struct Arguments {
     svg: Option<PathBuf>,
 }
 
+impl Arguments {
+    fn scenario(&self) -> Scenario {
+        match self {
+            Self { alone: true, .. } => Scenario::Alone,
+            Self { joined: true, .. } => Scenario::Joined(self.groups.max(2)),
+            Self {
+                mixed_levels: true, ..
+            } => Scenario::MixedLevels(self.groups),
+            _ => Scenario::Groups(self.groups),
+        }
+    }
+}
+
 fn up_to(text: &str, most: f64) -> Result<f64, String> {
     let number = text.parse().ok().filter(|it| (0.0..=most).contains(it));
     number.ok_or_else(|| format!("expected a number from 0 to {most}"))
@@ -70,8 +89,7 @@ struct Shared {
     done: AtomicU64,
     violations: AtomicU64,
     keep_going: bool,
-    groups: u32,
-    joined: bool,
+    scenario: Scenario,
     bug: Option<InjectedBug>,
     total: Mutex<Summary>,
 }
@@ -116,8 +134,7 @@ fn main() {
         done: AtomicU64::new(0),
         violations: AtomicU64::new(0),
         keep_going: arguments.keep_going,
-        groups: arguments.groups,
-        joined: arguments.joined,
+        scenario: arguments.scenario(),
         bug,
         total: Mutex::default(),
     };
@@ -161,11 +178,7 @@ fn work(shared: &Shared) {
             return;
         }
         SEED.set(seed);
-        let outcome = match shared.joined {
-            true => run_joined(seed, shared.groups.max(2)),
-            false => run(seed, shared.groups, shared.bug),
-        };
-        match outcome {
+        match run(seed, shared.scenario, shared.bug) {
             Ok(summary) => drop(shared.add(&summary)),
             Err(violation) => {
                 println!("{violation}");

@@ -25,17 +25,23 @@ pub(super) trait Case: Default {
     /// Makes a client act, if it has no request under way.
     fn act(simulation: &mut Simulation<Self>, client: usize);
 
-    /// Passes answered proposals to those who made them.
-    fn take_answers(simulation: &mut Simulation<Self>, node: u64, answered: Vec<Box<Proposal>>);
+    /// Passes proposals that a member has answered to those who made them.
+    fn take_answers(_simulation: &mut Simulation<Self>, _node: u64, _answered: Vec<Box<Proposal>>) {
+    }
 
     /// Handles proposals that a node can no longer submit, since it has left the group.
-    fn take_passed_on(simulation: &mut Simulation<Self>, node: u64, passed_on: Vec<Box<Proposal>>);
+    fn take_passed_on(
+        _simulation: &mut Simulation<Self>,
+        _node: u64,
+        _passed_on: Vec<Box<Proposal>>,
+    ) {
+    }
 
     /// Lets an operator add or remove a member.
-    fn change_members(simulation: &mut Simulation<Self>);
+    fn change_members(_simulation: &mut Simulation<Self>) {}
 
     /// Lets an operator give this node an order to change the leader.
-    fn change_leader(simulation: &mut Simulation<Self>, node: u64);
+    fn change_leader(_simulation: &mut Simulation<Self>, _node: u64) {}
 
     /// Checks that the cluster recovers when all faults are over, and what clients were told.
     fn check_end(simulation: &mut Simulation<Self>);

@@ -21,6 +21,7 @@ const LOOKED_AT: usize = 4 << 10;
 impl<C: Case> Simulation<C> {
     /// Checks a group replica after it has applied entries.
     pub(super) fn compare(&mut self, id: u64, group: GroupId) {
+        self.check_state_level(id, group);
         let node = self.nodes.get_mut(&id);
         let Some(replica) = node.and_then(|node| node.group_replica_mut(group)) else {
             return;
@@ -104,7 +105,7 @@ impl<C: Case> Simulation<C> {
 }
 
 /// A digest of a state, regardless of order and access times.
-fn digest(state: &State) -> u64 {
+pub(super) fn digest(state: &State) -> u64 {
     let mut keys = 0u64;
     for (_, database, table) in state.keyspace.all_tables() {
         for entry in table.iter() {

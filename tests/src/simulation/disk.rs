@@ -151,7 +151,7 @@ impl Disk {
         let files = self.files();
         match files.checkpoints.last_key_value() {
             None => State::empty(),
-            Some((_, bytes)) => restore(bytes),
+            Some((_, bytes)) => restore(bytes).expect("a checkpoint is read as it was written"),
         }
     }
 }
@@ -175,10 +175,11 @@ impl LogSource for Disk {
     }
 }
 
-/// Encodes a state as a checkpoint.
+/// Encodes a state as a checkpoint: the version, and the content.
 pub(super) fn freeze(state: &State) -> Bytes {
-    let mut bytes = Vec::new();
-    let mut writer = FrozenState::of(state).into_writer();
+    let frozen = FrozenState::of(state);
+    let mut bytes = vec![frozen.content_version() as u8];
+    let mut writer = frozen.into_writer();
     loop {
         let goes_on = writer.step(64, |block| {
             bytes.extend_from_slice(block);
@@ -190,13 +191,11 @@ pub(super) fn freeze(state: &State) -> Bytes {
     }
 }
 
-fn restore(bytes: &[u8]) -> State {
-    let mut restorer = Restorer::new();
-    restorer
-        .block(bytes)
-        .expect("a checkpoint is read as it was written");
-    let state = restorer.finish();
-    state.expect("a checkpoint is read as it was written")
+fn restore(bytes: &[u8]) -> Result<State, String> {
+    let (version, content) = bytes.split_first().ok_or("it is empty")?;
+    let mut restorer = Restorer::of_version((*version).into()).ok_or("its version is unknown")?;
+    let state = restorer.block(content).and_then(|()| restorer.finish());
+    state.map_err(|error| error.to_string())
 }
 
 /// A member's access to the checkpoints on a disk.
@@ -228,11 +227,9 @@ impl SimCheckpointStore {
             return Err("nothing was received".to_owned());
         };
         // Pieces of two nodes' checkpoints need not fit together.
-        let mut restorer = Restorer::new();
-        match restorer.block(&bytes).and_then(|()| restorer.finish()) {
-            Ok(state) if state.applied == index => Ok((state, bytes.into())),
-            Ok(_) => Err("it is of another entry".to_owned()),
-            Err(error) => Err(error.to_string()),
+        match restore(&bytes)? {
+            state if state.applied == index => Ok((state, bytes.into())),
+            _ => Err("it is of another entry".to_owned()),
         }
     }
 }

@@ -33,6 +33,7 @@ impl<C: Case> Simulation<C> {
             Some(SimulatedFault::Transfer) => C::change_leader(self, node),
             Some(SimulatedFault::Wipe) => self.wipe(node),
             Some(SimulatedFault::ClockJump) => self.set_wall_clock(node),
+            Some(SimulatedFault::Upgrade) => self.upgrade(node),
         }
     }
 
@@ -46,7 +47,7 @@ impl<C: Case> Simulation<C> {
         }
     }
 
-    fn crash_for_a_while(&mut self, node: u64) {
+    pub(super) fn crash_for_a_while(&mut self, node: u64) {
         if self.nodes[&node].running.is_none() {
             return;
         }

@@ -82,6 +82,22 @@ impl InjectedBug {
         ("flush-forgotten", Self::Server(Rule::FlushForgotten)),
     ];
 
+    /// Bugs that a node alone shows soon, with their names.
+    pub const OF_NODE_ALONE: [(&str, Self); 1] = [(
+        "refused-entry-applied",
+        Self::Server(Rule::RefusedEntryApplied),
+    )];
+
+    /// Bugs that clusters with one group and builds of different levels show soon, with their names.
+    pub const OF_MIXED_LEVELS: [(&str, Self); 3] = [
+        ("level-raised-early", Self::Server(Rule::LevelRaisedEarly)),
+        (
+            "newer-command-logged",
+            Self::Server(Rule::NewerCommandLogged),
+        ),
+        ("newer-message-sent", Self::Server(Rule::NewerMessageSent)),
+    ];
+
     /// This one needs more luck: the leader has to be the node with the slow clock and be cut off
     /// while a client reads.
     const RARE: (&str, Self) = ("drift", Self::Drift);
@@ -89,7 +105,10 @@ impl InjectedBug {
     /// The bug of this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
-        let all = Self::OF_ONE_GROUP.into_iter();
+        let all = Self::OF_ONE_GROUP
+            .into_iter()
+            .chain(Self::OF_NODE_ALONE)
+            .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);
         all.find(|(known, _)| *known == name).map(|(_, bug)| bug)
     }

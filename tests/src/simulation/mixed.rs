@@ -104,7 +104,8 @@ pub(super) fn key(rng: &mut Rng) -> String {
     format!("P .. 'mixed:{}'", rng.u32(..KEYS))
 }
 
-fn fill(rng: &mut Rng, command: &str, prefix: &str) -> Words {
+/// The words of a command in the notation of [`COMMANDS`].
+pub(super) fn fill(rng: &mut Rng, command: &str, prefix: &str) -> Words {
     let word = |word: &str| match word {
         "K" => format!("{prefix}mixed:{}", rng.u32(..KEYS)),
         "M" => format!("m{}", rng.u32(..5)),

@@ -6,10 +6,13 @@
 //! seed has, and `faults`, `wipes` and `power` cause them. `checks` contains the invariants of
 //! every group, and `queues` those of its memory; the first that is broken is the run's [`Violation`].
 //!
-//! There are two cases (`case`), which have clients and invariants of their own:
+//! There are three cases (`case`), which have invariants of their own:
 //!
+//! * `alone`: a node without a cluster, with the clients of `one_group` (`client`);
 //! * `one_group`: many short requests to one group, and nodes whose disks and clocks are faulty;
 //! * `several`: prefixes move between groups, with everything that nodes have for that purpose.
+//!
+//! In both kinds of clusters, nodes may have builds of different `levels`.
 //!
 //! A run has three parts: faults and clients; the end of all faults, after which everything has to
 //! recover; the check of the history. The same seed gives the same run, in any build of the same
@@ -23,14 +26,17 @@
 //! their own simulation.
 
 mod agenda;
+mod alone;
 mod case;
 mod checkpoints;
 mod checks;
+mod client;
 mod clocks;
 mod disk;
 mod end;
 mod faults;
 mod injected_bug;
+mod levels;
 mod mixed;
 mod network;
 mod node;
@@ -60,6 +66,7 @@ pub use summary::Summary;
 
 use crate::history::{Begun, History, Outcome};
 use agenda::{Agenda, Event};
+use alone::Alone;
 use case::{Case, SimClient};
 use network::{Links, Network, Site};
 use node::Node;
@@ -86,27 +93,42 @@ pub struct Violation {
     pub text: String,
 }
 
-/// Runs the cluster of a seed with this many groups, with or without a bug.
-///
-/// # Errors
-/// An invariant is broken.
-pub fn run(seed: u64, groups: u32, bug: Option<InjectedBug>) -> Result<Summary, Violation> {
-    injected_bug::inject(bug);
-    let result = if groups == 1 {
-        Simulation::<OneGroup>::run(seed, |rng| one_group::plan::draw(rng, bug))
-    } else {
-        Simulation::<Several>::run(seed, |rng| several::plan::draw(rng, groups))
-    };
-    injected_bug::inject(None);
-    result.map_err(|text| Violation { seed, text })
+/// What is simulated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scenario {
+    /// A node without a cluster.
+    Alone,
+    /// A cluster with this many groups.
+    Groups(u32),
+    /// The same with builds of different levels, which are upgraded meanwhile.
+    MixedLevels(u32),
+    /// A cluster of several groups that begins with one node, which the others join.
+    Joined(u32),
 }
 
-/// Runs a cluster of several groups that begins with one node, which the others join.
+/// Runs a seed, with or without a bug.
 ///
 /// # Errors
 /// An invariant is broken.
-pub fn run_joined(seed: u64, groups: u32) -> Result<Summary, Violation> {
-    let result = Simulation::<Several>::run(seed, |rng| several::plan::draw_joined(rng, groups));
+pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Summary, Violation> {
+    use several::plan::{draw, draw_joined};
+    let one_group = |rng: &mut Rng| one_group::plan::draw(rng, bug);
+    injected_bug::inject(bug);
+    let result = match scenario {
+        Scenario::Alone => Simulation::<Alone>::run(seed, alone::draw),
+        Scenario::Groups(1) => Simulation::<OneGroup>::run(seed, one_group),
+        Scenario::Groups(groups) => Simulation::<Several>::run(seed, |rng| draw(rng, groups)),
+        Scenario::MixedLevels(1) => {
+            Simulation::<OneGroup>::run(seed, |rng| levels::mix(one_group(rng), rng))
+        }
+        Scenario::MixedLevels(groups) => {
+            Simulation::<Several>::run(seed, |rng| levels::mix(draw(rng, groups), rng))
+        }
+        Scenario::Joined(groups) => {
+            Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))
+        }
+    };
+    injected_bug::inject(None);
     result.map_err(|text| Violation { seed, text })
 }
 
@@ -116,10 +138,10 @@ pub fn run_joined(seed: u64, groups: u32) -> Result<Summary, Violation> {
 /// An invariant is broken.
 pub fn violation_of(
     seed: u64,
-    groups: u32,
+    scenario: Scenario,
     bug: Option<InjectedBug>,
 ) -> Result<Summary, Violation> {
-    catch_unwind(AssertUnwindSafe(|| run(seed, groups, bug))).unwrap_or_else(|panic| {
+    catch_unwind(AssertUnwindSafe(|| run(seed, scenario, bug))).unwrap_or_else(|panic| {
         injected_bug::inject(None);
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
@@ -164,6 +186,7 @@ impl<C: Case> Simulation<C> {
         simulation.stop_faults();
         if simulation.violation.is_none() {
             C::check_end(&mut simulation);
+            simulation.check_levels_reached();
         }
         match simulation.violation.take() {
             None => Ok(simulation.summary()),

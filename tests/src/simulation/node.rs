@@ -11,7 +11,7 @@ use bailiwick_cluster::directory::record::GroupRecord;
 use bailiwick_cluster::group::MemberOptions;
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::state::Origin;
 
 use super::case::Services;
@@ -29,6 +29,8 @@ const HASH_SEED: u64 = 7;
 /// A node, whether it runs or not.
 pub(super) struct Node<S> {
     pub(super) id: u64,
+    /// The level of its build.
+    pub(super) level: Level,
     /// The random number of its data directory.
     pub(super) disk: u64,
     /// Number of starts, as the data directory knows it.
@@ -53,6 +55,7 @@ pub(super) struct Peer {
     disk: u64,
     /// Number of its start.
     incarnation: u64,
+    level: Level,
     pub(super) session: u64,
 }
 
@@ -76,6 +79,11 @@ impl<S: Services> Node<S> {
         }
         Self {
             id,
+            level: plan
+                .levels
+                .get(id as usize - 1)
+                .copied()
+                .unwrap_or(Level::CURRENT),
             disk,
             incarnation: 0,
             disks: BTreeMap::new(),
@@ -123,6 +131,7 @@ impl<S: Services> Node<S> {
         Peer {
             disk: self.disk,
             incarnation: self.incarnation,
+            level: self.level,
             session,
         }
     }
@@ -214,7 +223,14 @@ impl<S: Services> Node<S> {
         let Some(process) = &mut self.running else {
             return;
         };
-        let mut replica = Running::open(me, disk, options, process.services.hooks(), clock, plan);
+        let mut replica = Running::open(
+            (me, self.level),
+            disk,
+            options,
+            process.services.hooks(),
+            clock,
+            plan,
+        );
         // The links come first, then the messages that arrived over them: a session loses nothing.
         for (&peer, &of) in &process.sessions {
             replica.push(up(peer, of));
@@ -281,6 +297,7 @@ pub(super) fn up(peer: u64, of: Peer) -> Input {
         peer,
         disk: of.disk,
         incarnation: of.incarnation,
+        level: of.level,
         session: of.session,
     }
 }

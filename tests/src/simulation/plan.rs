@@ -4,7 +4,8 @@
 //! Each seed has only some of the faults, each at its own rate: a run in which everything breaks
 //! all the time never reaches unusual states. Each case of the simulation draws its own plans.
 
-use bailiwick_cluster::group::Fsync;
+use bailiwick_cluster::group::{Eviction, Fsync};
+use bailiwick_replication::Level;
 use fastrand::Rng;
 
 use super::injected_bug::InjectedBug;
@@ -60,6 +61,13 @@ pub(super) struct Plan {
     pub(super) ballast: u32,
     /// True if queues have limits that the few bytes of a run can reach.
     pub(super) small_queues: bool,
+    /// The level of each node's first build; empty if all have the current one.
+    pub(super) levels: Vec<Level>,
+    /// True if clients send some of their operations as scripts, which may be long.
+    pub(super) has_slow_scripts: bool,
+    /// The limit on the memory of a node that runs alone; 0 for none.
+    pub(super) max_memory_bytes: u64,
+    pub(super) eviction: Eviction,
     pub(super) injected: Option<InjectedBug>,
 }
 
@@ -77,6 +85,7 @@ pub(super) struct Weights {
     pub(super) transfer: u32,
     pub(super) wipe: u32,
     pub(super) clock_jump: u32,
+    pub(super) upgrade: u32,
 }
 
 /// The kinds of faults.
@@ -93,6 +102,7 @@ pub(super) enum SimulatedFault {
     Transfer,
     Wipe,
     ClockJump,
+    Upgrade,
 }
 
 impl Weights {
@@ -110,6 +120,7 @@ impl Weights {
             (self.transfer, SimulatedFault::Transfer),
             (self.wipe, SimulatedFault::Wipe),
             (self.clock_jump, SimulatedFault::ClockJump),
+            (self.upgrade, SimulatedFault::Upgrade),
         ];
         let total: u32 = kinds.iter().map(|(weight, _)| weight).sum();
         let mut at = rng.u32(..total.max(1));

@@ -39,6 +39,7 @@ pub(super) enum Input {
         disk: u64,
         /// Number of the peer's start.
         incarnation: u64,
+        level: Level,
         session: u64,
     },
     Down {
@@ -131,7 +132,7 @@ pub(super) struct Stepped {
 impl Running {
     /// Opens a member on the content of the disk, as a real node does.
     pub(super) fn open(
-        me: MemberId,
+        (me, level): (MemberId, Level),
         disk: &Disk,
         options: MemberOptions,
         hooks: GroupHooks,
@@ -163,7 +164,8 @@ impl Running {
         };
         let (applied, mark) = (state.applied, state.last_entry);
         let source = Box::new(disk.clone());
-        let replica = Replica::open(replica_options, meta, source, applied, mark, clock);
+        let mut replica = Replica::open(replica_options, meta, source, applied, mark, clock);
+        replica.limit_level(level);
         let tuning = Tuning {
             fsync: plan.fsync,
             ..Tuning::default()
@@ -304,10 +306,11 @@ impl Running {
                 peer,
                 disk,
                 incarnation,
+                level,
                 session,
             } => {
                 self.sessions.insert(peer, session);
-                self.member.link_up(NodeId(peer), disk, Level::CURRENT);
+                self.member.link_up(NodeId(peer), disk, level);
                 self.member.note_incarnation(NodeId(peer), incarnation);
             }
             Input::Down { peer, session } => {

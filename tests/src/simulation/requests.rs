@@ -18,6 +18,9 @@ use crate::history::{Operation, Outcome};
 /// The database that all requests use.
 const DATABASE: usize = 0;
 
+/// The ticket of a proposal that no client waits for.
+pub(super) const NOBODY: usize = usize::MAX;
+
 /// The words of a request.
 pub(super) type Words = Vec<Vec<u8>>;
 
@@ -45,7 +48,7 @@ fn parse(requests: &[Words]) -> (Vec<u8>, Requests) {
 }
 
 fn known(requests: &Requests, at: usize, buffer: &[u8]) -> CommandRef {
-    commands::lookup(requests.args(at, buffer)).expect("clients use commands that exist")
+    commands::lookup_logged(requests.args(at, buffer)).expect("clients use commands that exist")
 }
 
 /// A pipeline of requests.
@@ -97,8 +100,8 @@ pub(super) fn transaction(
 }
 
 /// The request by which a node regularly removes expired keys.
-pub(super) fn expiry(ticket: usize) -> Box<Proposal> {
-    let mut proposal = empty(ticket);
+pub(super) fn expiry() -> Box<Proposal> {
+    let mut proposal = empty(NOBODY);
     proposal.request.items.push(Item::Expire(20));
     proposal
 }

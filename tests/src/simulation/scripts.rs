@@ -105,6 +105,19 @@ pub(super) fn command(rng: &mut Rng, prefix: &str) -> Words {
     words.into_iter().map(String::into_bytes).collect()
 }
 
+/// Puts a command into a script that goes on for a while after it, and returns its reply.
+pub(super) fn around(rng: &mut Rng, command: Words) -> Words {
+    let rounds = [0, 10, 30_000][rng.usize(..3)];
+    let text = format!("local r = redis.pcall(unpack(ARGV)) for i = 1, {rounds} do end return r");
+    let head = [
+        b"EVAL".to_vec(),
+        text.into(),
+        b"1".to_vec(),
+        command[1].clone(),
+    ];
+    head.into_iter().chain(command).collect()
+}
+
 /// Whether a request is a script or a change of functions.
 pub(super) fn is_script(words: &[Vec<u8>]) -> bool {
     [&b"EVAL"[..], b"FCALL", b"FUNCTION"].contains(&&*words[0])

@@ -86,6 +86,22 @@ summary! {
     stalls: "disks stalled",
     /// Sessions that were ended because an inbox was full.
     overruns: "inboxes overrun",
+    /// Restarts with a newer build.
+    upgrades: "upgrades",
+    /// Groups that ended at a higher level than the lowest of their first members.
+    levels_raised: "levels raised",
+    /// Starts that replayed entries behind a checkpoint.
+    recoveries: "recoveries",
+    /// Entries that were suspended at a long script.
+    suspensions: "entries suspended",
+    /// Entries that a full disk refused.
+    refused_entries: "entries refused",
+    /// Entries that were put off while room was made.
+    delayed_entries: "entries put off",
+    /// Entries of removals that used the reserve of a full disk.
+    reserve_entries: "entries on the reserve",
+    /// Entries before which keys were evicted or growth was refused.
+    over_memory: "entries over maxmemory",
     /// Directories that were emptied.
     wipes: "directories emptied",
     /// Runs in which operators' orders destroyed a group's quorum.

@@ -8,7 +8,7 @@ use super::agenda::Event;
 use super::case::Case;
 use super::network::Links;
 use super::replica::Phase;
-use super::{MS, Simulation, requests};
+use super::{MS, Simulation, levels, requests};
 
 impl<C: Case> Simulation<C> {
     /// Lets a group replica that was just opened begin.
@@ -64,11 +64,16 @@ impl<C: Case> Simulation<C> {
     fn step(&mut self, id: u64, group: GroupId) -> Option<u64> {
         let node = self.nodes.get_mut(&id)?;
         let moment = node.moment(self.now, &self.plan);
-        let disk = node.disks.get(&group)?.clone();
+        let (disk, level) = (node.disks.get(&group)?.clone(), node.level);
         let process = node.running.as_mut()?;
         let replica = process.group_replicas.get_mut(&group)?;
         let plan = &self.plan;
-        let stepped = replica.step(moment, &mut self.rng, |write| disk.take(write, plan));
+        let mut known = Ok(());
+        let stepped = replica.step(moment, &mut self.rng, |write| {
+            known = levels::check_entries(level, write);
+            disk.take(write, plan);
+        });
+        let stepped = known.and(stepped);
         let stepped = stepped.and_then(|stepped| replica.check_queues().map(|()| stepped));
         if replica.member.replica().contradiction().is_some() {
             self.begin_anew(id, group);
@@ -136,7 +141,7 @@ impl<C: Case> Simulation<C> {
             let replica = node.and_then(|node| node.group_replica_mut(group));
             let replica = replica.filter(|replica| replica.shared.standing().leads());
             if let Some(replica) = replica {
-                replica.proposals.push(requests::expiry(usize::MAX));
+                replica.proposals.push(requests::expiry());
                 self.wake(id, group, 500);
             }
         }

@@ -84,6 +84,7 @@ impl<C: Case> Site for Simulation<C> {
 
     fn hear(&mut self, from: u64, to: u64, frame: Frame) {
         self.counts.messages += 1;
+        self.check_message(from, to, &frame);
         let node = self.nodes.get_mut(&to);
         let Some(process) = node.and_then(|node| node.running.as_mut()) else {
             return;

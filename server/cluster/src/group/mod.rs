@@ -59,6 +59,7 @@ pub use hooks::{GroupHooks, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings, open_data};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
+pub use order::local::commit::is_suspendable;
 pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
 pub use order::member::{
     Change, Description, DownloadProgress, Member, MemberDescription, MemberOptions, Survey, Work,

@@ -284,7 +284,8 @@ pub struct Standing {
 
 impl Standing {
     /// The standing of the only member, whose state is always the latest.
-    pub(super) fn alone() -> Self {
+    #[must_use]
+    pub fn alone() -> Self {
         Self {
             lease_until_ns: AtomicU64::new(u64::MAX),
             leads: AtomicBool::new(true),

@@ -4,6 +4,7 @@
 //! differ from then on. So the leader accepts nothing that it could not run itself: invalid
 //! proposals, from newer or faulty nodes, are refused, and their clients get an error.
 
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
 
 use super::entry::{ItemReader, LoggedItem};
@@ -74,7 +75,7 @@ fn examine(
                 return Err("it holds a command without a name".into());
             }
             let command = commands::lookup_logged(args)?;
-            if level < command.since() {
+            if level < command.since() && !injected_bug::is_on(InjectedBug::NewerCommandLogged) {
                 return Err("a member of the group runs a version that does not know it".into());
             }
             found(command);

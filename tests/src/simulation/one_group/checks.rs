@@ -1,18 +1,14 @@
-//! Checks of a cluster with one group when all faults are over: the group works again, each piece
-//! of the log is there once (*not lost*, *applied once*), and the history is linearizable per key.
+//! Checks of a cluster with one group when all faults are over: the group works again.
 
 use bailiwick_cluster::directory::ROOT_GROUP;
 
 use super::OneGroup;
-use super::client::{ELEMENTS, LOG, STEADY};
-use crate::history::{Operation, Outcome, Reply};
+use crate::history::Operation;
 use crate::simulation::case::SimClient;
+use crate::simulation::client::STEADY;
 use crate::simulation::injected_bug::InjectedBug;
 use crate::simulation::replica::REQUEST_TIMEOUT_NS;
 use crate::simulation::{SECOND, Simulation};
-
-/// Keys and elements that clients use, apart from pairs.
-const KEYS: [&str; 6] = [STEADY, LOG, "count:0", "count:1", "text:0", "text:1"];
 
 impl Simulation<OneGroup> {
     /// Checks that the group recovers, and that clients were told the truth.
@@ -21,22 +17,7 @@ impl Simulation<OneGroup> {
         if self.plan.injected == Some(InjectedBug::Drift) || !self.recovers() {
             return self.check_history();
         }
-        for key in KEYS.into_iter().chain(ELEMENTS) {
-            self.insist(&format!("a read of {key}"), |simulation| {
-                let clients = simulation.clients_of_members();
-                let client = clients[simulation.rng.usize(..clients.len())];
-                simulation.read(client, key);
-                Some(client)
-            });
-        }
-        // After a power cut that lost writes, the replies to clients need not hold.
-        if self.violation.is_none()
-            && !self.has_forgotten
-            && let Err(violation) = self.check_log()
-        {
-            return self.fail(violation);
-        }
-        self.check_history();
+        self.check_keys(Self::clients_of_members);
     }
 
     /// Checks that each node serves its clients; returns false if the group has lost its quorum.
@@ -75,37 +56,5 @@ impl Simulation<OneGroup> {
         };
         let clients = 0..self.clients.len();
         clients.filter(|client| is_member(*client)).collect()
-    }
-
-    /// Checks that each piece with an acknowledged append is in the log once, one with an unknown
-    /// outcome at most once, and one that was refused not at all.
-    fn check_log(&self) -> Result<(), String> {
-        let records = || {
-            self.history
-                .records()
-                .iter()
-                .filter(|record| record.key == LOG)
-        };
-        let last = records().rev().find_map(|record| match &record.outcome {
-            Outcome::Answered(Reply::Value(value)) => Some(value.clone().unwrap_or_default()),
-            _ => None,
-        });
-        let text = String::from_utf8(last.unwrap_or_default()).map_err(|e| e.to_string())?;
-        for record in records() {
-            let Operation::Append(piece) = &record.operation else {
-                continue;
-            };
-            let piece = String::from_utf8_lossy(piece);
-            let times = text.matches(&*piece).count();
-            let is_right = match record.outcome {
-                Outcome::Answered(_) => times == 1,
-                Outcome::Refused => times == 0,
-                Outcome::Unknown => times <= 1,
-            };
-            if !is_right {
-                return Err(format!("{record}, and is in the log {times} times"));
-            }
-        }
-        Ok(())
     }
 }

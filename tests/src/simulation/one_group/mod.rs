@@ -5,26 +5,25 @@
 //! forward, and each append must be in its value once (`checks`).
 
 mod checks;
-mod client;
 pub(super) mod plan;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bailiwick_cluster::directory::ROOT_GROUP;
-use bailiwick_cluster::group::Change;
+use bailiwick_cluster::group::{Change, Shared};
 use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::NodeId;
 
 use super::agenda::Event;
 use super::case::Case;
+use super::client::{Client, SingleGroup};
 use super::network::Links;
 use super::{MS, Simulation};
-use client::Client;
 
 /// The additional state of a cluster with one group.
 #[derive(Default)]
 pub(super) struct OneGroup {
-    /// The highest value of the steady counter that sessions on each node have seen.
     seen: BTreeMap<u64, i64>,
 }
 
@@ -92,5 +91,32 @@ impl Case for OneGroup {
 
     fn forgot(simulation: &mut Simulation<Self>, node: u64) {
         simulation.case.seen.remove(&node);
+    }
+}
+
+impl SingleGroup for OneGroup {
+    /// Until a node has loaded its data, clients are refused.
+    fn is_serving(simulation: &Simulation<Self>, node: u64) -> bool {
+        let replica = simulation.nodes[&node].group_replica(ROOT_GROUP);
+        simulation.is_awake(node)
+            && replica.is_some_and(|replica| replica.shared.state().keyspace.databases() > 0)
+    }
+
+    fn readable(simulation: &Simulation<Self>, node: u64) -> Option<(Arc<Shared>, u64)> {
+        let node = &simulation.nodes[&node];
+        let shared = node.group_replica(ROOT_GROUP)?.shared.clone();
+        Some((shared, node.clocks.clock(simulation.now)))
+    }
+
+    fn submit(simulation: &mut Simulation<Self>, node: u64, proposal: Box<Proposal>) {
+        let running = simulation.nodes.get_mut(&node);
+        if let Some(replica) = running.and_then(|node| node.group_replica_mut(ROOT_GROUP)) {
+            replica.proposals.push(proposal);
+            simulation.wake(node, ROOT_GROUP, 200);
+        }
+    }
+
+    fn seen(&mut self) -> &mut BTreeMap<u64, i64> {
+        &mut self.seen
     }
 }

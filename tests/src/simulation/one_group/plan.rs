@@ -29,6 +29,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) 
         wipe: weight(3),
         clock_jump: weight(2),
         stall_disk: weight(4),
+        upgrade: 0,
     };
     let is_steady = founders >= 3 && weights.change == 0 && weights.wipe == 0;
     let nodes = founders + spares;

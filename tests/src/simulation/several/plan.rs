@@ -53,6 +53,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         wipe: weight(6),
         clock_jump: weight(2),
         stall_disk: weight(3),
+        upgrade: 0,
     };
     // In some clusters, members change very often.
     if rng.bool() {

@@ -51,6 +51,11 @@ impl Shared {
     /// The group's time now, which follows the node's clock.
     pub(crate) fn own_time_ms(&self) -> i64 {
         let (now, clock_ms) = both_clocks();
+        self.steer_clock(now, clock_ms)
+    }
+
+    /// The same for these readings of the monotonic clock and the wall clock.
+    pub fn steer_clock(&self, now: u64, clock_ms: i64) -> i64 {
         let leap_ms = self.clock.steer(clock_ms * 1000, now);
         if leap_ms >= FAR_MS {
             tracing::warn!(

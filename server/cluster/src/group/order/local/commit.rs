@@ -44,7 +44,8 @@ pub(crate) enum CommitThread {
 
 /// Whether an entry can be suspended wherever this proposal runs Lua. That is not possible within a
 /// transaction, while a library is added, or in a script that is not logged.
-pub(crate) fn is_suspendable(proposal: &Proposal) -> bool {
+#[must_use]
+pub fn is_suspendable(proposal: &Proposal) -> bool {
     proposal.request.items.iter().all(|item| match item {
         Item::Command { command, .. } => {
             !command.runs_script() || command.keys != Keys::None && command.is_write()

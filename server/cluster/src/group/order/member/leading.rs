@@ -5,6 +5,7 @@
 
 mod unserved;
 
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
@@ -286,6 +287,9 @@ impl Member {
 
     /// The highest level that all members can read, or that the group already has.
     pub(super) fn next_level(&self) -> Level {
+        if injected_bug::is_on(InjectedBug::LevelRaisedEarly) {
+            return Level::CURRENT;
+        }
         let lowest = self.replica.lowest_level();
         self.shared.state.read().next_level(lowest)
     }

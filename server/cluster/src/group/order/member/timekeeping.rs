@@ -17,6 +17,7 @@
 
 use std::collections::BTreeMap;
 
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, NodeId};
 
@@ -178,7 +179,8 @@ impl Member {
     }
 
     fn tell(&mut self, node: NodeId, report: Report) {
-        let understands = self.replica.level_of(node) >= Level::V6;
+        let understands = self.replica.level_of(node) >= Level::V6
+            || injected_bug::is_on(InjectedBug::NewerMessageSent);
         if understands && self.peers.contains_key(&node) {
             self.send(node, Class::Ordered, &Message::Report(report));
         }

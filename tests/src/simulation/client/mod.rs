@@ -1,4 +1,4 @@
-//! Clients: their requests, and their interpretation of the replies.
+//! Clients of a single group, whether a cluster or a node alone: their requests, and their interpretation of the replies.
 //!
 //! A client stays with one node and has one request under way. All operations on keys are recorded
 //! in the history. In addition:
@@ -10,17 +10,21 @@
 //! * `log` is only appended to, and each piece is different from all others (*applied once*, *not
 //!   lost*).
 
-use bailiwick_cluster::directory::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal};
+mod checks;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bailiwick_cluster::group::Shared;
+use bailiwick_cluster::proposal::Proposal;
 use bailiwick_state_machine::state::Watched;
 
-use super::OneGroup;
+use super::agenda::Event;
+use super::case::{Case, SimClient};
+use super::requests::{self, Answer, Words};
+use super::subject::Subject;
+use super::{MS, Simulation, levels, mixed, scripts};
 use crate::history::{Begun, Operation, Outcome, Reply};
-use crate::simulation::agenda::Event;
-use crate::simulation::case::SimClient;
-use crate::simulation::requests::{self, Answer, Words};
-use crate::simulation::subject::Subject;
-use crate::simulation::{MS, Simulation, mixed, scripts};
 
 /// The counter that is only incremented.
 pub(super) const STEADY: &str = "steady";
@@ -40,8 +44,22 @@ const PAIR: [&str; 2] = ["pair:a", "pair:b"];
 /// Size of a long value in bytes.
 const LONG: usize = 400 << 10;
 
+/// A case whose clients ask a single group.
+pub(super) trait SingleGroup: Case<Client = Client> {
+    /// Whether a node takes requests now.
+    fn is_serving(simulation: &Simulation<Self>, node: u64) -> bool;
+
+    /// What a node's connections can read without waiting, and its monotonic clock.
+    fn readable(simulation: &Simulation<Self>, node: u64) -> Option<(Arc<Shared>, u64)>;
+
+    fn submit(simulation: &mut Simulation<Self>, node: u64, proposal: Box<Proposal>);
+
+    /// The highest value of the steady counter that sessions on each node have seen.
+    fn seen(&mut self) -> &mut BTreeMap<u64, i64>;
+}
+
 /// A client.
-pub(in crate::simulation) struct Client {
+pub(super) struct Client {
     pub(super) node: u64,
     /// The request under way.
     asked: Option<OpenRequest>,
@@ -98,13 +116,13 @@ impl SimClient for Client {
     }
 }
 
-impl Simulation<OneGroup> {
+impl<C: SingleGroup> Simulation<C> {
     /// Makes a client act, if it has no request under way.
     pub(super) fn act(&mut self, client: usize) {
         let node = self.clients[client].node;
         let pause = MS / 10 + self.rng.u64(..self.plan.think_ns);
         self.agenda.at(self.now + pause, Event::Client(client));
-        let is_able = self.is_awake(node) && self.is_loaded(node);
+        let is_able = C::is_serving(self, node);
         let is_over = !self.faults && self.clients[client].asked.is_none();
         if !is_able || is_over || self.clients[client].asked.is_some() {
             return;
@@ -120,12 +138,6 @@ impl Simulation<OneGroup> {
             34..=38 => self.aside(client),
             _ => self.ask_some(client),
         }
-    }
-
-    /// Whether a node has loaded its data; until then clients are refused.
-    fn is_loaded(&self, node: u64) -> bool {
-        let replica = self.nodes[&node].group_replica(ROOT_GROUP);
-        replica.is_some_and(|replica| replica.shared.state().keyspace.databases() > 0)
     }
 
     /// Sends one request, sometimes several.
@@ -189,16 +201,14 @@ impl Simulation<OneGroup> {
 
     /// Reads a key: under the lease at once, otherwise through the group.
     pub(super) fn read(&mut self, client: usize, key: &'static str) {
-        let node = &self.nodes[&self.clients[client].node];
-        let Some(replica) = node.group_replica(ROOT_GROUP) else {
-            return;
-        };
-        let clock = node.clocks.clock(self.now);
-        let Some(state) = replica.shared.linearizable(|| clock) else {
+        let readable = C::readable(self, self.clients[client].node);
+        let bytes = readable.and_then(|(shared, clock)| {
+            let state = shared.linearizable(|| clock)?;
+            Some(requests::get(&state, key, shared.time_ms(&state, clock)))
+        });
+        let Some(bytes) = bytes else {
             return self.ask(client, vec![(key, Operation::Get)], RequestKind::Pipeline);
         };
-        let bytes = requests::get(&state, key, replica.shared.time_ms(&state, clock));
-        drop(state);
         self.counts.reads_under_lease += 1;
         self.record(client, vec![(key, Operation::Get)], RequestKind::Pipeline);
         self.take_answer(client, &bytes);
@@ -206,18 +216,16 @@ impl Simulation<OneGroup> {
 
     /// Reads under READONLY whatever this node has, as soon as it may show it.
     fn read_stale(&mut self, client: usize) {
-        let node = &self.nodes[&self.clients[client].node];
-        let Some(replica) = node.group_replica(ROOT_GROUP) else {
+        let id = self.clients[client].node;
+        let Some((shared, clock)) = C::readable(self, id) else {
             return;
         };
-        if !replica.shared.standing().shows_copies() || replica.shared.lacks_keys() {
+        if !shared.standing().shows_copies() || shared.lacks_keys() {
             return;
         }
-        let clock = node.clocks.clock(self.now);
-        let state = replica.shared.state();
-        let bytes = requests::get(&state, STEADY, replica.shared.time_ms(&state, clock));
+        let state = shared.state();
+        let bytes = requests::get(&state, STEADY, shared.time_ms(&state, clock));
         drop(state);
-        let id = node.id;
         match requests::answers(&bytes).as_deref() {
             Ok([Answer::Nil]) => self.see(id, 0),
             Ok([Answer::Bytes(bytes)]) => {
@@ -236,7 +244,7 @@ impl Simulation<OneGroup> {
     /// Notes that a session on this node sees the steady counter at this number, whichever start of
     /// the node it is.
     fn see(&mut self, node: u64, number: i64) {
-        let seen = self.case.seen.entry(node).or_default();
+        let seen = self.case.seen().entry(node).or_default();
         let before = *seen;
         *seen = before.max(number);
         if number < before {
@@ -261,14 +269,11 @@ impl Simulation<OneGroup> {
     }
 
     fn watch(&mut self, client: usize) {
-        let node = &self.nodes[&self.clients[client].node];
-        let Some(replica) = node.group_replica(ROOT_GROUP) else {
+        let Some((shared, clock)) = C::readable(self, self.clients[client].node) else {
             return;
         };
-        let clock = node.clocks.clock(self.now);
-        let state = replica.shared.state();
-        let now_ms = replica.shared.time_ms(&state, clock);
-        let watched = requests::watch(&state, "count:0", now_ms);
+        let state = shared.state();
+        let watched = requests::watch(&state, "count:0", shared.time_ms(&state, clock));
         drop(state);
         self.ask(
             client,
@@ -298,7 +303,11 @@ impl Simulation<OneGroup> {
     fn aside(&mut self, client: usize) {
         let count = self.rng.usize(1..=4);
         let commands = (0..count).map(|_| mixed::command(&mut self.rng, ""));
-        let commands: Vec<Words> = commands.collect();
+        let mut commands: Vec<Words> = commands.collect();
+        if !self.plan.levels.is_empty() && self.rng.bool() {
+            let level = self.nodes[&self.clients[client].node].level;
+            commands.extend(levels::newer_command(&mut self.rng, level));
+        }
         let scripts = commands.iter().filter(|words| scripts::is_script(words));
         self.counts.scripts += scripts.count() as u64;
         self.record(client, Vec::new(), RequestKind::Aside);
@@ -311,10 +320,15 @@ impl Simulation<OneGroup> {
     }
 
     fn ask(&mut self, client: usize, parts: Vec<(&'static str, Operation)>, kind: RequestKind) {
-        let words: Vec<Words> = parts
-            .iter()
-            .map(|(key, operation)| requests::words(key, operation))
-            .collect();
+        let mut words = Vec::new();
+        for (key, operation) in &parts {
+            let command = requests::words(key, operation);
+            let is_scripted = self.plan.has_slow_scripts && self.rng.u32(..6) == 0;
+            words.push(match is_scripted {
+                true => scripts::around(&mut self.rng, command),
+                false => command,
+            });
+        }
         let proposal = match kind {
             RequestKind::Transaction => requests::transaction(&words, Vec::new(), client),
             _ => requests::pipeline(&words, client),
@@ -341,20 +355,14 @@ impl Simulation<OneGroup> {
     }
 
     fn propose(&mut self, client: usize, proposal: Box<Proposal>) {
-        let node = self.clients[client].node;
-        let running = self.nodes.get_mut(&node);
-        let replica = running.and_then(|node| node.group_replica_mut(ROOT_GROUP));
-        if let Some(replica) = replica {
-            replica.proposals.push(proposal);
-            self.wake(node, ROOT_GROUP, 200);
-        }
+        C::submit(self, self.clients[client].node, proposal);
     }
 
-    /// Handles proposals that a member has answered.
+    /// Handles proposals that the group has answered.
     pub(super) fn take_answers(&mut self, answered: Vec<Box<Proposal>>) {
         for proposal in answered {
             proposal.check_answered();
-            if matches!(proposal.request.items[..], [Item::Expire(_)]) {
+            if proposal.ticket == requests::NOBODY {
                 continue;
             }
             self.take_answer(proposal.ticket, &proposal.outcome.replies);
@@ -409,7 +417,10 @@ impl Simulation<OneGroup> {
         }
         let node = self.clients[client].node;
         for ((begun, key, operation), answer) in asked.parts.iter().zip(answers) {
-            let outcome = requests::outcome(key, operation, answer)?;
+            let outcome = match answer {
+                Answer::Error(text) => self.refusal(text)?,
+                _ => requests::outcome(key, operation, answer)?,
+            };
             if key == STEADY
                 && let Outcome::Answered(Reply::Number(number)) = outcome
             {
@@ -430,6 +441,14 @@ impl Simulation<OneGroup> {
         Ok(())
     }
 
+    fn refusal(&self, text: &str) -> Result<Outcome, String> {
+        let text = text.trim_start_matches("EXECABORT Transaction discarded because of: ");
+        match text.starts_with("OOM ") && self.plan.max_memory_bytes > 0 {
+            true => Ok(Outcome::Refused),
+            false => requests::refusal(text),
+        }
+    }
+
     fn judge_swap(
         &mut self,
         asked: &OpenRequest,
@@ -437,7 +456,7 @@ impl Simulation<OneGroup> {
         answer: &Answer,
     ) -> Result<(), String> {
         let outcome = match answer {
-            Answer::Error(text) => requests::refusal(text)?,
+            Answer::Error(text) => self.refusal(text)?,
             Answer::Nil => Outcome::Refused,
             Answer::Array(answers) if answers[..] == [Answer::Simple] => {
                 self.counts.swaps += 1;
