@@ -134,15 +134,6 @@ impl<'a> Reader<'a> {
             }
         }
     }
-
-    /// Skips these bytes if they come next.
-    #[inline]
-    pub fn skip_if(&mut self, expected: &[u8]) -> bool {
-        let next = self.bytes.get(self.at..self.at + expected.len());
-        let is_next = next.is_some_and(|next| crate::same_bytes::same_bytes(next, expected));
-        self.at += if is_next { expected.len() } else { 0 };
-        is_next
-    }
 }
 
 /// Returns the LEB128 number at `start`, and its end. It is no method, so that a reader can stay in

@@ -72,6 +72,7 @@ pub use packed::Parts;
 pub use partition::{Changes, Visibility};
 pub use prefetch::LOOK_AHEAD;
 pub use prefix_map::PrefixMap;
+pub use same_bytes::same_bytes;
 pub use segment::{SEGMENT_MAX_ENTRIES, Segment, SharedSegment};
 pub use set::{Member, Set};
 pub use sorted_set::{Scored, SortedSet, SortedSetRef, Walk};

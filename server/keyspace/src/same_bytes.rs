@@ -3,7 +3,7 @@
 /// Whether two strings are equal.
 #[must_use]
 #[inline(always)]
-pub(crate) fn same_bytes(one: &[u8], other: &[u8]) -> bool {
+pub fn same_bytes(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             8..=16 => same_ends::<8>(one, other),

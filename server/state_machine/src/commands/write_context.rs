@@ -159,7 +159,7 @@ impl WriteContext<'_> {
     }
 
     /// Sets `key` to `value`, replacing any existing value.
-    #[inline]
+    #[inline(always)]
     pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry) {
         self.drop_if_expired(self.database, key);
         if self.counters.key_changes.is_on() {

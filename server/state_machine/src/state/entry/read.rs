@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bailiwick_frame::{ArgRange, Args, Protocol};
-use bailiwick_keyspace::WatchState;
 use bailiwick_keyspace::codec::{DecodeError, Reader};
+use bailiwick_keyspace::{WatchState, same_bytes};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
@@ -22,6 +22,8 @@ const VERSION_2: u8 = 2;
 
 /// Room for the arguments of the items that are decoded together.
 const USUAL_ARGS: usize = 64;
+/// Calls with more arguments gain nothing from being read together.
+const REPEATED_ARGS: usize = 16;
 
 /// An item of a proposal. The protocol is that of a proxied request, whose reply is kept.
 pub(crate) enum LoggedItem<'a> {
@@ -183,25 +185,37 @@ impl<'a> ItemReader<'a> {
     }
 
     /// After an item that is this call, reads up to `max` items that differ from it only in the
-    /// arguments behind the name. Returns their number.
+    /// arguments behind the name. Returns their number. A malformed one is left to
+    /// [`ItemReader::next_item`].
     #[inline(never)]
-    pub(crate) fn read_repeats(
-        &mut self,
-        call: LoggedCall,
-        max: usize,
-    ) -> Result<usize, DecodeError> {
-        let (name, mut items) = (self.ranges[call.first_arg as usize], self.items.clone());
-        let beginning = &items.bytes()[self.item_at..name.end as usize];
-        let (max, mut count) = (max.min(self.items_left as usize), 0);
-        while count < max && items.skip_if(beginning) {
-            self.ranges.push(name);
-            for _ in call.first_arg + 1..call.end_arg {
-                self.ranges.push(argument(&mut items)?);
-            }
-            count += 1;
+    pub(crate) fn read_repeats(&mut self, call: LoggedCall, max: usize) -> usize {
+        let (name, bytes) = (self.ranges[call.first_arg as usize], self.items.bytes());
+        let (beginning, each) = (
+            &bytes[self.item_at..name.end as usize],
+            (call.end_arg - call.first_arg) as usize,
+        );
+        let is_repeat = |at: usize| {
+            let next = bytes.get(at..at + beginning.len());
+            next.is_some_and(|next| same_bytes(next, beginning))
+        };
+        let (first, mut at, mut count) = (self.ranges.len(), self.items.at(), 0);
+        if each > REPEATED_ARGS || !is_repeat(at) {
+            return 0;
         }
-        (self.items, self.items_left) = (items, self.items_left - count as u32);
-        Ok(count)
+        (self.ranges).resize(first + max.min(self.items_left as usize) * each, name);
+        for ranges in self.ranges[first..].chunks_exact_mut(each) {
+            let rest =
+                is_repeat(at).then(|| arguments(bytes, at + beginning.len(), &mut ranges[1..]));
+            let Some(end) = rest.flatten() else {
+                break;
+            };
+            (at, count) = (end, count + 1);
+        }
+        self.ranges.truncate(first + count * each);
+        let skipped = self.items.range(at - self.items.at());
+        debug_assert!(skipped.is_ok());
+        self.items_left -= count as u32;
+        count
     }
 
     /// Returns the arguments of some of a call and its repeats, which are counted from 1.
@@ -309,6 +323,23 @@ impl<'a> ItemReader<'a> {
             end_arg: self.ranges.len() as u32,
         })
     }
+}
+
+/// Finds arguments of less than 16 KiB from `at` on, and returns their end.
+#[inline(always)]
+fn arguments(bytes: &[u8], mut at: usize, ranges: &mut [ArgRange]) -> Option<usize> {
+    for range in ranges {
+        let (start, len) = match usize::from(*bytes.get(at)?) {
+            len @ ..0x80 => (at + 1, len),
+            low => (
+                at + 2,
+                low & 0x7f | usize::from(*bytes.get(at + 1).filter(|it| **it < 0x80)?) << 7,
+            ),
+        };
+        at = start + len;
+        (range.start, range.end) = (start as u32, at as u32);
+    }
+    (at <= bytes.len()).then_some(at)
 }
 
 #[inline(always)]

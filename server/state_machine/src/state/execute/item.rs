@@ -104,7 +104,7 @@ impl<'a> Execution<'a> {
                 || self.applier.counters.effects.is_on();
             let count = match is_single {
                 true => 1,
-                false => 1 + self.reader.read_repeats(first, LOOK_AHEAD - total - 1)?,
+                false => 1 + self.reader.read_repeats(first, LOOK_AHEAD - total - 1),
             };
             batch.push(Calls {
                 command,

@@ -52,6 +52,10 @@ impl LocalClients for SingleClient {
 }
 
 impl ReplySink for &mut SingleClient {
+    fn commands_at_once(&self, wanted: usize) -> usize {
+        wanted
+    }
+
     fn commands(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Ran) {
         self.outcome = run(&mut Encoder::new(&mut self.replies, self.protocol)).outcome;
     }

@@ -521,3 +521,28 @@ fn nothing_that_concerns_all_keys_runs_while_some_are_frozen() {
     assert_eq!(keys(&state), 2, "what is frozen does not expire");
     state.check_invariants();
 }
+
+proptest::proptest! {
+    /// Consecutive calls of one command are decoded and run together; an item between them prevents it.
+    #[test]
+    fn repeated_calls_do_what_separate_ones_do(
+        runs in proptest::collection::vec((0..6usize, 0..2usize, 1..40usize), 1..6),
+        len in proptest::sample::select(vec![1, 32, 33, 127, 128, 16_383, 16_384]),
+    ) {
+        const LINES: [&str; 6] = ["SADD s # %", "SPOP s", "INCR @", "SET @ %", "SET @ #", "XGROUP DESTROY @ #"];
+        let replies = |are_separate: bool| {
+            let (mut state, head) = (begun(), crate::state::decode_head(&entry(&[], |_| {})).unwrap());
+            let (_, replies) = execute_single(&mut state, head, ScriptInput::NONE, Protocol::Resp2, |out| {
+                for (line, database, n) in runs.iter().flat_map(|&(line, database, count)| (0..count).map(move |n| (line, database, n))) {
+                    let line = LINES[line].replace('@', &format!("k{}", n % 3)).replace('#', &n.to_string());
+                    command(out, database, &line.replace('%', &"v".repeat(len + n % 2)));
+                    if are_separate {
+                        out.author(0);
+                    }
+                }
+            });
+            (replies, crate::state::digest::digest(&state))
+        };
+        proptest::prop_assert!(replies(false) == replies(true));
+    }
+}
