@@ -139,7 +139,7 @@ impl<'a> FuzzSubject<'a> {
             if index.0 == 1 {
                 entry.genesis(16, 1, GroupId(0));
             }
-            if self.level >= Level::V7 && index.0 % 2 == 0 {
+            if self.level >= Level::V7 && index.0.is_multiple_of(2) {
                 entry.budget(MemoryBudget {
                     growth_bytes: 1 << 20,
                     script_bytes: 128 << 20,

@@ -332,3 +332,12 @@ fn a_member_that_the_file_prefers_leads_again_when_it_has_served_a_while() {
     std::thread::sleep(Duration::from_secs(12));
     assert!(leads(&cluster, 3), "the file's word counts more");
 }
+
+#[test]
+fn a_group_takes_no_eighth_member() {
+    let mut options = Options::direct(8);
+    options.group = (1..=7).collect();
+    let cluster = Cluster::start(&options).unwrap();
+    let reply = cluster.lines(1).call("GROUP ADD root 8");
+    assert!(reply.contains("at most 7 members"), "{reply}");
+}

@@ -80,6 +80,7 @@ pub trait ReplySink {
     /// Adds a reply that the client's node has logged with the transaction.
     fn answered_step(&mut self, _reply: &[u8]) {}
 
+    /// Ends the reply of the transaction.
     fn end_transaction(&mut self) {}
 
     /// The proposal has no more items.

@@ -242,8 +242,10 @@ impl LocalOrder {
             ..shared.environment(&entry.counters)
         };
         // After a suspension, some have their replies.
-        let is_done = |it: &&Box<Proposal>| state.is_suspended() && it.is_answered();
-        let done = proposals.iter().take_while(is_done).count();
+        let done = match state.is_suspended() {
+            true => proposals.iter().take_while(|it| it.is_answered()).count(),
+            false => 0,
+        };
         let mut clients = WaitingClients {
             sequence: self.sequence,
             proposals: &mut proposals[done..],

@@ -25,6 +25,7 @@ use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
 use super::Member;
 use super::message::Message;
+use crate::cluster_file::GROUP_MEMBERS_MAX;
 use crate::group::ROOT_GROUP;
 
 /// Maximum number of missing entries at which a joining node is close enough.
@@ -348,6 +349,11 @@ impl Member {
                     members.retain(|member| *member != present);
                 } else if matches!(change, Change::Replace(_)) {
                     return Err(format!("node {node} is no member; use GROUP ADD"));
+                } else if members.len() >= GROUP_MEMBERS_MAX {
+                    // The directory could not publish the group any more.
+                    return Err(format!(
+                        "a group has at most {GROUP_MEMBERS_MAX} members; use GROUP REMOVE first"
+                    ));
                 }
                 if self.peers.contains_key(&node) && self.replica.level_of(node) < self.next_level()
                 {
