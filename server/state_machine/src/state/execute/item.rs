@@ -34,7 +34,7 @@ pub(super) struct Execution<'a> {
 }
 
 /// Consecutive items that call one command in the same way.
-struct Calls {
+struct RepeatedCalls {
     command: CommandRef,
     first: LoggedCall,
     count: usize,
@@ -79,7 +79,7 @@ impl<'a> Execution<'a> {
     /// item behind them if that is anything else.
     fn read_commands(
         &mut self,
-        batch: &mut Vec<Calls>,
+        batch: &mut Vec<RepeatedCalls>,
     ) -> Result<Option<LoggedItem<'a>>, EntryFault> {
         self.reader.forget_args();
         batch.clear();
@@ -106,7 +106,7 @@ impl<'a> Execution<'a> {
                 true => 1,
                 false => 1 + self.reader.read_repeats(first, LOOK_AHEAD - total - 1),
             };
-            batch.push(Calls {
+            batch.push(RepeatedCalls {
                 command,
                 first,
                 count,
@@ -133,7 +133,7 @@ impl<'a> Execution<'a> {
 
     /// Runs single commands; false if the entry has to be suspended before them.
     #[inline(always)]
-    fn commands(&mut self, calls: &Calls, sink: &mut impl ReplySink) -> bool {
+    fn commands(&mut self, calls: &RepeatedCalls, sink: &mut impl ReplySink) -> bool {
         let (applier, script) = (&mut self.applier, &self.script);
         let (command, database) = (&*calls.command, calls.first.database);
         let (mut done, mut goes_on) = (0, true);
