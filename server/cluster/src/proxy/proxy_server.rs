@@ -73,7 +73,7 @@ impl ProxyServer {
         links: Links,
         traces: &ReadTraces,
     ) {
-        let mut service = Service {
+        let mut service = ProxyLoop {
             me,
             group_replicas,
             links,
@@ -123,7 +123,7 @@ impl ProxyServer {
     }
 }
 
-struct Service<'a> {
+struct ProxyLoop<'a> {
     me: NodeId,
     group_replicas: &'a GroupReplicas,
     links: Links,
@@ -135,7 +135,7 @@ struct Service<'a> {
     put_off: BTreeMap<(NodeId, RequestBatch), Bytes>,
 }
 
-impl Service<'_> {
+impl ProxyLoop<'_> {
     fn serve(&mut self, from: NodeId, message: ProxyMessage) {
         match message {
             ProxyMessage::Read { group, id, body } => {
