@@ -482,7 +482,7 @@ fn every_command_is_slow_at_a_threshold_of_zero() {
         .unwrap();
     assert_eq!(
         slow.matches(address).count(),
-        client.call("SLOWLOG LEN")[1..].parse().unwrap()
+        client.call("SLOWLOG LEN")[1..].parse::<usize>().unwrap()
     );
 }
 
