@@ -165,3 +165,21 @@ fn a_leader_that_is_told_to_stop_hands_over_and_nobody_sees_an_error() {
     }
     cluster.wait_for_agreement().unwrap();
 }
+
+#[test]
+fn a_client_can_fall_back_to_the_copy_after_its_read_found_no_majority() {
+    let options = Options::direct(3).with("--request-timeout", "1500");
+    let mut cluster = Cluster::start(&options).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    let mut client = connect(&cluster, others[0]);
+    bailiwick_harness::server::wait_until("the copy has the key", || {
+        client.run("SET k v").unwrap() == Value::ok()
+    })
+    .unwrap();
+    assert_eq!(client.run("GET k").unwrap(), Value::bytes("v"));
+    cluster.kill(others[1]).unwrap();
+    cluster.kill(leader).unwrap();
+    assert!(matches!(client.run("GET k").unwrap(), Value::Error(_)));
+    assert_eq!(client.run("READONLY").unwrap(), Value::ok());
+    assert_eq!(client.run("GET k").unwrap(), Value::bytes("v"));
+}

@@ -191,3 +191,17 @@ fn short_commands_in_one_pipeline_stay_near_the_limit_through_any_node() {
         assert_eq!(client.run("DEL k0").unwrap().as_integer(), Some(1));
     }
 }
+
+#[test]
+fn groups_of_one_node_share_the_memory_for_short_commands() {
+    let mut options = limited(1, "noeviction");
+    options.tables += "[[group]]\nname = \"a\"\nnodes = [1]\n";
+    let cluster = Cluster::start(&options).unwrap();
+    let mut client = cluster.lines(1);
+    wait_until("the node has both groups", || {
+        client.call("GROUP TRANSFER a 1") == "+OK"
+    })
+    .unwrap();
+    assert!(client.call("SETRANGE k 20000000 x").starts_with("-OOM"));
+    assert_eq!(client.call("SETRANGE k 10000000 x"), ":10000001");
+}

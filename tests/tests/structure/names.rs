@@ -98,7 +98,7 @@ fn has_word(name: &str, word: &str) -> bool {
 fn words_are_found_in_names() {
     let code = "pub struct KeyRing;\nconst RINGS: u8 = 0;\nfn to_string() {}\nfn ring_all<T>() {}";
     let found = defined_names(code).filter(|name| has_word(name, "ring"));
-    assert_eq!(Vec::from_iter(found), ["RINGS", "ring_all", "KeyRing"]);
+    assert_eq!(Vec::from_iter(found), ["ring_all", "RINGS", "KeyRing"]);
 }
 
 #[test]

@@ -33,6 +33,8 @@ pub struct NodeMemory {
     /// The sum over all groups and open prefixes.
     used_bytes: AtomicU64,
     open_bytes: AtomicU64,
+    /// Number of groups that have a state on this node.
+    groups: AtomicU64,
     /// True if memory is short and no group can evict anything.
     is_stuck: AtomicBool,
     /// True while blocks are being moved.
@@ -174,6 +176,7 @@ impl NodeMemory {
 
 impl GroupMemory {
     pub(super) fn new(node: Arc<NodeMemory>, bytes: usize) -> Self {
+        node.groups.fetch_add(1, Ordering::Relaxed);
         let memory = Self {
             node,
             bytes: AtomicU64::new(0),
@@ -190,6 +193,11 @@ impl GroupMemory {
     #[inline]
     pub(super) fn note(&self, bytes: usize) {
         self.node.replace(&self.bytes, bytes as u64);
+    }
+
+    /// Returns the number of groups that share the node's memory, this one included.
+    pub(super) fn sharers(&self) -> u64 {
+        self.node.groups.load(Ordering::Relaxed)
     }
 
     /// Returns the pressure on this node.
@@ -227,6 +235,7 @@ impl GroupMemory {
 impl Drop for GroupMemory {
     fn drop(&mut self) {
         self.note(0);
+        self.node.groups.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -188,9 +188,13 @@ impl Connection {
         let mut proposal = worker.submit(proposal).await;
         let mut ended_ns = worker.answered_ns();
         if has_items {
-            self.session
-                .marks
-                .note_answer(target, proposal.outcome.ran_here);
+            // A group that could not be reached has shown the client nothing.
+            let failures = &proposal.outcome.failures;
+            let is_unreached = failures.len() == proposal.request.items.len()
+                && (failures.iter()).all(|(_, error)| error.to_string().starts_with("CLUSTERDOWN"));
+            if !is_unreached {
+                (self.session.marks).note_answer(target, proposal.outcome.ran_here);
+            }
             if !proposal.request.is_read_only() {
                 self.session.marks.note_write(target);
             }

@@ -1,5 +1,7 @@
 //! The ways that differ in the node, or the port, that a client connects to.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result, ensure};
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Address, Client, Value};
@@ -12,6 +14,8 @@ use super::{Connection, Deployment, speaking};
 const FLAGS: [&str; 4] = ["--fsync", "never", "--threads", "1"];
 /// So long that a busy machine causes no election, after which a node would have another role.
 const ELECTION_PERIOD_MS: &str = "1000";
+/// Time after which a leader stays: longer than an election takes.
+const LASTING: Duration = Duration::from_secs(5);
 
 /// Options of a cluster with the settings of all nodes.
 pub(super) fn options(nodes: u32) -> Options {
@@ -96,16 +100,19 @@ impl OneGroup {
                 matches!(reply, Ok(Value::Null))
             })?;
         }
-        // A first leader may be replaced soon; one that an operator has chosen stays.
-        let follower = cluster.wait_for_leader()?;
-        let leader = cluster.group().find(|node| *node != follower);
-        let leader = leader.context("the group has one member")?;
-        let (mut client, order) = (
-            cluster.lines(leader),
-            format!("GROUP TRANSFER root {leader}"),
-        );
-        wait_until(&order, || client.call(&order) == "+OK")?;
-        wait_until("both know the leader", || cluster.leader() == Some(leader))?;
+        // The lead can change during the first election periods of a group.
+        let (mut last, mut since) = (None, Instant::now());
+        wait_until("a leader stays", || {
+            std::thread::sleep(Duration::from_millis(100));
+            let leader = cluster.leader();
+            if leader.is_none() || leader != last {
+                (last, since) = (leader, Instant::now());
+            }
+            since.elapsed() >= LASTING
+        })?;
+        let leader = last.context("there is no leader")?;
+        let follower = cluster.group().find(|node| *node != leader);
+        let follower = follower.context("the group has one member")?;
         Ok(Box::new(Self {
             cluster,
             role,

@@ -25,6 +25,8 @@ const LONG_BYTES: usize = 1024;
 /// Bytes per step when they are joined, and when they are compared or read as a number.
 const JOINED_PER_STEP: usize = 32;
 const READ_PER_STEP: usize = 8;
+/// Lua begins a comparison anew at each zero byte, which costs as much as this many others.
+const ZERO_BYTES: usize = 32;
 /// After an operation, an instruction is looked at for each of this many of its steps, so that looking
 /// never takes much longer than the operations do.
 const STEPS_PER_LOOK: u64 = 8;
@@ -172,7 +174,7 @@ unsafe fn extra_steps(state: *mut lua_State) -> usize {
         let instruction = *(*coroutine).next_instruction.sub(1);
         let field = |shift: u32, bits: u32| (instruction >> shift & ((1 << bits) - 1)) as usize;
         let (a, c, b) = (field(6, 8), field(14, 9), field(23, 9));
-        let len = |operand: usize| {
+        let text = |operand: usize| -> &[u8] {
             let value = match operand.checked_sub(FIRST_CONSTANT) {
                 None => (*coroutine).registers.add(operand),
                 Some(constant) => {
@@ -182,13 +184,22 @@ unsafe fn extra_steps(state: *mut lua_State) -> usize {
                 }
             };
             match (*value).kind {
-                ffi::LUA_TSTRING => (*(*value).content.object.cast::<StringHeader>()).len,
-                _ => 0,
+                ffi::LUA_TSTRING => {
+                    // Its bytes follow the header.
+                    let header = (*value).content.object.cast::<StringHeader>();
+                    std::slice::from_raw_parts(header.add(1).cast(), (*header).len)
+                }
+                _ => &[],
             }
         };
+        let len = |operand: usize| text(operand).len();
         let (bytes, per_step) = match instruction & 0x3f {
             OP_CONCAT => ((b..=c).map(len).sum(), JOINED_PER_STEP),
-            OP_LT | OP_LE => (len(b).min(len(c)), READ_PER_STEP),
+            OP_LT | OP_LE => {
+                let common = &text(b)[..len(b).min(len(c))];
+                let zeros = memchr::memchr_iter(0, common).count();
+                (common.len() + zeros * ZERO_BYTES, READ_PER_STEP)
+            }
             OP_ADD..=OP_POW => (len(b) + len(c), READ_PER_STEP),
             OP_UNM => (len(b), READ_PER_STEP),
             OP_FORPREP => ((a..a + 3).map(len).sum(), READ_PER_STEP),
@@ -244,6 +255,13 @@ mod tests {
                 "{statement}: {extra}"
             );
         }
+    }
+
+    #[test]
+    fn zero_bytes_make_a_comparison_dearer() {
+        let statement =
+            "if i == 1 then a, b = ('\\0'):rep(#a), ('\\0'):rep(#a) end local c = a < b";
+        assert!(steps(statement, 1024, 1) > 10 * steps("local c = a < b", 1024, 1));
     }
 
     #[test]
