@@ -195,6 +195,7 @@ fn short_commands_in_one_pipeline_stay_near_the_limit_through_any_node() {
 #[test]
 fn groups_of_one_node_share_the_memory_for_short_commands() {
     let mut options = limited(1, "noeviction");
+    options.group = vec![1];
     options.tables += "[[group]]\nname = \"a\"\nnodes = [1]\n";
     let cluster = Cluster::start(&options).unwrap();
     let mut client = cluster.lines(1);
