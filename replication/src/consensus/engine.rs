@@ -63,6 +63,7 @@ impl Replica {
         self.log.lock().begin_configuration(next, applied.0);
         self.applied = applied.0;
         self.peers.clear();
+        self.judge_distance();
         self.start_engine();
     }
 

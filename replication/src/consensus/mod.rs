@@ -21,6 +21,7 @@
 //! * **Leases** (`lease`) and read rounds (`reads`).
 //! * **Slow and stalled disks** cost a bounded amount of memory, here and on the leader (`flow`).
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
+//! * **Round trips** are timed, so that the caller knows when to overlap entries (`distance`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone
@@ -37,6 +38,7 @@
 //! nanoseconds of a clock that never stands still, suspend included.
 
 mod catch_up;
+mod distance;
 mod engine;
 mod entry;
 mod flow;
@@ -75,6 +77,7 @@ pub use options::{Options, Timing};
 use crate::link::Class;
 use crate::{ConfigurationId, Level, LogIndex, NodeId};
 use catch_up::CatchUp;
+use distance::Distance;
 use engine::Engine;
 use entry::LogSlot;
 use healing::Healing;
@@ -181,6 +184,7 @@ pub struct Replica {
     is_stalled: bool,
     out: Vec<Outgoing>,
     thrift: Thrift,
+    distance: Distance,
     /// Messages that wait for a write that has not been handed out yet.
     late: Vec<(NodeId, Message)>,
     /// Messages that wait for the write that is under way.
@@ -244,6 +248,7 @@ impl Replica {
             is_stalled: false,
             out: Vec::new(),
             thrift: Thrift::default(),
+            distance: Distance::default(),
             late: Vec::new(),
             in_write: Vec::new(),
             held_prepares: Vec::new(),

@@ -40,6 +40,8 @@ impl Replica {
             write = self.log.lock().take_write();
             self.is_writing = write.is_some();
             self.write_began_at = self.ticks;
+            let has_entries = write.as_ref().is_some_and(|it| !it.entries.is_empty());
+            self.distance.write_began_at = has_entries.then_some(now);
         }
         let mut messages = self.take_messages();
         if write.is_some() {
@@ -61,6 +63,7 @@ impl Replica {
     pub fn persisted(&mut self, now: u64) -> Vec<Outgoing> {
         assert!(self.is_writing, "nothing was to be written");
         self.is_writing = false;
+        self.time_write(now);
         {
             let mut log = self.log.lock();
             log.persisted();
@@ -113,7 +116,9 @@ impl Replica {
         for mut message in messages {
             if let CrateMessage::BLE(message) = &mut message {
                 match &mut message.msg {
-                    HeartbeatMsg::Request(request) => self.heartbeat_round = request.round,
+                    HeartbeatMsg::Request(request) => {
+                        (self.heartbeat_round, self.distance.round_began_at) = (request.round, now);
+                    }
                     HeartbeatMsg::Reply(reply) => reply.happy |= self.leads_on(),
                 }
             }

@@ -117,6 +117,12 @@ impl Replica {
                 {
                     peer.prepared = (prepare.decided_idx as u64, marks.own);
                 }
+                if let CrateMessage::BLE(heartbeat) = &*message
+                    && let HeartbeatMsg::Reply(reply) = &heartbeat.msg
+                    && reply.round == self.heartbeat_round
+                {
+                    self.time_heartbeat(from, now);
+                }
                 self.handle_consensus(from, *message, now);
             }
             Message::LeaseRequest { ballot, sent_at } => {

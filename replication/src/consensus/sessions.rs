@@ -9,6 +9,7 @@ use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as CrateMessage;
 use omnipaxos::messages::sequence_paxos::{Accepted, PaxosMessage, PaxosMsg};
 
+use super::distance::RecentMinimum;
 use super::engine::Engine;
 use super::entry::LogSlot;
 use super::flow::Backlog;
@@ -63,6 +64,7 @@ pub(crate) struct PeerSession {
     /// Messages to it that wait for others.
     pub(crate) held: HeldMessages,
     pub(crate) backlog: Backlog,
+    pub(crate) round_trips: RecentMinimum,
 }
 
 impl PeerSession {
@@ -82,6 +84,14 @@ impl PeerSession {
 }
 
 impl Replica {
+    /// Notes that the connection to a node has ended.
+    pub fn link_down(&mut self, node: NodeId) {
+        if let Some(peer) = self.peers.get_mut(&node) {
+            peer.round_trips = RecentMinimum::default();
+        }
+        self.judge_distance();
+    }
+
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
         self.levels.insert(node, level.min(self.level));

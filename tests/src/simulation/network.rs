@@ -56,6 +56,10 @@ pub(super) trait Site {
     }
     /// Maximum delay of a message, in nanoseconds.
     fn delay_ns(&self) -> u64;
+    /// Further delay of every message, in nanoseconds.
+    fn distance_ns(&self) -> u64 {
+        0
+    }
     /// Whether messages that were in flight when a link broke may arrive later, or twice.
     fn has_late_messages(&self) -> bool;
     /// Whether a node can answer.
@@ -161,7 +165,7 @@ pub(super) trait Links: Site {
             return;
         };
         let (now, most) = (self.now(), self.delay_ns());
-        let delay = MS / 10 + self.rng().u64(..most);
+        let delay = MS / 10 + self.distance_ns() + self.rng().u64(..most);
         let link = self.network().link(from, to);
         if link.session != session || link.is_broken || !link.up[side(from, to)] {
             return;

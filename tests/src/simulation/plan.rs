@@ -28,6 +28,8 @@ pub(super) struct Plan {
     pub(super) think_ns: u64,
     /// Maximum delay of a message, in nanoseconds.
     pub(super) delay_ns: u64,
+    /// Further delay of every message, in nanoseconds, which makes entries overlap.
+    pub(super) distance_ns: u64,
     /// Maximum duration of a write, in nanoseconds; a few take much longer.
     pub(super) write_ns: u64,
     /// Average time between faults, in nanoseconds.
@@ -69,6 +71,11 @@ pub(super) struct Plan {
     pub(super) max_memory_bytes: u64,
     pub(super) eviction: Eviction,
     pub(super) injected: Option<InjectedBug>,
+}
+
+/// Draws [`Plan::distance_ns`], without using up numbers of the stream.
+pub(super) fn draw_distance(rng: &Rng) -> u64 {
+    [0, 2, 6][rng.clone().fork().usize(..3)] * super::MS
 }
 
 /// Relative frequency of each kind of fault.

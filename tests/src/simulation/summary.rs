@@ -68,6 +68,8 @@ summary! {
     flushes: "flushes",
     /// Entries that were applied, over all groups.
     entries: "entries",
+    /// Entries that were proposed while others were in flight.
+    overlapping_entries: "overlapping",
     /// Messages that arrived.
     messages: "messages",
     /// Orders of operators that were accepted.

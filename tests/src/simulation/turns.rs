@@ -68,11 +68,12 @@ impl<C: Case> Simulation<C> {
         let process = node.running.as_mut()?;
         let replica = process.group_replicas.get_mut(&group)?;
         let plan = &self.plan;
-        let mut known = Ok(());
+        let (mut known, overlapping) = (Ok(()), replica.member.overlapping_entries());
         let stepped = replica.step(moment, &mut self.rng, |write| {
             known = levels::check_entries(level, write);
             disk.take(write, plan);
         });
+        self.counts.overlapping_entries += replica.member.overlapping_entries() - overlapping;
         let stepped = known.and(stepped);
         let stepped = stepped.and_then(|stepped| replica.check_queues().map(|()| stepped));
         if replica.member.replica().contradiction().is_some() {

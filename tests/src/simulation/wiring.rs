@@ -40,6 +40,10 @@ impl<C: Case> Site for Simulation<C> {
         self.plan.delay_ns
     }
 
+    fn distance_ns(&self) -> u64 {
+        self.plan.distance_ns
+    }
+
     fn has_late_messages(&self) -> bool {
         self.plan.late_messages
     }

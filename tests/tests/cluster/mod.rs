@@ -10,7 +10,8 @@
 //! `cluster_port` clients that follow redirects, `spread` requests that concern several groups,
 //! `encodings` settings of all groups, `users` those of the cluster; `chaos` combines all kinds of
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
-//! `replies` long replies and their order with pushes, `upgrade` nodes of the released build.
+//! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
+//! `distance` members that are far apart.
 
 mod blocking;
 mod caching;
@@ -18,6 +19,7 @@ mod chaos;
 mod cluster_port;
 mod copies;
 mod disks;
+mod distance;
 mod encodings;
 mod encryption;
 mod failures;

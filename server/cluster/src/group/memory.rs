@@ -211,6 +211,11 @@ impl GroupMemory {
         }
     }
 
+    /// Whether the group has more data than it should.
+    pub(super) fn is_over_target(&self, tuning: &Tuning) -> bool {
+        self.bytes.load(Ordering::Relaxed) > self.allowance(tuning).target_bytes
+    }
+
     /// Notes the smallest allowance on the nodes of the other members.
     pub(super) fn note_others(&self, allowance: Allowance) {
         self.others_target_bytes

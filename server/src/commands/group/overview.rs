@@ -154,6 +154,7 @@ fn unknown(node: NodeId, leader: Option<NodeId>) -> Description {
         download: None,
         is_stranger: false,
         held_entries: 0,
+        overlapping_entries: 0,
     }
 }
 

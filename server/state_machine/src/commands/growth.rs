@@ -8,7 +8,30 @@
 //! *Invariant: a claim is computed from arguments and content only,* never from the size of
 //! allocations, which differs between replicas.
 
-use super::{CommandError, Outcome, WriteContext};
+use super::{CommandError, Outcome, WriteContext, find};
+
+/// The commands that claim, beside those that run scripts. A leader lets only one entry with any of
+/// them be in flight, since each entry's budget is all the memory that is free.
+const CLAIMING: [&str; 18] = [
+    "bitfield",
+    "bitop",
+    "copy",
+    "georadius",
+    "georadiusbymember",
+    "geosearchstore",
+    "pfmerge",
+    "restore",
+    "sdiffstore",
+    "setbit",
+    "setrange",
+    "sinterstore",
+    "sort",
+    "sunionstore",
+    "zdiffstore",
+    "zinterstore",
+    "zrangestore",
+    "zunionstore",
+];
 
 /// What is claimed for an element of a list or a set beside its bytes, and for a word that a script
 /// passes to a write.
@@ -31,6 +54,12 @@ impl MemoryBudget {
         growth_bytes: u64::MAX,
         script_bytes: u64::MAX,
     };
+}
+
+/// Whether the command of this name may take memory from its entry's budget.
+#[must_use]
+pub fn may_claim(name: &str) -> bool {
+    CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(|it| it.runs_script())
 }
 
 impl Default for MemoryBudget {
@@ -152,6 +181,19 @@ mod tests {
                 ("SETRANGE text 105999 x", &refusal),
             ],
         );
+    }
+
+    #[test]
+    fn commands_that_claim_are_known_by_name() {
+        for name in super::CLAIMING {
+            assert!(super::find(name.as_bytes()).is_some(), "{name}");
+        }
+        assert!(
+            ["copy", "evalsha", "fcall"]
+                .into_iter()
+                .all(super::may_claim)
+        );
+        assert!(!["set", "hset", "unknown"].into_iter().any(super::may_claim));
     }
 
     #[test]

@@ -113,7 +113,7 @@ pub use error::CommandError;
 pub(crate) use follow::check_writable;
 pub use follow::put_restore;
 pub use glob::matches as matches_pattern;
-pub use growth::MemoryBudget;
+pub use growth::{MemoryBudget, may_claim};
 pub use hyperloglog::self_test as self_test_sketches;
 pub use key_positions::{Keys, sort_patterns};
 pub use migrate::MigrateOptions;

@@ -4,7 +4,7 @@ use bailiwick_cluster::group::Fsync;
 use fastrand::Rng;
 
 use crate::simulation::injected_bug::InjectedBug;
-use crate::simulation::plan::{Plan, Weights};
+use crate::simulation::plan::{Plan, Weights, draw_distance};
 use crate::simulation::{MS, SECOND};
 
 /// Draws the plan of a seed.
@@ -52,6 +52,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) 
         duration_ns: rng.u64(3..7) * SECOND,
         think_ns: rng.u64(5..80) * MS,
         delay_ns: [1, 2, 5, 12][rng.usize(..4)] * MS,
+        distance_ns: draw_distance(rng),
         write_ns: rng.u64(1..5) * MS,
         fault_ns: rng.u64(60..500) * MS,
         checkpoint_ns: [150, 500, 2000][rng.usize(..3)] * MS,

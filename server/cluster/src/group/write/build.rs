@@ -40,6 +40,8 @@ pub(crate) struct Draft<'a> {
     pub(crate) housekeeping: Housekeeping<'a>,
     /// Size of the requests that wait; `None` if there are none, or none that may need memory.
     pub(crate) request_bytes: Option<usize>,
+    /// False if entries that the state lacks may have changed the keys.
+    pub(crate) may_evict: bool,
 }
 
 /// The items that the orderer of the log adds by itself.
@@ -91,11 +93,14 @@ impl EntryBuilder {
             time_ms: draft.now_ms.max(self.time_ms).max(state.time_ms),
             seed: self.random.u64(..),
         };
-        let room = match draft.request_bytes {
+        let mut room = match draft.request_bytes {
             Some(_) => self.make_room(shared, &state, head.time_ms),
             None => EvictionPlan::default(),
         };
         drop(state);
+        if !draft.may_evict {
+            room.victims.clear();
+        }
         let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);
         let mut entry = Vec::with_capacity(request_bytes + HEADS_BYTES);
         let mut writer = EntryWriter::new(&mut entry, head);

@@ -202,6 +202,7 @@ impl LocalOrder {
         let request_bytes = proposals.iter().map(|it| it.request.buffer.len()).sum();
         let (origin, floor) = (self.origin, self.sequence);
         let draft = Draft {
+            may_evict: true,
             level: Level::CURRENT,
             now_ms,
             own: (origin, floor + 1, floor),

@@ -31,6 +31,8 @@ pub struct Description {
     pub is_stranger: bool,
     /// Number of times that this node, as leader, held an entry for a spare member.
     pub held_entries: u64,
+    /// Number of entries that this node, as leader, proposed while others were in flight.
+    pub overlapping_entries: u64,
 }
 
 /// A member as another one sees it.
@@ -77,6 +79,7 @@ impl Member {
             download: self.shipping.progress(),
             is_stranger: self.bootstrap.is_stranger || replica.is_shut_out(),
             held_entries: replica.held_entries(),
+            overlapping_entries: self.overlapping_entries(),
         }
     }
 

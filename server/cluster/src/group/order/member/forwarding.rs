@@ -10,6 +10,7 @@ use bailiwick_state_machine::state::{
 use bytes::Bytes;
 
 use super::Member;
+use super::in_flight::GAPS;
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::proposal::{Item, Proposal};
@@ -20,6 +21,9 @@ use crate::trace::TraceNotice;
 const PENDING_BYTES: usize = 8 << 20;
 /// Maximum number of proposal batches under way at once.
 const MAX_PROPOSAL_BATCHES: usize = 4;
+/// The same if a majority is far. A follower's batch takes two round trips, and one leaves with
+/// each gap.
+const MAX_FAR_PROPOSAL_BATCHES: usize = 4 * GAPS as usize;
 
 /// An encoded proposal of another node.
 pub(super) struct Forwarded {
@@ -81,7 +85,13 @@ impl Member {
         if !self.peers.contains_key(&leader) || !self.replica.is_member() {
             return;
         }
-        self.form_batches(now);
+        let gap_ns = self.replica.far_round_trip_ns().unwrap_or(0) / GAPS;
+        let gap_ends_at = self.proposal_batches.opened_at + gap_ns;
+        if now < gap_ends_at {
+            self.gap_ends_at = Some(gap_ends_at);
+        } else {
+            self.form_batches(now);
+        }
         let post = self.post(leader, self.replica.ballot());
         for sequence in self.proposal_batches.due(post, now) {
             let proposal = self.proposal_batches.encoded(sequence);
@@ -120,7 +130,11 @@ impl Member {
         // proposal gets a batch of its own.
         let level = self.shared.state().level;
         let is_new = |it: &Proposal| level < Level::CURRENT && it.request.level() > level;
-        while !self.waiting.is_empty() && self.proposal_batches.len() < MAX_PROPOSAL_BATCHES {
+        let max_batches = match self.replica.far_round_trip_ns() {
+            Some(_) => MAX_FAR_PROPOSAL_BATCHES,
+            None => MAX_PROPOSAL_BATCHES,
+        };
+        while !self.waiting.is_empty() && self.proposal_batches.len() < max_batches {
             let mut bytes = self.proposal_batches.bytes();
             if bytes >= PENDING_BYTES {
                 return;
@@ -142,6 +156,7 @@ impl Member {
             self.add_disk_refusals(&mut refusals);
             let traces: Vec<_> = proposals.iter().filter_map(|it| it.request.trace).collect();
             let sequence = self.proposal_batches.open(proposals, refusals, deadline);
+            self.proposal_batches.opened_at = now;
             self.traced
                 .extend(traces.into_iter().map(|parent| TraceNotice {
                     group: self.options.group,

@@ -2,6 +2,7 @@
 //!
 //! Behind the housekeeping come the proposal batches of the leader's own clients, and then those that
 //! others forwarded. An entry's time is the group's, which the leader keeps (`timekeeping`).
+//! Whether it may follow entries that are not decided yet is up to `in_flight`.
 
 mod unserved;
 
@@ -9,11 +10,14 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
-use bailiwick_state_machine::commands::CommandError;
-use bailiwick_state_machine::state::{MAX_DATABASES, ProposalHead, examine_proposal};
+use bailiwick_state_machine::commands::{CommandError, may_claim};
+use bailiwick_state_machine::state::{
+    MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_bind_groups,
+};
 
 use super::Member;
 use super::contacts::ExpiredNode;
+use super::in_flight::{InFlight, Proposed};
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
@@ -37,8 +41,9 @@ pub(super) struct Leading {
     since: Option<(u32, LogIndex)>,
     /// Index of the last logged digest.
     digest: LogIndex,
-    /// The last entry, which is not decided yet, and the number of proposals in it.
-    proposed: Option<(LogIndex, usize)>,
+    pub(super) in_flight: InFlight,
+    /// Number of entries that have overlapped others.
+    overlapping_entries: u64,
     linger: Option<Linger>,
     /// Number of active proposals, waiting or in the last entry.
     population: usize,
@@ -64,7 +69,8 @@ impl Leading {
             builder: EntryBuilder::new(seed),
             since: None,
             digest: LogIndex::ZERO,
-            proposed: None,
+            in_flight: InFlight::default(),
+            overlapping_entries: 0,
             linger: None,
             population: 0,
         }
@@ -100,10 +106,7 @@ impl Leading {
 
     /// After an entry was decided, begins the wait for the clients that it answers.
     fn note_decided(&mut self, decided: LogIndex, waiting: usize, now: u64) {
-        if let Some((index, count)) = self.proposed
-            && index <= decided
-        {
-            self.proposed = None;
+        if let Some(count) = self.in_flight.land(decided) {
             // Clients whose answer is still on its way are not counted, so use the recent maximum.
             self.population = (waiting + count).max(self.population * 15 / 16);
             let timeout = LINGER_NS + self.population as u64 * LINGER_NS_PER_CLIENT;
@@ -127,9 +130,10 @@ impl Member {
                 self.reports.is_chosen = false;
             }
             self.leading.linger = None;
+            self.leading.in_flight = InFlight::default();
         } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
             self.leading.since = Some((ballot, self.replica.end()));
-            self.leading.proposed = None;
+            self.leading.in_flight = InFlight::default();
             self.leading.linger = None;
             tracing::info!(
                 group = self.shared.name(),
@@ -148,12 +152,18 @@ impl Member {
             return;
         };
         let waiting = self.waiting.len() + self.forwarded.len();
-        let decided = self.replica.decided();
-        self.leading.linger_on(waiting, now);
-        self.leading.note_decided(decided, waiting, now);
+        let far_ns = self.replica.far_round_trip_ns();
+        if far_ns.is_some() {
+            self.leading.linger = None;
+            self.leading.in_flight.land(self.replica.applied());
+        } else {
+            self.leading.linger_on(waiting, now);
+            let decided = self.replica.decided();
+            self.leading.note_decided(decided, waiting, now);
+        }
         // This comes first: an entry that cannot be decided because a disk is full blocks all
         // others.
-        if self.refuse_if_full(now) || self.leading.proposed.is_some() || !self.replica.has_room() {
+        if self.refuse_if_full(now) || !self.replica.has_room() || !self.may_propose(now) {
             return;
         }
         // The time of the last entry is unknown until the old end of the log is applied.
@@ -173,11 +183,13 @@ impl Member {
         let own = self.replica.member().node;
         let post = self.post(own, ballot);
         let level = self.next_level();
-        let mut due = self.due(post, level, now).into_iter();
+        let due = self.due(post, level, now);
+        let has_requests = !self.forwarded.is_empty() || !due.is_empty();
+        let mut due = due.into_iter();
         let commands: Vec<_> = self.expired(now).iter().map(ExpiredNode::command).collect();
-        let (last_ms, digest) = {
+        let (last_ms, digest, last_level) = {
             let state = self.shared.state.read();
-            (state.time_ms, state.last_digest())
+            (state.time_ms, state.last_digest(), state.level)
         };
         let last_ms = last_ms.max(self.leading.builder.time_ms());
         self.shared.clock.raise(last_ms, now);
@@ -186,7 +198,7 @@ impl Member {
             hash_seed: self.options.hash_seed,
             group: self.options.group,
         };
-        let has_requests = !self.forwarded.is_empty() || self.proposal_batches.len() > 0;
+        let overlaps = !self.leading.in_flight.is_empty();
         let draft = Draft {
             level,
             now_ms: self.shared.clock.now_ms(now),
@@ -198,6 +210,7 @@ impl Member {
                 seal: None,
             },
             request_bytes: has_requests.then(|| self.waiting_bytes() as usize),
+            may_evict: !overlaps,
         };
         let (batches, mut count, mut taken) = (&mut self.proposal_batches, 0, 0);
         let built = self
@@ -228,9 +241,51 @@ impl Member {
         if let Some((index, _)) = draft.housekeeping.digest {
             self.leading.digest = index;
         }
+        // Among close members every entry is waited for, so there is no need to look into it.
+        let is_barrier = far_ns.is_none()
+            || draft.housekeeping.genesis.is_some()
+            || level != last_level
+            || !commands.is_empty()
+            || may_bind_groups(&built.bytes)
+            || self.may_use_budget(&built.bytes);
+        let bytes = built.bytes.len();
         let proposed = self.replica.propose(built.bytes);
         debug_assert!(proposed.is_some(), "there was room");
-        self.leading.proposed = proposed.map(|index| (index, count + taken));
+        if let Some(index) = proposed {
+            self.leading.overlapping_entries += u64::from(overlaps);
+            self.leading.in_flight.push(Proposed {
+                index,
+                at: now,
+                bytes,
+                proposals: count + taken,
+                is_barrier,
+            });
+        }
+    }
+
+    /// Whether the entries in flight allow another one now.
+    fn may_propose(&mut self, now: u64) -> bool {
+        let in_flight = &self.leading.in_flight;
+        let has_to_evict = || self.shared.memory.is_over_target(&self.shared.tuning());
+        let next_at = in_flight.next_at(self.replica.far_round_trip_ns(), now);
+        match next_at.filter(|_| in_flight.is_empty() || !has_to_evict()) {
+            Some(at) if at <= now => return true,
+            Some(at) => self.gap_ends_at = Some(at),
+            // Entries that are applied in this turn may be all that it waits for.
+            None if in_flight.has_reached(self.replica.decided()) => self.gap_ends_at = Some(now),
+            None => {}
+        }
+        false
+    }
+
+    /// Number of entries that this node, as leader, has proposed while others were in flight.
+    #[must_use]
+    pub fn overlapping_entries(&self) -> u64 {
+        self.leading.overlapping_entries
+    }
+
+    fn may_use_budget(&self, entry: &[u8]) -> bool {
+        self.shared.tuning().max_memory_bytes > 0 && commands_of(entry).split(' ').any(may_claim)
     }
 
     /// Ends the configuration with an entry that names the next members.
@@ -252,6 +307,7 @@ impl Member {
                 ..Housekeeping::default()
             },
             request_bytes: None,
+            may_evict: false,
         };
         if let Some(built) = (self.leading.builder).build(&self.shared, &draft, |_, _| false) {
             self.proposal_batches.last += 1;

@@ -3,7 +3,7 @@
 //!
 //! **Life of a write.** Submitted requests of this node's clients become a *proposal batch*, one
 //! proposal of the log (`proposal_batches`, `forwarding`). The leader puts its own proposal batches
-//! and those that others forwarded into one entry (`leading`). All members apply the entry when it
+//! and those that others forwarded into one entry (`leading`, `in_flight`). All members apply the entry when it
 //! is decided (`applying`); then the node of the clients answers them, from the requests that it
 //! still holds. A proposal batch is sent again when the leader changes, and applied once.
 //!
@@ -39,6 +39,7 @@ mod forwarding;
 mod giving_up;
 mod healing;
 mod heavy_writes;
+mod in_flight;
 mod leading;
 mod leaving;
 mod links;
@@ -152,6 +153,8 @@ pub struct Member {
     leading: Leading,
     /// Proposals of other nodes, for the next entry.
     forwarded: Vec<Forwarded>,
+    /// Time at which the next entry or proposal batch may leave, if only that holds it back.
+    gap_ends_at: Option<u64>,
     answered: Vec<Box<Proposal>>,
     /// Proposals for the remaining members, as this node is no longer one.
     passed_on: Vec<Box<Proposal>>,
@@ -210,6 +213,7 @@ impl Member {
             reads: Reads::new(options.origin.incarnation << 20),
             leading: Leading::new(options.seed),
             forwarded: Vec::new(),
+            gap_ends_at: None,
             answered: Vec::new(),
             passed_on: Vec::new(),
             proxied: Proxied::default(),
@@ -289,6 +293,7 @@ impl Member {
     /// Reports that a link is down.
     pub fn link_down(&mut self, node: NodeId) {
         self.peers.remove(&node);
+        self.replica.link_down(node);
         self.bootstrap.forget(node);
         self.proxied.forget(node);
         self.reports.note_silence(node);
@@ -320,6 +325,7 @@ impl Member {
         self.replica.set_reads_under_lease(tuning.lease_reads);
         self.replica.set_thrifty(tuning.thrifty_replication);
         drop(tuning);
+        self.gap_ends_at = None;
         self.watch_healing(now);
         self.pace_elections(now);
         self.tick(now);
@@ -397,6 +403,10 @@ impl Member {
     /// and how many more would be enough.
     pub fn lingers(&self) -> Option<(u64, usize)> {
         let waiting = self.waiting.len() + self.forwarded.len();
+        if let Some(until) = self.gap_ends_at.filter(|_| waiting > 0) {
+            // Reads do not wait for the gap.
+            return Some((until, 1));
+        }
         let (until, enough) = self.leading.lingers(waiting)?;
         Some((until, enough - waiting))
     }
@@ -429,6 +439,7 @@ impl Member {
     /// Asserts the invariants of this type. For tests and simulation.
     pub fn check_invariants(&self) {
         self.replica.check_invariants();
+        self.leading.in_flight.check_invariants();
         let state = self.shared.state.read();
         assert_eq!(self.replica.applied(), state.applied);
         state.origins.check_invariants();

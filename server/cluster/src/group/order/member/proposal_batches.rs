@@ -25,6 +25,8 @@ pub(super) struct ProposalBatch {
     pub(super) refusals: Refusals,
     /// Time at which the clients are told that the outcome is unknown.
     pub(super) deadline: u64,
+    /// Size of its requests.
+    bytes: usize,
     sent: Option<SentBatch>,
     /// Number of times it was sent.
     pub(super) times_sent: u32,
@@ -34,14 +36,6 @@ impl ProposalBatch {
     /// Number of proposals in it.
     pub(super) fn len(&self) -> usize {
         self.proposals.len()
-    }
-
-    /// Size of its requests, in bytes.
-    fn bytes(&self) -> usize {
-        self.proposals
-            .iter()
-            .map(|proposal| proposal.request.bytes())
-            .sum()
     }
 
     /// The configuration in which it was last sent, unless it may not have arrived.
@@ -72,6 +66,8 @@ pub(super) struct ProposalBatches {
     origin: Origin,
     /// The last sequence that was assigned; 0 before the first.
     pub(super) last: u64,
+    /// Time at which the last one was opened.
+    pub(super) opened_at: u64,
     pending: BTreeMap<u64, ProposalBatch>,
     /// Time without an answer after which a proposal batch is sent again, in nanoseconds; doubled
     /// each time.
@@ -86,6 +82,7 @@ impl ProposalBatches {
         Self {
             origin,
             last: 0,
+            opened_at: 0,
             pending: BTreeMap::new(),
             resend_after,
         }
@@ -97,7 +94,7 @@ impl ProposalBatches {
 
     /// Total size of the requests in all pending batches, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.pending.values().map(ProposalBatch::bytes).sum()
+        self.pending.values().map(|batch| batch.bytes).sum()
     }
 
     /// Origin, sequence and floor for a proposal that is sent at most once and has no client to
@@ -122,6 +119,7 @@ impl ProposalBatches {
         self.last += 1;
         let sequence = self.last;
         let proposal_batch = ProposalBatch {
+            bytes: proposals.iter().map(|it| it.request.bytes()).sum(),
             proposals,
             refusals,
             deadline,
@@ -148,7 +146,7 @@ impl ProposalBatches {
             None => true,
             Some(sent) => {
                 let doublings = (sent.times - 1).min(MAX_DOUBLINGS);
-                let work_ns = proposal_batch.bytes() as u64 * NS_PER_BYTE;
+                let work_ns = proposal_batch.bytes as u64 * NS_PER_BYTE;
                 let wait = (self.resend_after << doublings) + work_ns;
                 sent.to != post || now >= sent.at + wait
             }
@@ -195,7 +193,7 @@ impl ProposalBatches {
 
     /// Encodes a proposal batch on its own.
     pub(super) fn encoded(&self, sequence: u64) -> Bytes {
-        let mut out = Vec::with_capacity(self.pending[&sequence].bytes() + 256);
+        let mut out = Vec::with_capacity(self.pending[&sequence].bytes + 256);
         let floor = self.floor_below(sequence);
         let mut writer = ProposalWriter::new(&mut out, self.origin, sequence, floor);
         self.fill(sequence, &mut writer);
