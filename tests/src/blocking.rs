@@ -314,6 +314,28 @@ pub fn begin_to_wait(connect: impl Fn() -> Result<Client>, line: &str) -> Result
     Ok(client)
 }
 
+/// Like [`begin_to_wait`], for a client whose last wait has run out: `line` is sent twice, with a
+/// short and a long time-out in place of `%t` (seconds) or `%m` (milliseconds).
+///
+/// # Errors
+/// The connection breaks, or the client does not wait.
+pub fn begin_to_idle(connect: impl Fn() -> Result<Client>, line: &str) -> Result<Client> {
+    let mut client = connect()?;
+    let id = client.run("CLIENT ID")?.as_integer().context("an id")?;
+    let reply = client.run(&briefly(line))?;
+    ensure!(reply == Value::Null, "{line} finds {reply:?}");
+    let long = line.replace("%t", "600").replace("%m", "600000");
+    client.send(format!("{long}\r\n").as_bytes())?;
+    wait_until_blocked(&mut connect()?, id).with_context(|| format!("{line} does not wait"))?;
+    Ok(client)
+}
+
+/// A line of [`begin_to_idle`] with the short time-out.
+#[must_use]
+pub fn briefly(line: &str) -> String {
+    line.replace("%t", "0.002").replace("%m", "2")
+}
+
 /// Waits until a client of the observer's node is blocked.
 ///
 /// # Errors

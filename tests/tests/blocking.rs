@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
+use bailiwick_harness::cluster::field;
 use bailiwick_harness::server::{DEADLINE, Launch, POLL, Server, directory};
-use bailiwick_tests::blocking::BlockingPair;
+use bailiwick_tests::blocking::{BlockingPair, begin_to_idle, briefly};
 
 const STEPS: usize = 120;
 
@@ -288,4 +289,131 @@ fn who_loses_the_right_to_a_key_while_it_waits_is_not_served() {
         blpop.unwrap().contains("rejected_calls=1,failed_calls=0"),
         "{stats}"
     );
+}
+
+/// Each blocking command, with a write that serves it.
+const IDLE_WAITS: [(&str, &str); 10] = [
+    ("BLPOP a l %t", "RPUSH l x"),
+    ("BRPOP l a %t", "LPUSH l x"),
+    ("BLMOVE l m LEFT RIGHT %t", "RPUSH l x"),
+    ("BRPOPLPUSH l m %t", "RPUSH l x"),
+    ("BLMPOP %t 2 a l LEFT COUNT 2", "RPUSH l x y"),
+    ("BZPOPMIN z %t", "ZADD z 1 x"),
+    ("BZPOPMAX a z %t", "ZINCRBY z 1 x"),
+    ("BZMPOP %t 1 z MIN", "ZADD z 1 x"),
+    ("XREAD BLOCK %m STREAMS r $", "XADD r * f v"),
+    ("XREADGROUP GROUP g c BLOCK %m STREAMS s >", "XADD s * f v"),
+];
+
+fn idle(server: &Server, line: &str) -> Client {
+    begin_to_idle(|| server.connect(), line).unwrap()
+}
+
+fn info(client: &mut Client, name: &str) -> u64 {
+    let info = client.run("INFO everything").unwrap().text();
+    field(&info, name).unwrap().parse().unwrap()
+}
+
+#[test]
+fn waiting_again_for_an_idle_queue_writes_nothing() {
+    let server = start();
+    let mut other = server.connect().unwrap();
+    other.run("XGROUP CREATE s g $ MKSTREAM").unwrap();
+    for (line, write) in IDLE_WAITS {
+        let mut client = server.connect().unwrap();
+        assert_eq!(client.run(&briefly(line)).unwrap(), Value::Null);
+        let before = info(&mut other, "log_bytes_appended");
+        for _ in 0..5 {
+            assert_eq!(client.run(&briefly(line)).unwrap(), Value::Null);
+        }
+        assert_eq!(info(&mut other, "log_bytes_appended"), before, "{line}");
+        // What is there already is found, and what comes later is brought.
+        if !line.ends_with('$') {
+            other.run(write).unwrap();
+            assert_ne!(client.run(&briefly(line)).unwrap(), Value::Null, "{line}");
+        }
+        let mut client = idle(&server, line);
+        assert!(info(&mut other, "total_blocking_keys") > 0, "{line}");
+        other.run(write).unwrap();
+        assert_eq!(other.run("EXISTS l z").unwrap(), Value::Integer(0));
+        let reply = client.read().unwrap();
+        assert!(matches!(reply, Value::List(_)) || reply == Value::bytes("x"));
+    }
+}
+
+#[test]
+fn idle_clients_are_served_in_their_order_and_before_the_next_command() {
+    let server = start();
+    let mut other = server.connect().unwrap();
+    let mut clients = vec![idle(&server, "BLPOP l %t"), idle(&server, "BLPOP m l %t")];
+    let mut newcomer = server.connect().unwrap();
+    wait_for(&server, &mut newcomer, "BLPOP l 0", 3);
+    clients.extend([newcomer, idle(&server, "BLPOP l %t")]);
+    let stealing = "MULTI\r\nRPUSH l x\r\nLPOP l\r\nEXEC\r\n";
+    let pushing = "RPUSH l a\r\nLPOP l\r\nRPUSH l b c\r\nLLEN l\r\n";
+    other.send(pushing.as_bytes()).unwrap();
+    let replies = [(); 4].map(|()| other.read().unwrap().as_integer());
+    assert_eq!(replies, [Some(1), None, Some(2), Some(0)]);
+    other.send(stealing.as_bytes()).unwrap();
+    let [.., done] = [(); 4].map(|()| other.read().unwrap());
+    assert_eq!(done.list()[1], Value::bytes("x"));
+    other.run("RPUSH l d").unwrap();
+    for (client, element) in clients.iter_mut().zip(["a", "b", "c", "d"]) {
+        assert_eq!(client.read().unwrap(), popped("l", element));
+    }
+}
+
+#[test]
+fn a_push_brings_only_as_many_idle_clients_into_the_log_as_it_can_serve() {
+    let server = start();
+    let mut other = server.connect().unwrap();
+    let padding = "p".repeat(10_000);
+    let line = format!("BLPOP {padding} l %t");
+    let mut clients: Vec<Client> = (0..8).map(|_| idle(&server, &line)).collect();
+    let before = info(&mut other, "log_bytes_appended");
+    other.run("RPUSH l a").unwrap();
+    assert_eq!(clients[0].read().unwrap(), popped("l", "a"));
+    // The script does not name its key.
+    let script = "return redis.call('rpush', 'l', 'b', 'b')";
+    other.call(["EVAL", script, "0"]).unwrap();
+    for client in &mut clients[1..3] {
+        assert_eq!(client.read().unwrap(), popped("l", "b"));
+    }
+    let written = info(&mut other, "log_bytes_appended") - before;
+    assert_eq!(written / padding.len() as u64, 3);
+}
+
+#[test]
+fn idle_clients_that_have_gone_or_were_unblocked_take_nothing() {
+    let server = start();
+    let mut other = server.connect().unwrap();
+    drop(idle(&server, "BLPOP l %t"));
+    wait_until_blocked(&server, 0);
+    let mut client = server.connect().unwrap();
+    let id = client.run("CLIENT ID").unwrap().as_integer().unwrap();
+    assert_eq!(client.run("BLPOP l 0.001").unwrap(), Value::Null);
+    let wrong = client.run("BLMOVE l m UP DOWN 600").unwrap();
+    assert_eq!(wrong, Value::Error("ERR syntax error".to_owned()));
+    assert_eq!(client.run("BLPOP l 0.001").unwrap(), Value::Null);
+    wait_for(&server, &mut client, "BLPOP l 600", 1);
+    let unblocked = other.run(&format!("CLIENT UNBLOCK {id}")).unwrap();
+    assert_eq!(unblocked, Value::Integer(1));
+    other.run("RPUSH l x").unwrap();
+    assert_eq!(client.read().unwrap(), Value::Null);
+    assert_eq!(other.run("LLEN l").unwrap(), Value::Integer(1));
+}
+
+#[test]
+fn an_idle_consumer_learns_that_its_group_is_gone() {
+    let server = start();
+    let mut other = server.connect().unwrap();
+    for removal in ["XGROUP DESTROY s g", "DEL s", "FLUSHALL"] {
+        other.run("XGROUP CREATE s g $ MKSTREAM").unwrap();
+        let mut client = idle(&server, "XREADGROUP GROUP g c BLOCK %m STREAMS s >");
+        other.run(removal).unwrap();
+        assert!(
+            matches!(client.read().unwrap(), Value::Error(_)),
+            "{removal}"
+        );
+    }
 }

@@ -7,6 +7,8 @@
 
 use std::collections::BTreeMap;
 
+use crate::ChangeLog;
+
 /// A database and a key in it.
 pub type DatabaseKey = (usize, Box<[u8]>);
 
@@ -19,6 +21,8 @@ pub struct Awaited {
     keys: BTreeMap<usize, BTreeMap<Box<[u8]>, Mark>>,
     /// Marked keys, in the order in which they were touched.
     touched: Vec<DatabaseKey>,
+    /// Present while clients wait on this node without being waiters of the state.
+    pub changes: Option<ChangeLog>,
 }
 
 /// The waiters of a key.
@@ -94,6 +98,9 @@ impl Awaited {
         if !self.keys.is_empty() {
             self.mark(database, key, true);
         }
+        if let Some(changes) = &mut self.changes {
+            changes.note(database, key);
+        }
     }
 
     /// Records that the key's value was changed, or the key removed.
@@ -101,6 +108,9 @@ impl Awaited {
     pub fn note_change(&mut self, database: usize, key: &[u8]) {
         if !self.keys.is_empty() {
             self.mark(database, key, false);
+        }
+        if let Some(changes) = &mut self.changes {
+            changes.note(database, key);
         }
     }
 
@@ -159,6 +169,9 @@ impl Awaited {
     }
 
     fn mark_if(&mut self, is_concerned: impl Fn(&Mark) -> bool) {
+        if let Some(changes) = &mut self.changes {
+            changes.note_all();
+        }
         for (&database, keys) in &mut self.keys {
             for (key, mark) in keys {
                 if is_concerned(mark) && !std::mem::replace(&mut mark.is_touched, true) {

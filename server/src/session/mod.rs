@@ -112,6 +112,8 @@ pub struct Session {
     pub reply_mode: ReplyMode,
     /// True if reads do not count as accesses: `CLIENT NO-TOUCH`.
     pub no_touch: bool,
+    /// True if the last request that could wait for keys waited until its time was over.
+    pub has_timed_out: bool,
     /// Port that the client connected to.
     pub port: Port,
     /// True if the client is redirected to where keys belong: `ROUTE MODE redirect`.
@@ -147,6 +149,7 @@ impl Session {
             watched_in: None,
             reply_mode: ReplyMode::On,
             no_touch: false,
+            has_timed_out: false,
             port,
             redirects_all: false,
             replica: None,

@@ -3,7 +3,7 @@
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options, field};
 use bailiwick_harness::server::{DEADLINE, POLL};
-use bailiwick_tests::blocking::{begin_to_wait, popped};
+use bailiwick_tests::blocking::{begin_to_idle, begin_to_wait, popped};
 use bailiwick_tests::queueing::Queueing;
 
 use super::{connect, expect, leader_and_others};
@@ -162,5 +162,30 @@ fn a_waiting_consumer_claims_an_entry_when_it_becomes_idle() {
         assert!(entry[2].as_integer() >= Some(300), "{reply:?}");
         assert_eq!(entry[3].as_integer(), Some(node.into()));
     }
+    cluster.wait_for_agreement().unwrap();
+}
+
+#[test]
+fn idle_clients_of_all_members_write_nothing_and_are_served_after_the_leader_is_killed() {
+    let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    let decided = || cluster.group_info::<u64>(leader, "decided").unwrap();
+    let (before, rounds) = (decided(), 50);
+    for node in cluster.nodes() {
+        let mut client = connect(&cluster, node);
+        for _ in 0..rounds {
+            assert_eq!(client.run("BRPOP l 0.001").unwrap(), Value::Null);
+        }
+    }
+    // First waits are logged, and leaders write a few entries of their own.
+    assert!(decided() - before < rounds);
+    let idle = |node| begin_to_idle(|| Ok(connect(&cluster, node)), "BLPOP l %t").unwrap();
+    let mut clients = [0, 0, 1].map(|at| idle(others[at]));
+    cluster.kill(leader).unwrap();
+    expect(&cluster, others[0], "RPUSH l a b c", &Value::Integer(3));
+    for (client, element) in clients.iter_mut().zip(["a", "b", "c"]) {
+        assert_eq!(client.read().unwrap(), popped("l", element));
+    }
+    cluster.restart(leader).unwrap();
     cluster.wait_for_agreement().unwrap();
 }

@@ -3,7 +3,7 @@
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::{DEADLINE, POLL};
-use bailiwick_tests::blocking::{begin_to_wait, popped};
+use bailiwick_tests::blocking::{begin_to_idle, begin_to_wait, popped};
 use bailiwick_tests::queueing::Queueing;
 
 use super::expect;
@@ -67,6 +67,23 @@ fn who_waits_for_a_key_that_moves_waits_where_it_goes() {
         clients = rest;
     }
     assert!(clients.is_empty());
+}
+
+#[test]
+fn an_idle_client_follows_its_key_to_another_group_and_back() {
+    let world = World::start(&Layout::three(1)).unwrap();
+    for (node, group) in [("us", "ap"), ("ap", "us")] {
+        let mut client = begin_to_idle(|| world.connect(node), "BLPOP us:shop:l %t").unwrap();
+        let order = if group == "ap" { "CREATE" } else { "MOVE" };
+        let line = format!("PREFIX {order} us:shop: GROUP {group}");
+        expect(&world, "eu", &line, &Value::ok());
+        world.wait_for_owner("us:shop:", group).unwrap();
+        expect(&world, "eu", "RPUSH us:shop:l a", &Value::Integer(1));
+        assert_eq!(client.read().unwrap(), popped("us:shop:l", "a"));
+    }
+    let mut client = begin_to_idle(|| world.connect("us"), "BLPOP us:shop:l %t").unwrap();
+    expect(&world, "eu", "RPUSH us:shop:l b", &Value::Integer(1));
+    assert_eq!(client.read().unwrap(), popped("us:shop:l", "b"));
 }
 
 /// Removes the client that gets the next reply, which must be this one.

@@ -32,6 +32,7 @@ mod order;
 pub mod proxy_message;
 pub(crate) mod script;
 mod shared;
+pub mod standby;
 mod state_lock;
 mod tuning;
 pub mod wakeups;
@@ -241,6 +242,13 @@ impl Group {
     #[inline]
     pub fn time_ms_at(&self, state: &State, now_ns: u64) -> i64 {
         self.shared.time_ms(state, now_ns)
+    }
+
+    /// This node's clients that wait for the group's keys outside its log.
+    #[must_use]
+    #[inline]
+    pub fn standby(&self) -> &Arc<standby::Standby> {
+        &self.shared.standby
     }
 
     /// This node's standing in the group.

@@ -18,6 +18,7 @@ use super::disk::stall::StallWatch;
 use super::memory::GroupMemory;
 use super::script::monitor::ScriptMonitor;
 use super::script::reader::ReadScriptWorker;
+use super::standby::Standby;
 use super::state_lock::StateLock;
 use super::{GroupHooks, Totals, Tuning};
 use crate::proposal::{Proposal, deliver};
@@ -60,6 +61,7 @@ pub struct Shared {
     /// True if the group serves every possible key, as far as this node has applied its log.
     serves_all: AtomicBool,
     pub(super) hooks: GroupHooks,
+    pub(super) standby: Arc<Standby>,
 }
 
 impl Shared {
@@ -84,6 +86,7 @@ impl Shared {
             name: RwLock::default(),
             published: AtomicU64::new(u64::MAX),
             hooks,
+            standby: Arc::default(),
         }
     }
 
@@ -153,6 +156,7 @@ impl Shared {
     pub(super) fn note_replaced(&self, group: GroupId, state: &State) {
         self.note_served(state);
         self.memory.note(state.keyspace.memory_bytes());
+        self.standby.summon_all();
         if let Some(wakeups) = &self.hooks.wakeups {
             wakeups.note_replaced(group, |id| state.waiters.get(id).is_some());
         }

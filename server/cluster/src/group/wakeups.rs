@@ -65,6 +65,15 @@ pub struct Wakeup {
     slot: Arc<Slot>,
 }
 
+/// Rings the wake-up of one request.
+pub(super) struct Waker(Arc<Slot>);
+
+impl Waker {
+    pub(super) fn wake(&self, reason: WakeReason) {
+        self.0.wake(reason);
+    }
+}
+
 impl Wakeups {
     /// Sets this node's number and incarnation. Before that no request can wait.
     pub fn set_incarnation(&self, node: u32, incarnation: u64) {
@@ -150,6 +159,10 @@ impl Wakeup {
     #[must_use]
     pub fn id(&self) -> WaiterId {
         self.id
+    }
+
+    pub(super) fn waker(&self) -> Waker {
+        Waker(self.slot.clone())
     }
 
     /// Sets the group of this node in which the request waits; `None` if its reply has to be

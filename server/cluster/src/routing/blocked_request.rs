@@ -10,6 +10,9 @@
 //! they find nothing. The plain read is skipped if there is certainly nothing to find, as behind
 //! `$`.
 //!
+//! **A request that stands by** (`group::standby`) is in no group's state. It asks when it is woken,
+//! and ends without asking otherwise.
+//!
 //! **The log decides.** To end the wait, `_UNBLOCK` is sent. Either it finds the request still
 //! waiting, and then nothing was done for it, or the request was served before; then the client
 //! gets that reply although its time was over.
@@ -33,6 +36,7 @@ use bailiwick_state_machine::waiters::WaiterId;
 
 use super::abandoned_waiter::{AbandonedWaiter, about, is_unanswered, words_of};
 
+use crate::group::standby::StandbyPlace;
 use crate::group::wakeups::{WakeReason, Wakeup};
 
 /// Interval for checking for a reply that was never announced.
@@ -117,6 +121,8 @@ enum FallbackReply {
 enum WaitOperation {
     /// The request, as a read.
     Reading,
+    /// Nothing, until it is summoned.
+    StandingBy,
     /// `_BLOCK`, or a pause before it is tried again.
     Asking,
     /// `_LOOK`, or a pause.
@@ -211,6 +217,23 @@ impl BlockedRequest {
         WaitStep::Ask { words, group: None }
     }
 
+    /// Returns the first step of a request that stands by for the keys of a group.
+    pub fn stand_by(&mut self, group: GroupId, place: &StandbyPlace) -> WaitStep {
+        self.request = RequestBuf::of(place.words.get(0).iter());
+        (self.group, self.arrival_ms) = (group, place.arrival_ms);
+        // It is waiting already, so a group that cannot be asked later does not end it.
+        self.was_asked = true;
+        (self.doing, self.is_settled) = (WaitOperation::StandingBy, true);
+        WaitStep::Await {
+            look_after: LOOK_AGAIN,
+        }
+    }
+
+    /// Sets the time of its arrival, in place of that of its log entry.
+    pub fn arrive_at(&mut self, arrival_ms: i64) {
+        self.arrival_ms = arrival_ms;
+    }
+
     /// The request as the client made it.
     #[must_use]
     pub fn request(&self) -> Args<'_> {
@@ -266,7 +289,7 @@ impl BlockedRequest {
         match self.doing {
             WaitOperation::Reading if is_null(reply) => return self.ask(context),
             WaitOperation::Reading => return WaitStep::Reply(reply.to_vec()),
-            WaitOperation::Asking => self.group = group,
+            WaitOperation::StandingBy | WaitOperation::Asking => self.group = group,
             WaitOperation::Looking => {}
             WaitOperation::Leaving {
                 otherwise,
@@ -372,6 +395,9 @@ impl BlockedRequest {
 
     /// Ends the waiting.
     fn leave(&mut self, otherwise: FallbackReply) -> WaitStep {
+        if self.doing == WaitOperation::StandingBy {
+            return self.not_served(otherwise);
+        }
         // This node may be a member that is cut off, and may have missed that the client was
         // served.
         self.is_doubtful |= self.doing == WaitOperation::Looking && !self.is_kept;

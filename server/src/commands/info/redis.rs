@@ -34,9 +34,11 @@ pub(crate) fn clients(node: &Node, lines: &mut Lines) {
     lines.field("watching_clients", count(ClientFlag::Watching));
     lines.field("total_watched_keys", watched.sum::<u64>());
     let group_replicas = node.core.group_replicas.all();
-    let states = group_replicas.values().filter_map(|group| group.glance());
     let has_gone = |id| node.core.group_replicas.wakeups.has_gone(id);
-    let counts = states.map(|state| state.waiters.key_counts(has_gone));
+    let counts = group_replicas.values().filter_map(|group| {
+        let others = group.standby().keys();
+        Some(group.glance()?.waiters.key_counts(has_gone, &others))
+    });
     let (keys, removed) = counts.fold((0, 0), |sum, keys| (sum.0 + keys.0, sum.1 + keys.1));
     lines.field("total_blocking_keys", keys);
     lines.field("total_blocking_keys_on_nokey", removed);

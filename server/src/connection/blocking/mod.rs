@@ -8,6 +8,8 @@
 //! sends meanwhile are queued. Pushes are sent meanwhile, and all that have arisen go before the
 //! reply. That is never remembered for tracking, so an invalidation of its keys may be among them.
 //!
+//! A request for an idle queue stays out of the log until there may be something for it (`standby`).
+//!
 //! `routing::blocked_request` decides what to ask when, and what the answers mean.
 //!
 //! **The log decides.** To end the waiting, `_UNBLOCK` is proposed. Either it finds the request
@@ -27,8 +29,10 @@
 //! a client that has disconnected.
 
 mod copies;
+mod standby;
 mod waiting;
 
+pub(super) use standby::{await_summoned, summon};
 pub use waiting::run_abandoned_waiters;
 
 use std::future::poll_fn;
@@ -156,12 +160,15 @@ impl Connection {
         let timeout = Duration::from_millis(timeout_ms);
         let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
         let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
-        let mut step = wait.begin(has_looked);
+        // A wait without an end is logged only once anyway.
+        let is_idle = std::mem::take(&mut self.session.has_timed_out) && deadline.is_some();
+        let mut step = wait.begin(has_looked, is_idle).await;
         loop {
             step = match step {
                 WaitStep::Ask { words, group } => wait.ask(&words, group).await,
                 WaitStep::Await { look_after } => {
                     let event = self.next_event(&mut wait, deadline, look_after).await;
+                    self.session.has_timed_out = event == Some(WaitEvent::TimeOut);
                     wait.happened(event.ok_or(End::Closed)?)
                 }
                 WaitStep::Reply(reply) => {

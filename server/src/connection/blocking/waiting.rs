@@ -20,6 +20,7 @@ use bailiwick_state_machine::commands::{Blocked, CommandRef, recheck_of};
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
+use super::standby::StandingBy;
 use crate::connection::routing::ask::{ask, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::worker::Worker;
@@ -42,6 +43,7 @@ pub(crate) struct Waiting {
     pub(crate) nanos: u64,
     /// For XREADGROUP with CLAIM: when to check for idle entries, and the request that does it.
     recheck: Option<Box<(Instant, RequestBuf)>>,
+    standing_by: Option<StandingBy>,
 }
 
 impl Waiting {
@@ -61,11 +63,31 @@ impl Waiting {
             nanos: 0,
             recheck: recheck_of(&command, args)
                 .map(|words| Box::new((Instant::now() + RECHECK_MIN, words))),
+            standing_by: None,
         }
     }
 
-    pub(crate) fn begin(&mut self, has_looked: bool) -> WaitStep {
-        self.blocked_request.begin(has_looked, &*self.worker)
+    /// Returns the first step. `is_idle` is true if the request is likely to find nothing in time.
+    pub(crate) async fn begin(&mut self, has_looked: bool, is_idle: bool) -> WaitStep {
+        let (worker, request) = (&self.worker, &mut self.blocked_request);
+        let id = worker.owner_of(request.key());
+        if let Some(group) = worker.node.core.group_replicas.get(id) {
+            if is_idle {
+                let how = (self.database, self.command);
+                self.standing_by =
+                    Box::pin(StandingBy::begin(worker, group.clone(), how, request)).await;
+            }
+            if let Some(standing_by) = &self.standing_by {
+                return request.stand_by(id, &standing_by.place);
+            }
+            if group.standby().is_in_use()
+                && let Some(state) = group.state_unless_held()
+                && let Some(arrival_ms) = group.standby().arrival_behind(group.time_ms(&state))
+            {
+                request.arrive_at(arrival_ms);
+            }
+        }
+        request.begin(has_looked, &**worker)
     }
 
     /// Executes a request, and returns the next step.
@@ -79,6 +101,7 @@ impl Waiting {
                 answered
             }
         };
+        self.standing_by = None;
         // The next step looks the waiter up in the state. A script may hold that for long, and this
         // thread must not block, since it serves others.
         let waits = matches!(
@@ -137,7 +160,13 @@ impl Waiting {
 
     /// Whether the wake-up is certain to ring when the request is served.
     pub(super) fn is_looked_after(&self) -> bool {
-        self.blocked_request.is_looked_after(&*self.worker)
+        let Some(standing_by) = &self.standing_by else {
+            return self.blocked_request.is_looked_after(&*self.worker);
+        };
+        if !standing_by.is_looked_after() {
+            standing_by.place.summon();
+        }
+        true
     }
 }
 

@@ -45,7 +45,7 @@ use bailiwick_state_machine::commands::{
 use super::measure::trace::sets_traceparent;
 use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
-use super::{Connection, End, FLUSH_BYTES};
+use super::{Connection, End, FLUSH_BYTES, blocking};
 use crate::clients::{ClientFlag, bump};
 use crate::clock;
 use crate::commands::{Flow, Pending};
@@ -168,6 +168,10 @@ impl Connection {
     /// Sends the gathered items to the group and waits for the answers. Without items, it waits
     /// until this node has applied everything that was acknowledged before.
     pub(super) async fn propose(&mut self) {
+        let waiting = self.proposal.as_ref().expect("nothing is under way");
+        if let Some(summoned) = blocking::summon(&self.guard.worker, &waiting.request) {
+            Box::pin(blocking::await_summoned(summoned)).await;
+        }
         let mut proposal = self.proposal.take().expect("nothing is under way");
         proposal.request.protocol = self.session.protocol;
         proposal.request.author = self.guard.client.author();

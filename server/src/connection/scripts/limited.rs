@@ -18,8 +18,8 @@ use bailiwick_state_machine::commands::{
 use crate::acl::{self, AclLogEntry};
 use crate::clock;
 use crate::commands::client_line;
-use crate::connection::Connection;
 use crate::connection::routing::ask::{ask_for, prepared};
+use crate::connection::{Connection, blocking};
 use crate::worker::Worker;
 
 /// Appends rules to each selector of a user's permissions.
@@ -142,6 +142,9 @@ impl Connection {
                     listeners.unwrap_or_default()
                 });
                 proposal.request.given = Some((answers.clone(), true));
+            }
+            if let Some(summoned) = blocking::summon(&worker, &asking.1.request) {
+                blocking::await_summoned(summoned).await;
             }
             let mut answered = ask_for(&worker, asking, wrapped).await;
             let Some(NotServed::Asks { question }) =

@@ -115,6 +115,11 @@ pub(super) fn nothing_there(
     Ok(())
 }
 
+/// Whether a request is too long to wait.
+pub(super) fn is_too_long(request: Args<'_>) -> bool {
+    request.iter().map(<[u8]>::len).sum::<usize>() > WAITING_MAX_BYTES
+}
+
 /// Runs a request whose client may wait; [`CommandError::Blocks`] contains what it waits for.
 pub fn run_waiting(
     ctx: &mut WriteContext<'_>,
@@ -328,7 +333,7 @@ fn block(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         Err(CommandError::Blocks(awaits)) => *awaits,
         outcome => return outcome,
     };
-    if request.iter().map(<[u8]>::len).sum::<usize>() > WAITING_MAX_BYTES {
+    if is_too_long(request) {
         return Err(TOO_LONG);
     }
     let arrival_ms = match arrival_ms {

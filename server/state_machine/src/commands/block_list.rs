@@ -152,6 +152,17 @@ fn blmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     nothing_there(ctx.may_wait, || for_lists(pop.keys()), || out.null_array())
 }
 
+/// What one of these commands waits for; `None` if its options are wrong.
+pub(super) fn awaits_of(command: &Command, args: Args<'_>) -> Option<Awaits> {
+    let keys = match command.name {
+        "blmpop" => return Some(for_lists(ListMultiPop::parse(args, 2).ok()?.keys())),
+        "blmove" => end(args, 3).and(end(args, 4)).map(|_| 1).ok()?,
+        "brpoplpush" => 1,
+        _ => args.len() - 2,
+    };
+    Some(for_lists(args.iter().skip(1).take(keys)))
+}
+
 fn for_lists<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
     Awaits {
         kind: AwaitedType::List,

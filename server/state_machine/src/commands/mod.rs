@@ -97,6 +97,7 @@ mod thresholds;
 mod transaction;
 mod users;
 mod wait;
+mod would_wait;
 mod write_context;
 
 pub use block::{Blocked, Unblocked, run_waiting, timeout_of, wants_only_new};
@@ -137,6 +138,7 @@ pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
 pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
+pub use would_wait::{Supply, would_wait};
 pub use write_context::WriteContext;
 
 /// The parsers of arguments that the handlers of open prefixes use too.

@@ -138,10 +138,20 @@ impl Waiters {
 
     /// Returns the number of keys with waiters, and the number of those whose waiters also check
     /// them after removal. Excludes waiters whose clients have gone, but whose end is not in the
-    /// log yet.
+    /// log yet. `others` are keys awaited outside the state, each with its [`Waiter::or_absent`].
     #[must_use]
-    pub fn key_counts(&self, has_gone: impl Fn(WaiterId) -> bool) -> (usize, usize) {
+    pub fn key_counts(
+        &self,
+        has_gone: impl Fn(WaiterId) -> bool,
+        others: &[(usize, Box<[u8]>, bool)],
+    ) -> (usize, usize) {
         let (mut all, mut absent) = (BTreeSet::new(), BTreeSet::new());
+        for (database, key, or_absent) in others {
+            all.insert((*database, &**key));
+            if *or_absent {
+                absent.insert((*database, &**key));
+            }
+        }
         for (_, waiter) in self.waiting.iter().filter(|(id, _)| !has_gone(**id)) {
             for key in &waiter.keys {
                 all.insert((waiter.database, &**key));

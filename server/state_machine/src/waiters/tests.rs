@@ -57,9 +57,9 @@ fn keys_are_counted_without_those_who_have_gone() {
     let (mut waiters, mut awaited) = (Waiters::default(), Awaited::default());
     register(&mut waiters, &mut awaited, id(1, 1, 1), 1, &["a", "b"]);
     register(&mut waiters, &mut awaited, id(1, 1, 2), 1, &["b"]);
-    assert_eq!(waiters.key_counts(|_| false), (2, 1));
-    assert_eq!(waiters.key_counts(|id| id.number == 1), (1, 1));
-    assert_eq!(waiters.key_counts(|id| id.number == 2), (2, 0));
+    assert_eq!(waiters.key_counts(|_| false, &[]), (2, 1));
+    assert_eq!(waiters.key_counts(|id| id.number == 1, &[]), (1, 1));
+    assert_eq!(waiters.key_counts(|id| id.number == 2, &[]), (2, 0));
 }
 
 #[test]

@@ -54,6 +54,7 @@ impl Shared {
                 wakeups.wake(id, woken.into());
             }
         }
+        self.standby.note_applied(state);
         let garbage = state.keyspace.take_garbage();
         Applied { garbage, served }
     }

@@ -104,6 +104,14 @@ fn bzmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     nothing_there(ctx.may_wait, || for_sets(pop.keys()), || out.null_array())
 }
 
+/// What one of these commands waits for; `None` if its options are wrong.
+pub(in crate::commands) fn awaits_of(command: &Command, args: Args<'_>) -> Option<Awaits> {
+    Some(match command.name {
+        "bzmpop" => for_sets(SortedSetMultiPop::parse(args, 2).ok()?.keys()),
+        _ => for_sets(args.iter().take(args.len() - 1).skip(1)),
+    })
+}
+
 fn for_sets<'a>(keys: impl Iterator<Item = &'a [u8]>) -> Awaits {
     Awaits {
         kind: AwaitedType::SortedSet,

@@ -20,6 +20,8 @@ mod reply;
 #[cfg(test)]
 mod tests;
 
+pub(super) use read_group::would_wait_in_group;
+
 use super::{Category, Command, CommandError, DEFAULT, Group, Keys};
 
 /// Common fields of the rows about streams.

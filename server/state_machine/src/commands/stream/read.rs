@@ -145,7 +145,7 @@ impl<'a> ReadRequest<'a> {
 
     /// Returns the condition to wait for if there are no entries after `ids`, in which `$` has been
     /// replaced. A consumer must learn if its stream or group is removed.
-    fn awaits(&self, ids: &[StreamId]) -> Awaits {
+    pub(super) fn awaits(&self, ids: &[StreamId]) -> Awaits {
         Awaits {
             kind: AwaitedType::Stream,
             or_absent: self.group.is_some(),

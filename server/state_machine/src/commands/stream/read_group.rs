@@ -12,11 +12,16 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 use bailiwick_replication::Level;
 
-use super::super::{CommandError, Outcome, WriteContext};
+use super::super::{CommandError, Outcome, ReadContext, WriteContext};
 use super::group::{CONSUMER_CREATED, announce};
 use super::read::{ReadRequest, nothing_new, write_stream_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
 use super::{id, lag, no_group};
+use crate::waiters::Awaits;
+
+/// A consumer that waits outside the log is not seen. After this time its request goes through the
+/// log again, because applications remove consumers that have been idle for long.
+const UNSEEN_MAX_MS: i64 = 60_000;
 
 const NO_DOLLAR: CommandError = CommandError::text(
     "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this \
@@ -84,6 +89,25 @@ pub(super) fn xreadgroup(
         Protocol::Resp3 => out.finish_map(streams, served),
     }
     Ok(())
+}
+
+/// Returns what a request with BLOCK would wait for, if it finds nothing and its consumer was seen
+/// recently. With CLAIM, time alone can end the wait, so that is left to the log.
+pub(in crate::commands) fn would_wait_in_group(
+    ctx: &ReadContext<'_>,
+    args: Args<'_>,
+) -> Option<Awaits> {
+    let request = ReadRequest::parse(args, true, ctx.now_ms, ctx.level).ok()?;
+    let (group, consumer) = request.group.filter(|_| request.min_idle_ms.is_none())?;
+    for (key, word) in request.streams() {
+        let stream = ctx.object::<Stream>(key).ok()??;
+        let group = stream.group(group)?;
+        let unseen_ms = (ctx.now_ms).saturating_sub(group.consumer(group.slot(consumer)?).seen_ms);
+        if word != b">" || stream.top_id() > group.last_id || unseen_ms > UNSEEN_MAX_MS {
+            return None;
+        }
+    }
+    Some(request.awaits(&[]))
 }
 
 /// Returns the IDs after which the consumer reads; the highest possible ID stands for new entries.

@@ -28,7 +28,7 @@ impl Group {
         let held = match state.keyspace.len() {
             0 if state.upstream.is_following() => "a master to follow",
             0 if state.scripts.library_count() > 0 => "functions",
-            0 if !state.waiters.is_empty() => "blocked clients",
+            0 if !state.waiters.is_empty() || self.standby().is_in_use() => "blocked clients",
             0 => return Ok(()),
             _ => "keys",
         };
