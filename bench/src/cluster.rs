@@ -272,6 +272,12 @@ impl Cluster {
         processes.map(Process::clock).collect()
     }
 
+    /// The processes of all nodes that are up.
+    pub(crate) fn pids(&self) -> Vec<u32> {
+        let processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        processes.map(Process::pid).collect()
+    }
+
     /// The clock of one node's process.
     ///
     /// # Errors

@@ -1,37 +1,38 @@
-//! `compare`: bailiwick beside its peers and the floor, same clients, same data, same durability.
+//! `compare redis` and `compare self`: bailiwick beside its peers or beside another setup of
+//! itself, on the same workloads with the same durability.
 //!
-//! After a short warm-up, the servers get the load of a test in turns, a slice each, so that a slow
-//! phase of the machine meets them all. What is compared is the median of the ratios within rounds.
+//! After a short warm-up, the servers get a workload in turns, a slice each, so that a slow phase
+//! of the machine meets them all. What is compared is the median of the ratios within rounds. A
+//! second process of the first peer, its twin, shows how far two equal servers differ.
 //!
 //! How it fails: an error reply, a GET that misses, or a server that ends stops the comparison;
 //! a comparison with failed requests in it would compare nothing.
 
+mod round;
+mod tables;
 mod workloads;
 
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use serde::Serialize;
 
-use self::workloads::Test;
+use self::round::{Entrant, Turns};
+use self::tables::Row;
+pub(crate) use self::workloads::POPPING;
+use self::workloads::{WORKLOADS, Workload};
 use crate::findings::Findings;
 use crate::lineup::{Lineup, Programs};
-use crate::load::LoadSpec;
-use crate::meter::Meter;
-use crate::report::{Machine, Table, figure, times};
-use crate::requests::Mix;
-use crate::rounds::{Contender, ROUNDS, Runs, Versions};
+use crate::node_program::NodeProgram;
+use crate::report::Machine;
+use crate::rounds::{Contender, ROUNDS, Runs, Versions, in_turn};
 use crate::schedule::Stop;
-use crate::servers::{Class, Server};
-use crate::stats::Figures;
-use crate::summary::{self, Line};
-use crate::timed::figures;
+use crate::servers::{Binaries, Class, Kind, Server};
+use crate::target::{Leader, Target};
 use crate::tls::Tls;
-
-/// Length of a slice. The speed of a shared machine changes within a second.
-const SLICE: Duration = Duration::from_millis(50);
 
 /// The arguments of `compare redis`.
 #[derive(Debug, clap::Args)]
@@ -41,309 +42,289 @@ pub(crate) struct CompareArgs {
     /// Use TLS, with the same certificate and cipher suite on all servers
     #[arg(long)]
     tls: bool,
-    /// Connections
-    #[arg(long, default_value_t = 50)]
-    clients: usize,
-    /// Length of each value
-    #[arg(long, default_value_t = 64)]
-    value_bytes: usize,
-    /// Requests in flight per connection
-    #[arg(long, value_delimiter = ',', default_value = "1,16,64")]
-    pipelines: Vec<u64>,
-    /// Operations
-    #[arg(long, value_delimiter = ',', default_value = "get,set")]
-    tests: Vec<Test>,
     /// What must be on disk before a reply
-    #[arg(long, value_delimiter = ',', default_value = "never,always")]
+    #[arg(long, value_delimiter = ',', default_value = "memory")]
     classes: Vec<Class>,
-    /// Keys loaded before and used at random in the runs
-    #[arg(long, default_value_t = 100_000)]
-    keys: u64,
-    /// Length of each run in requests, instead of seconds
+    #[command(flatten)]
+    plan: Plan,
+}
+
+/// The arguments of `compare self`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SelfArgs {
+    #[command(flatten)]
+    node: NodeProgram,
+    /// A node alone, or the leader of three
+    #[arg(long, default_value = "1", value_parser = node_counts())]
+    nodes: usize,
+    /// The program of the base [default: the same]
+    #[arg(long, value_name = "PATH")]
+    base: Option<PathBuf>,
+    /// One argument for the base, which gets no --bailiwick-arg; may be repeated
+    #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
+    base_arg: Vec<String>,
+    /// Nodes of the base [default: the same]
+    #[arg(long, value_parser = node_counts())]
+    base_nodes: Option<usize>,
+    /// Keys of the base [default: the same]
+    #[arg(long)]
+    base_keys: Option<u64>,
+    /// What must be on disk before a reply
+    #[arg(long, value_delimiter = ',', default_value = "interval")]
+    classes: Vec<Class>,
+    #[command(flatten)]
+    plan: Plan,
+}
+
+fn node_counts() -> impl TypedValueParser<Value = usize> {
+    PossibleValuesParser::new(["1", "3"]).try_map(|count| count.parse::<usize>())
+}
+
+/// What is measured, for how long, and where it is written.
+#[derive(Debug, Serialize, clap::Args)]
+struct Plan {
+    /// Workloads [default: all]
+    #[arg(
+        long,
+        value_name = "NAME",
+        value_delimiter = ',',
+        value_parser = PossibleValuesParser::new(WORKLOADS.map(|workload| workload.name))
+    )]
+    workloads: Vec<String>,
+    /// Connections [default: the workload's]
+    #[arg(long)]
+    clients: Option<usize>,
+    /// Operations in flight per connection [default: the workload's]
+    #[arg(long)]
+    pipeline: Option<u64>,
+    /// Keys [default: the workload's]
+    #[arg(long)]
+    keys: Option<u64>,
+    /// Length of each value [default: the workload's]
+    #[arg(long)]
+    value_bytes: Option<usize>,
+    /// Length of each run in seconds
+    #[arg(long, default_value_t = 0.5)]
+    seconds: f64,
+    /// Length of each run in operations, in one slice
     #[arg(long, conflicts_with = "seconds")]
     requests_per_run: Option<u64>,
-    /// Length of each run in seconds
-    #[arg(long, default_value_t = 2.0)]
-    seconds: f64,
+    /// Length of a server's turn in milliseconds
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u64).range(1..))]
+    slice_ms: u64,
     /// Length of the warm-up before each run in seconds
-    #[arg(long, default_value_t = 0.3)]
+    #[arg(long, default_value_t = 0.03)]
     warm_up: f64,
-    /// Measured runs of each server in each test
-    #[arg(long, visible_alias = "rounds", default_value_t = ROUNDS)]
-    runs: usize,
-    /// Also print throughput and latency of each server
+    /// Rounds
+    #[arg(long, visible_alias = "runs", default_value_t = ROUNDS)]
+    rounds: usize,
+    /// Start no twin, and so measure no noise
+    #[arg(long)]
+    no_twin: bool,
+    /// Also run the floor, and print all figures of each server
     #[arg(long)]
     details: bool,
+    /// Also write the table here, as Markdown
+    #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
+    markdown: Option<PathBuf>,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
     json: Option<PathBuf>,
 }
 
 /// Everything measured, as it goes to JSON.
 #[derive(Debug, Serialize)]
-struct Comparison {
+struct Comparison<'a> {
     machine: Machine,
     versions: Versions,
     tls_cipher_suite: Option<String>,
-    clients: usize,
-    value_bytes: usize,
-    keys: u64,
+    plan: &'a Plan,
     rows: Vec<Row>,
 }
 
-/// One test in one class at one pipeline.
-#[derive(Debug, Serialize)]
-struct Row {
-    test: Test,
-    class: Class,
-    pipeline: u64,
-    runs: Runs<Figures>,
-}
-
-/// Measures the comparison; `peer` says what the program of `--redis` is.
+/// Measures bailiwick beside its peers; `peer` says what the program of `--redis` is.
 ///
 /// # Errors
 /// See the module.
-pub(crate) fn measure(args: &CompareArgs, peer: Contender) -> Result<Findings> {
-    ensure!(args.runs > 0, "at least one run is needed");
+pub(crate) fn beside_peers(args: &CompareArgs, peer: Contender) -> Result<Findings> {
+    let plan = &args.plan;
     let tls = args.tls.then(Tls::generate).transpose()?.map(Arc::new);
-    let mut comparison = Comparison {
-        machine: Machine::this(),
-        versions: Versions::new(),
-        tls_cipher_suite: tls.as_deref().map(Tls::cipher_suite),
-        clients: args.clients,
-        value_bytes: args.value_bytes,
-        keys: args.keys,
-        rows: Vec::new(),
-    };
-    for (class, tests) in plan(&args.classes, &args.tests) {
-        measure_class(args, peer, class, &tests, tls.as_ref(), &mut comparison)?;
+    let mut comparison = Comparison::new(plan);
+    comparison.tls_cipher_suite = tls.as_deref().map(Tls::cipher_suite);
+    for &class in &args.classes {
+        // The floor neither syncs nor encrypts.
+        let has_floor = plan.details && class != Class::Always && tls.is_none();
+        let mut rows = plan.measure(class, has_floor, || {
+            let mut lineup = Lineup::start(&args.programs, peer, class, tls.as_ref())?;
+            comparison.versions = lineup.versions()?;
+            if !plan.no_twin {
+                lineup.add_twin(&args.programs, class, tls.as_ref())?;
+            }
+            let enter = |(who, server)| Entrant::new(who, Box::<Server>::new(server), plan.keys);
+            Ok(lineup.into_servers().map(enter).collect())
+        })?;
+        comparison.rows.append(&mut rows);
     }
-    let rows = &comparison.rows;
-    let lines: Vec<Line> = rows.iter().map(Row::line).collect();
-    let mut text = summary::render(&["test", "class", "pipe"], &lines);
-    if args.details {
-        text = format!("{text}\n{}", details(rows).render());
-    }
-    if let Some(suite) = &comparison.tls_cipher_suite {
-        text = format!("All servers over TLS, with {suite}\n\n{text}");
-    }
-    Findings::new(text, &comparison, args.json.as_deref())
+    comparison.findings(false)
 }
 
-/// Which tests run in which class.
-fn plan(classes: &[Class], tests: &[Test]) -> Vec<(Class, Vec<Test>)> {
-    let wanted = |class: Class| {
-        let is_wanted = |test: &Test| match test.writes() {
-            true => classes.contains(&class),
-            false => class == Class::Never,
+/// Measures one setup of bailiwick beside another, the base.
+///
+/// # Errors
+/// See the module.
+pub(crate) fn beside_itself(args: &SelfArgs) -> Result<Findings> {
+    let plan = &args.plan;
+    let path = args.base.clone().unwrap_or_else(|| args.node.path());
+    let program = NodeProgram::new(&path, &args.base_arg, Some(args.node.parent_dir()));
+    let nodes = args.base_nodes.unwrap_or(args.nodes);
+    let base = (&program, nodes, args.base_keys.or(plan.keys));
+    let ours = (&args.node, args.nodes, plan.keys);
+    let mut setups = vec![(Contender::Base, base), (Contender::Bailiwick, ours)];
+    setups.extend((!plan.no_twin).then_some((Contender::Twin, base)));
+    let mut comparison = Comparison::new(plan);
+    for &class in &args.classes {
+        let start = |&(who, (program, nodes, keys)): &(_, (&NodeProgram, usize, _))| {
+            let target: Box<dyn Target> = match nodes {
+                1 => Box::new(Server::start(
+                    &Binaries::of_node(program),
+                    Kind::Bailiwick,
+                    class,
+                )?),
+                _ => Box::new(Leader::start(program, class)?),
+            };
+            Ok(Entrant::new(who, target, keys))
         };
-        (class, tests.iter().copied().filter(is_wanted).collect())
-    };
-    let all = [Class::Memory, Class::Never, Class::Always];
-    all.map(wanted)
-        .into_iter()
-        .filter(|(_, tests): &(_, Vec<_>)| !tests.is_empty())
-        .collect()
+        let mut rows = plan.measure(class, false, || setups.iter().map(start).collect())?;
+        comparison.rows.append(&mut rows);
+    }
+    comparison.findings(true)
 }
 
-/// Measures the rows of one class.
-fn measure_class(
-    args: &CompareArgs,
-    peer: Contender,
-    class: Class,
-    tests: &[Test],
-    tls: Option<&Arc<Tls>>,
-    comparison: &mut Comparison,
-) -> Result<()> {
-    let pipelines = || args.pipelines.iter().copied();
-    let rows = tests
-        .iter()
-        .flat_map(|test| pipelines().map(|pipeline| (*test, pipeline)));
-    let mut rows: Vec<Row> = rows
-        .map(|(test, pipeline)| Row::new(test, class, pipeline))
-        .collect();
-    // The floor neither syncs nor encrypts.
-    let has_floor = |test: Test| test.suits_floor() && class != Class::Always && tls.is_none();
-    for round in 1..=args.runs {
-        let mut lineup = Lineup::start(&args.programs, peer, class, tls)?;
-        comparison.versions = lineup.versions()?;
-        if tests.iter().copied().any(has_floor) {
-            lineup.add_floor(args.value_bytes)?;
-        }
-        for (_, server) in lineup.in_turn(round, false) {
-            let filled = spec(args, server, 1, Mix::Set, 1).fill();
-            filled.map_err(|error| server.explain(error))?;
-        }
-        for row in &mut rows {
-            let servers = lineup.in_turn(round, has_floor(row.test));
-            let runs = measure_runs(args, &servers, row, round as u64)?;
-            for ((who, _), figures) in servers.into_iter().zip(runs) {
-                eprintln!(
-                    "{round}/{} {} {}: {:.0}/s, {:.0} ns per operation",
-                    args.runs,
-                    row.names().join(" "),
-                    who.name(),
-                    figures.operations_per_s,
-                    figures.server_cpu_ns_per_operation,
-                );
-                row.runs.add(*who, figures);
+impl Plan {
+    /// The workloads that were asked for, changed as asked.
+    fn chosen(&self) -> Vec<Workload> {
+        let names = &self.workloads;
+        let is_wanted = |it: &Workload| names.is_empty() || names.iter().any(|n| n == it.name);
+        let changed = |workload: Workload| Workload {
+            clients: self.clients.unwrap_or(workload.clients),
+            pipeline: self.pipeline.unwrap_or(workload.pipeline),
+            value_bytes: self.value_bytes.unwrap_or(workload.value_bytes),
+            ..workload
+        };
+        WORKLOADS
+            .into_iter()
+            .filter(is_wanted)
+            .map(changed)
+            .collect()
+    }
+
+    fn turns(&self) -> Result<Turns> {
+        let length = Duration::try_from_secs_f64(self.seconds)?;
+        let slices = length.div_duration_f64(Duration::from_millis(self.slice_ms));
+        let slices = slices.round().max(1.0) as u32;
+        let (slices, slice) = match self.requests_per_run {
+            Some(requests) => (1, Stop::Requests(requests)),
+            None => (slices, Stop::After(length / slices)),
+        };
+        Ok(Turns {
+            warm_up: Duration::try_from_secs_f64(self.warm_up)?,
+            slices,
+            slice,
+        })
+    }
+
+    /// Measures the rows of one class; `start` gives the entrants of a round.
+    fn measure(
+        &self,
+        class: Class,
+        has_floor: bool,
+        mut start: impl FnMut() -> Result<Vec<Entrant>>,
+    ) -> Result<Vec<Row>> {
+        ensure!(self.rounds > 0, "at least one round is needed");
+        let (workloads, turns) = (self.chosen(), self.turns()?);
+        let row = |workload: &Workload| Row {
+            workload: workload.name,
+            class,
+            runs: Runs::new(),
+        };
+        let mut rows: Vec<Row> = workloads.iter().map(row).collect();
+        for round in 1..=self.rounds {
+            let mut entrants = start()?;
+            for (workload, row) in workloads.iter().zip(&mut rows) {
+                let place = format!("{round}/{} {} {}", self.rounds, class.name(), workload.name);
+                let filled = entrants.iter_mut().try_for_each(|it| it.fill(workload));
+                filled.context(place.clone())?;
+                let floor = has_floor && workload.suits_floor();
+                let floor = floor.then(|| Server::start_floor(workload.value_bytes));
+                let floor = floor.transpose()?;
+                let floor = floor.map(|it| Entrant::new(Contender::Floor, Box::new(it), self.keys));
+                let order = in_turn(entrants.iter().chain(&floor), round);
+                let runs = round::measure(&order, workload, &turns, round as u64);
+                let mut rates = Vec::new();
+                for (entrant, run) in order.iter().zip(runs.context(place.clone())?) {
+                    rates.push(format!(
+                        "{} {:.0}/s",
+                        entrant.who.name(),
+                        run.operations_per_s
+                    ));
+                    row.runs.add(entrant.who, run);
+                }
+                rates.sort();
+                eprintln!("{place}: {}", rates.join(", "));
             }
         }
+        Ok(rows)
     }
-    comparison.rows.append(&mut rows);
-    Ok(())
 }
 
-impl Row {
-    fn new(test: Test, class: Class, pipeline: u64) -> Self {
+impl<'a> Comparison<'a> {
+    fn new(plan: &'a Plan) -> Self {
         Self {
-            test,
-            class,
-            pipeline,
-            runs: Runs::new(),
+            machine: Machine::this(),
+            versions: Versions::new(),
+            tls_cipher_suite: None,
+            plan,
+            rows: Vec::new(),
         }
     }
 
-    fn names(&self) -> Vec<String> {
-        let names = [
-            self.test.name(),
-            self.class.name(),
-            &self.pipeline.to_string(),
-        ];
-        names.map(str::to_owned).to_vec()
+    fn findings(&self, with_disk: bool) -> Result<Findings> {
+        let overview = tables::overview(&self.rows, with_disk);
+        if let Some(path) = &self.plan.markdown {
+            let written = std::fs::write(path, overview.markdown());
+            written.with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        let mut text = overview.render();
+        if self.plan.details {
+            text = format!("{text}\n{}", tables::details(&self.rows));
+        }
+        if let Some(suite) = &self.tls_cipher_suite {
+            text = format!("All servers over TLS, with {suite}\n\n{text}");
+        }
+        Findings::new(text, self, self.plan.json.as_deref())
     }
-
-    fn line(&self) -> Line {
-        Line {
-            names: self.names(),
-            cpu_ns: self.runs.by(|run| run.server_cpu_ns_per_operation),
-            kernel_share: self.runs.by(|run| run.server_kernel_share),
-        }
-    }
-}
-
-/// Makes one run of each server, in slices that take turns.
-fn measure_runs(
-    args: &CompareArgs,
-    servers: &[&(Contender, Server)],
-    row: &Row,
-    seed: u64,
-) -> Result<Vec<Figures>> {
-    let (mix, warm_up) = (row.test.mix(), Duration::try_from_secs_f64(args.warm_up)?);
-    let mut meters = Vec::new();
-    for (_, server) in servers {
-        if let Mix::List(request) = mix {
-            request.prepare(server.address(), args.value_bytes)?;
-        }
-        let spec = spec(args, server, row.pipeline, mix, seed);
-        meters.push(Meter::connect(server, spec, warm_up)?);
-    }
-    let (slices, stop) = match args.requests_per_run {
-        Some(requests) => (1, Stop::Requests(requests)),
-        None => {
-            let length = Duration::try_from_secs_f64(args.seconds)?;
-            let slices = length.div_duration_f64(SLICE).ceil().max(1.0) as u32;
-            (slices, Stop::After(length / slices))
-        }
-    };
-    let first = meters.iter_mut().map(|meter| meter.slice(&stop));
-    let mut totals = first.collect::<Result<Vec<_>>>()?;
-    for _ in 1..slices {
-        for (meter, (outcome, cpu)) in meters.iter_mut().zip(&mut totals) {
-            let (slice, slice_cpu) = meter.slice(&stop)?;
-            outcome.add(&slice)?;
-            *cpu += slice_cpu;
-        }
-    }
-    let runs = meters.iter().zip(&totals).map(|(meter, (outcome, cpu))| {
-        Ok(Figures {
-            server_kernel_share: meter.kernel_share()?,
-            ..figures(outcome, *cpu)?
-        })
-    });
-    runs.collect()
-}
-
-fn spec(args: &CompareArgs, server: &Server, pipeline: u64, mix: Mix, seed: u64) -> LoadSpec {
-    let size = (args.keys, args.value_bytes);
-    let spec = LoadSpec::at_random(server.address(), args.clients, mix, size);
-    LoadSpec { pipeline, ..spec }.seeded(seed)
-}
-
-/// Throughput and latency of each server, and ours over each peer's.
-fn details(rows: &[Row]) -> Table {
-    let head = [
-        "test",
-        "class",
-        "pipeline",
-        "server",
-        "kop/s",
-        "p50 us",
-        "p99 us",
-        "p99.9 us",
-        "cpu ns/op",
-        "load ns/op",
-    ];
-    let mut table = Table::new(4, &head);
-    for row in rows {
-        let names = |server: String| [row.names(), vec![server]].concat();
-        for who in row.runs.contenders() {
-            let figures = Figures::median(row.runs.of(who));
-            let mut cells = names(who.name().to_owned());
-            cells.extend([
-                figure(figures.operations_per_s / 1e3, 1),
-                figure(figures.p50_us, 0),
-                figure(figures.p99_us, 0),
-                figure(figures.p999_us, 0),
-                figure(figures.server_cpu_ns_per_operation, 0),
-                figure(figures.generator_cpu_ns_per_operation, 0),
-            ]);
-            table.row(cells);
-        }
-        for peer in row.runs.peers() {
-            let mut cells = names(format!("ours/{}", peer.name()));
-            let ratio = Figures::median_ratio(row.runs.of(Contender::Bailiwick), row.runs.of(peer));
-            cells.extend(
-                [
-                    ratio.operations_per_s,
-                    ratio.p50_us,
-                    ratio.p99_us,
-                    ratio.p999_us,
-                ]
-                .map(times),
-            );
-            cells.extend([times(ratio.server_cpu_ns_per_operation), "-".to_owned()]);
-            table.row(cells);
-        }
-    }
-    table
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use clap::Parser;
+
+    use crate::{Cli, Command, Compare};
 
     #[test]
-    fn reads_are_measured_once_and_writes_in_each_class_asked_for() {
-        let both = [Test::Get, Test::Set];
-        assert_eq!(
-            plan(&[Class::Never, Class::Always], &both),
-            [
-                (Class::Never, both.to_vec()),
-                (Class::Always, vec![Test::Set])
-            ]
-        );
-        assert_eq!(
-            plan(&[Class::Always], &both),
-            [
-                (Class::Never, vec![Test::Get]),
-                (Class::Always, vec![Test::Set])
-            ]
-        );
-        assert_eq!(
-            plan(&[Class::Always], &[Test::Get]),
-            [(Class::Never, vec![Test::Get])]
-        );
+    fn workloads_are_chosen_by_name_and_keep_what_no_flag_changes() {
+        let line = "bench compare redis --workloads get-64k,set-lone --pipeline 4 --seconds 0.15";
+        let Command::Compare(Compare::Redis(args)) = Cli::parse_from(line.split(' ')).command
+        else {
+            panic!("another command");
+        };
+        let chosen = args.plan.chosen().into_iter();
+        let chosen: Vec<_> = chosen
+            .map(|it| (it.name, it.clients, it.pipeline))
+            .collect();
+        assert_eq!(chosen, [("set-lone", 1, 4), ("get-64k", 20, 4)]);
+        assert_eq!(args.plan.turns().unwrap().slices, 3);
     }
 }

@@ -23,13 +23,12 @@ use crate::node_program::NodeProgram;
 use crate::report::Machine;
 use crate::rounds::ROUNDS;
 
-/// The lengths are chosen so that seven rounds of all take about 11 minutes on two cores.
+/// The lengths are chosen so that seven rounds of all take about 20 minutes on two cores.
 const SECTIONS: [Section; 6] = [
     Section {
         name: "redis",
-        heading: "GET, SET and EVAL",
-        command: "compare redis --tests get,set,eval,eval_ro --classes never --seconds 0.5 \
-                  --warm-up 0.1",
+        heading: "The work of applications",
+        command: "compare redis --classes memory,interval,always --seconds 0.1",
         programs: &[Program::Redis, Program::Valkey],
     },
     Section {

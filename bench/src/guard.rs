@@ -187,9 +187,12 @@ fn take_turns(
     is_swapped: bool,
 ) -> Result<Vec<Turn>> {
     let length = Duration::from_millis(args.slice_ms);
-    let spec = |server| args.spec(server, row.mix, row.pipeline);
-    let connect = |server| Meter::connect(server, spec(server), length);
-    let (mut first, mut second) = (connect(&servers[0])?, connect(&servers[1])?);
+    let connect = |side: usize| {
+        let server = &servers[side];
+        let generator = server.connect(args.spec(server, row.mix, row.pipeline))?;
+        Meter::warm_up(server, generator, length)
+    };
+    let (mut first, mut second) = (connect(0)?, connect(1)?);
     let slice = |meter: &mut Meter<'_>| -> Result<Slice> {
         let (outcome, cpu) = meter.slice(&Stop::After(length))?;
         Ok(Slice {

@@ -66,6 +66,25 @@ impl Lineup {
         Ok(())
     }
 
+    /// Starts the first peer once more.
+    ///
+    /// # Errors
+    /// If it does not start.
+    pub(crate) fn add_twin(
+        &mut self,
+        programs: &Programs,
+        class: Class,
+        tls: Option<&Arc<Tls>>,
+    ) -> Result<()> {
+        let twin = Server::start_with(&programs.binaries, Kind::Redis, class, tls)?;
+        self.0.push((Contender::Twin, twin));
+        Ok(())
+    }
+
+    pub(crate) fn into_servers(self) -> impl Iterator<Item = (Contender, Server)> {
+        self.0.into_iter()
+    }
+
     /// The servers in the order of that round, with or without the floor.
     pub(crate) fn in_turn(&self, round: usize, with_floor: bool) -> Vec<&(Contender, Server)> {
         let takes_part = |(who, _): &&(Contender, Server)| with_floor || *who != Contender::Floor;

@@ -10,22 +10,29 @@
 //! How it fails: an error reply, a closed connection, an interrupt, or a minute without a single
 //! reply ends the run with an error. Afterwards the generator is of no further use.
 
-use std::io::{self, Read, Write};
+mod batch;
+mod connection;
+mod workers;
+
+use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
-use mio::net::TcpStream;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
+pub(crate) use self::batch::Batch;
+use self::connection::Connection;
+use self::workers::Workers;
+pub(crate) use self::workers::{Step, Then};
 use crate::cpu::ProcessClock;
 use crate::interrupt;
-use crate::replies::ReplyCounter;
-use crate::requests::{KeyOrder, Mix, RequestWriter, Shape};
+use crate::requests::{Content, KeyOrder, Mix, Shape};
 use crate::schedule::{Next, Schedule, Stop, Timer};
-use crate::tls::{Tls, TlsSession};
+use crate::template::{Names, Template};
+use crate::tls::Tls;
 
 /// Without a reply for this long, the server is taken for stuck.
 pub(crate) const STALL: Duration = Duration::from_secs(60);
@@ -108,7 +115,7 @@ pub(crate) struct LoadOutcome {
     /// Null replies among them.
     pub(crate) misses: u64,
     pub(crate) elapsed: Duration,
-    /// Per batch, in nanoseconds.
+    /// Per batch, or per job where there are workers, in nanoseconds.
     pub(crate) latency: Histogram<u64>,
     /// Processor time of the generator.
     pub(crate) generator_cpu: Duration,
@@ -137,8 +144,12 @@ pub(crate) struct Generator {
     spec: LoadSpec,
     poll: Poll,
     timer: Timer,
+    /// Those of the workers come first.
     connections: Vec<Connection>,
-    writer: RequestWriter,
+    workers: Workers,
+    content: Content,
+    read: Template,
+    write: Template,
     buffer: Vec<u8>,
 }
 
@@ -179,18 +190,47 @@ impl Generator {
         let connections = (0..spec.clients)
             .map(|index| Connection::open(spec.address, tls, &poll, Token(index)))
             .collect::<Result<Vec<_>>>()?;
-        let writer = RequestWriter::new(spec.shape)?;
+        let content = Content::new(spec.shape)?;
         Ok(Self {
             spec,
             poll,
             timer,
             connections,
-            writer,
+            workers: Workers::default(),
+            read: content.template("GET {key}", &Names::new())?,
+            write: content.template("SET {key} {value}", &Names::new())?,
+            content,
             buffer: vec![0; READ_BUFFER_BYTES],
         })
     }
 
-    /// Offers load until `stop`, and waits for all replies.
+    /// Makes these commands each operation, in place of GET and SET.
+    ///
+    /// # Errors
+    /// As [`Template::parse`].
+    pub(crate) fn sending(mut self, commands: &str, names: &Names) -> Result<Self> {
+        self.write = self.content.template(commands, names)?;
+        self.read = self.write.clone();
+        Ok(self)
+    }
+
+    /// Makes so many of the connections workers. Each operation of the others then adds a job, and
+    /// lasts until that is finished.
+    ///
+    /// # Errors
+    /// As [`Template::parse`], and see the module.
+    pub(crate) fn with_workers(
+        mut self,
+        count: usize,
+        steps: &'static [Step],
+        names: &Names,
+    ) -> Result<Self> {
+        let connections = &mut self.connections[..count];
+        self.workers = Workers::start(steps, names, connections, &mut self.content)?;
+        Ok(self)
+    }
+
+    /// Offers load until `stop`, and waits for all replies and jobs.
     ///
     /// # Errors
     /// See the module.
@@ -198,64 +238,88 @@ impl Generator {
         let clock = ProcessClock::own();
         let cpu_before = clock.read()?;
         let misses_before = self.misses();
-        let start = Instant::now();
-        let mut run = Run {
-            schedule: Schedule::new(start, self.spec.pipeline, self.spec.rate, stop),
-            idle: (0..self.connections.len()).rev().collect(),
-            in_flight: 0,
-            armed: None,
-            latency: Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3)
-                .expect("the bounds are constants that a histogram accepts"),
-        };
-        let end = self.drive(&mut run, start)?;
+        let mut run = self.begin(stop);
+        let start = run.last_reply;
+        self.drive(&mut run)?;
         Ok(LoadOutcome {
             operations: run.schedule.sent(),
             misses: self.misses() - misses_before,
-            elapsed: end - start,
+            elapsed: run.last_reply - start,
             latency: run.latency,
             generator_cpu: clock.read()?.saturating_sub(cpu_before),
         })
     }
 
-    /// The event loop; returns the time of the last reply.
-    fn drive(&mut self, run: &mut Run, start: Instant) -> Result<Instant> {
+    /// Keeps the workers waiting for that long, and adds no job.
+    ///
+    /// # Errors
+    /// See the module.
+    pub(crate) fn idle(&mut self, time: Duration) -> Result<()> {
         let mut events = Events::with_capacity(EVENTS_PER_POLL);
-        let mut last_reply = start;
+        let (mut run, start) = (self.begin(&Stop::Requests(0)), Instant::now());
+        while start.elapsed() < time {
+            self.turn(&mut run, &mut events)?;
+        }
+        Ok(())
+    }
+
+    fn begin(&self, stop: &Stop) -> Run {
+        let latency = Histogram::new_with_bounds(1, MAX_LATENCY_NS, 3)
+            .expect("the bounds are constants that a histogram accepts");
+        let start = Instant::now();
+        Run {
+            schedule: Schedule::new(start, self.spec.pipeline, self.spec.rate, stop),
+            idle: (self.workers.len()..self.connections.len()).rev().collect(),
+            in_flight: 0,
+            armed: None,
+            last_reply: start,
+            latency,
+        }
+    }
+
+    /// The event loop.
+    fn drive(&mut self, run: &mut Run) -> Result<()> {
+        let mut events = Events::with_capacity(EVENTS_PER_POLL);
         // The last moment at which there was an answer or nothing to answer.
-        let mut alive = start;
-        let mut finished = self.dispatch(run, start)?;
-        while !finished || run.in_flight > 0 {
-            if let Err(error) = self.poll.poll(&mut events, Some(TICK)) {
-                ensure!(error.kind() == io::ErrorKind::Interrupted, error);
-            }
-            interrupt::check()?;
-            for event in &events {
-                let index = event.token().0;
-                if index == self.connections.len() {
-                    continue;
-                }
-                let Some(now) = self.advance(run, index)? else {
-                    continue;
-                };
-                last_reply = now;
-                // At once, so that the server has work while the other events are handled.
-                self.dispatch(run, now)?;
-            }
+        let mut alive = run.last_reply;
+        let mut finished = self.dispatch(run, alive)?;
+        while !finished || self.is_waiting(run) {
+            self.turn(run, &mut events)?;
             let now = Instant::now();
             finished = self.dispatch(run, now)?;
-            alive = if run.in_flight == 0 {
-                now
+            alive = if self.is_waiting(run) {
+                alive.max(run.last_reply)
             } else {
-                alive.max(last_reply)
+                now
             };
             ensure!(now - alive <= STALL, "no reply for {} s", STALL.as_secs());
         }
-        Ok(last_reply)
+        Ok(())
+    }
+
+    fn is_waiting(&self, run: &Run) -> bool {
+        run.in_flight > 0 || self.workers.has_jobs()
+    }
+
+    /// Polls once, and serves the connections that are ready.
+    fn turn(&mut self, run: &mut Run, events: &mut Events) -> Result<()> {
+        if let Err(error) = self.poll.poll(events, Some(TICK)) {
+            ensure!(error.kind() == io::ErrorKind::Interrupted, error);
+        }
+        interrupt::check()?;
+        for event in &*events {
+            let index = event.token().0;
+            if index < self.connections.len() && self.advance(run, index)? {
+                // At once, so that the server has work while the other events are handled.
+                self.dispatch(run, run.last_reply)?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts every batch that is due while connections are free; true when none will be again.
     fn dispatch(&mut self, run: &mut Run, now: Instant) -> Result<bool> {
-        while let Some(&index) = run.idle.last() {
+        while let Some(&index) = run.idle.last().filter(|_| !self.workers.are_busy()) {
             match run.schedule.next(now) {
                 Next::Finished => return Ok(true),
                 Next::NotBefore(due) => {
@@ -268,149 +332,65 @@ impl Generator {
                 Next::Send { requests, intended } => {
                     run.idle.pop();
                     run.in_flight += 1;
-                    self.connections[index].start(requests, intended, &mut self.writer)?;
+                    if self.workers.len() > 0 {
+                        self.workers.add_jobs(requests, intended);
+                    }
+                    let pick = |content: &mut Content| match content.pick_write() {
+                        true => &self.write,
+                        false => &self.read,
+                    };
+                    let connection = &mut self.connections[index];
+                    connection.intended = intended;
+                    connection.start(requests, &mut self.content, pick)?;
                 }
             }
         }
         Ok(false)
     }
 
-    /// Moves bytes of one connection; the time if that completed its batch.
-    fn advance(&mut self, run: &mut Run, index: usize) -> Result<Option<Instant>> {
+    /// Moves bytes of one connection; true if that completed a batch or a job.
+    fn advance(&mut self, run: &mut Run, index: usize) -> Result<bool> {
         let connection = &mut self.connections[index];
-        if !connection.advance(&mut self.buffer)? {
-            return Ok(None);
+        if !connection.advance(&self.content, &mut self.buffer)? {
+            return Ok(false);
         }
         let now = Instant::now();
-        let waited = now.saturating_duration_since(connection.intended);
-        run.latency
-            .saturating_record((waited.as_nanos() as u64).max(1));
-        run.in_flight -= 1;
-        run.idle.push(index);
-        Ok(Some(now))
+        let timed_from = if index < self.workers.len() {
+            let added = self.workers.go_on(index, connection, &mut self.content)?;
+            if added.is_none() {
+                return Ok(false);
+            }
+            added
+        } else {
+            run.in_flight -= 1;
+            run.idle.push(index);
+            (self.workers.len() == 0).then_some(connection.intended)
+        };
+        if let Some(from) = timed_from {
+            let waited = now.saturating_duration_since(from).as_nanos() as u64;
+            run.latency.saturating_record(waited.max(1));
+        }
+        run.last_reply = now;
+        Ok(true)
     }
 
     fn misses(&self) -> u64 {
-        self.connections
-            .iter()
-            .map(|connection| connection.counter.misses())
-            .sum()
+        let clients = &self.connections[self.workers.len()..];
+        clients.iter().map(Connection::misses).sum()
     }
 }
 
 /// The moving parts of one run.
 ///
-/// Invariant: `idle.len() + in_flight == connections`.
+/// Invariant: `idle.len() + in_flight` is the number of connections that are no workers.
 struct Run {
     schedule: Schedule,
     idle: Vec<usize>,
     in_flight: usize,
     /// The moment for which the timer is set.
     armed: Option<Instant>,
+    last_reply: Instant,
     latency: Histogram<u64>,
-}
-
-/// One connection.
-///
-/// Invariants: `written <= out.len()`, `counter.replies() <= expected`; a batch is in flight
-/// exactly while the latter is a strict inequality.
-struct Connection {
-    stream: TcpStream,
-    tls: Option<TlsSession>,
-    out: Vec<u8>,
-    written: usize,
-    counter: ReplyCounter,
-    expected: u64,
-    intended: Instant,
-}
-
-impl Connection {
-    fn open(address: SocketAddr, tls: Option<&Tls>, poll: &Poll, token: Token) -> Result<Self> {
-        let mut stream = std::net::TcpStream::connect_timeout(&address, Duration::from_secs(10))
-            .with_context(|| format!("cannot connect to {address}"))?;
-        stream.set_nodelay(true)?;
-        let tls = tls.map(|tls| tls.handshake(&mut stream)).transpose()?;
-        stream.set_nonblocking(true)?;
-        let mut stream = TcpStream::from_std(stream);
-        let interest = Interest::READABLE | Interest::WRITABLE;
-        poll.registry().register(&mut stream, token, interest)?;
-        Ok(Self {
-            stream,
-            tls,
-            out: Vec::new(),
-            written: 0,
-            counter: ReplyCounter::new(),
-            expected: 0,
-            intended: Instant::now(),
-        })
-    }
-
-    fn start(&mut self, requests: u64, at: Instant, writer: &mut RequestWriter) -> Result<()> {
-        assert!(
-            self.counter.replies() == self.expected,
-            "a batch is still in flight"
-        );
-        self.out.clear();
-        self.written = 0;
-        for _ in 0..requests {
-            writer.push(&mut self.out);
-        }
-        if let Some(tls) = &mut self.tls {
-            tls.encrypt(&mut self.out)?;
-        }
-        self.expected += requests;
-        self.intended = at;
-        self.write()
-    }
-
-    /// Writes and reads what can be; true if this completed the batch in flight.
-    fn advance(&mut self, buffer: &mut [u8]) -> Result<bool> {
-        self.write()?;
-        let before = self.counter.replies();
-        loop {
-            match self.stream.read(buffer) {
-                Ok(0) => bail!("the server closed a connection"),
-                Ok(length) => {
-                    self.count(&buffer[..length])?;
-                    // A short read means that the socket is empty, and the poll, being edge
-                    // triggered, tells of whatever comes later.
-                    if length < buffer.len() {
-                        break;
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error).context("reading replies"),
-            }
-        }
-        let replies = self.counter.replies();
-        ensure!(
-            replies <= self.expected,
-            "the server sent more replies than it got requests"
-        );
-        Ok(replies > before && replies == self.expected)
-    }
-
-    fn count(&mut self, received: &[u8]) -> Result<()> {
-        let mut feed = |plain: &[u8]| Ok(self.counter.feed(plain)?);
-        match &mut self.tls {
-            Some(tls) => tls.decrypt(received, feed),
-            None => feed(received),
-        }
-    }
-
-    fn write(&mut self) -> Result<()> {
-        while self.written < self.out.len() {
-            match self.stream.write(&self.out[self.written..]) {
-                Ok(0) => bail!("the server closed a connection"),
-                Ok(length) => self.written += length,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(error).context("writing requests"),
-            }
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

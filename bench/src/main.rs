@@ -32,10 +32,10 @@ mod findings;
 mod floor;
 mod grow;
 mod guard;
+mod idle;
 mod interrupt;
 mod lineup;
 mod link_encryption;
-mod lists;
 mod load;
 mod memory;
 mod memory_types;
@@ -45,6 +45,7 @@ mod moving;
 mod node_program;
 mod open;
 mod process;
+mod procfs;
 mod proxy;
 mod read_cost;
 mod regions;
@@ -53,6 +54,7 @@ mod replies;
 mod report;
 mod requests;
 mod ring;
+mod round_trips;
 mod rounds;
 mod sampling;
 mod saves;
@@ -61,6 +63,8 @@ mod servers;
 mod single;
 mod stats;
 mod summary;
+mod target;
+mod template;
 mod timed;
 mod tls;
 mod writer;
@@ -122,6 +126,10 @@ enum Command {
     Open(open::OpenCommand),
     /// What clients of one region notice when other regions are far, cut off or down
     Regions(regions::RegionsArgs),
+    /// How many round trips a write takes in a group across three regions
+    RoundTrips(round_trips::RoundTripsArgs),
+    /// Processor time and log of three nodes with waiting workers, and with many idle groups
+    Idle(idle::IdleArgs),
     /// Start time, links, memory and idle processor time of a demo with many nodes
     Ring(ring::RingArgs),
     /// How long a node that joins takes to learn of all prefixes
@@ -139,6 +147,9 @@ enum Compare {
     /// valkey-server
     #[command(mut_arg("redis", |path| path.default_value("valkey-server")))]
     Valkey(compare::CompareArgs),
+    /// bailiwick with other settings, nodes or keys, or another build of it
+    #[command(name = "self")]
+    Itself(compare::SelfArgs),
     /// redis-server, by all tests of redis-benchmark
     Benchmark(benchmark::BenchmarkArgs),
     /// etcd: three durable nodes of either on this machine
@@ -167,6 +178,7 @@ fn main() -> ExitCode {
 
 fn run(command: &Command) -> anyhow::Result<()> {
     interrupt::install()?;
+    process::allow_all_open_files()?;
     match command {
         Command::Compare(command) => command.measure()?.publish(),
         Command::Memory(command) => command.measure()?.publish(),
@@ -186,6 +198,8 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Move(args) => moving::run(args),
         Command::Open(command) => open::run(command),
         Command::Regions(args) => regions::run(args),
+        Command::RoundTrips(args) => round_trips::run(args),
+        Command::Idle(args) => idle::run(args),
         Command::Ring(args) => ring::run(args),
         Command::Directory(args) => directory::run(args),
         Command::Load(args) => single::run(args),
@@ -205,8 +219,9 @@ fn measure(words: &[OsString]) -> anyhow::Result<Findings> {
 impl Compare {
     fn measure(&self) -> anyhow::Result<Findings> {
         match self {
-            Self::Redis(args) => compare::measure(args, Contender::Redis),
-            Self::Valkey(args) => compare::measure(args, Contender::Valkey),
+            Self::Redis(args) => compare::beside_peers(args, Contender::Redis),
+            Self::Valkey(args) => compare::beside_peers(args, Contender::Valkey),
+            Self::Itself(args) => compare::beside_itself(args),
             Self::Benchmark(args) => benchmark::measure(args),
             Self::Etcd(args) => compare_etcd::measure(args),
             Self::Checkpoint(args) => compare_checkpoint::measure(args),

@@ -213,7 +213,7 @@ fn obstacle(args: &MemoryArgs, keys: u64, value_bytes: usize) -> Result<Option<S
     if needed > available {
         return Ok(Some(shortage("memory", needed, available)));
     }
-    let parent = args.binaries.parent_dir(Class::Never);
+    let parent = args.binaries.parent_dir();
     let free = free_disk_bytes(&parent)?;
     // The server without a switch for its log writes each key there once.
     let room = format!("room in {}", parent.display());

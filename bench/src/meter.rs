@@ -1,62 +1,89 @@
-//! Load in slices on one server, with the processor time of each.
+//! Load in slices on one target, with the processor time of each.
 //!
 //! It fails like the load, and on a read that finds nothing.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use crate::cpu::{ProcessClock, Ticks};
-use crate::load::{Generator, LoadOutcome, LoadSpec};
+use crate::cpu::{ProcessClock, SETTLE, Ticks};
+use crate::load::{Generator, LoadOutcome};
+use crate::procfs;
 use crate::schedule::Stop;
-use crate::servers::Server;
+use crate::target::Target;
 
-/// The connections to a server, and its clock.
+/// A target that is still at work so long after a slice is not waited for.
+const REST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The connections to a target, and its clocks.
 pub(crate) struct Meter<'a> {
-    server: &'a Server,
+    target: &'a dyn Target,
     generator: Generator,
-    clock: ProcessClock,
-    /// The clock after the last slice. What the server does between slices counts for the next.
+    clocks: Vec<ProcessClock>,
+    /// The clocks after the last slice. What the target does between slices counts for the next.
     counted: Duration,
-    /// The ticks after the warm-up.
-    began: Ticks,
+    /// The ticks and the bytes written after the warm-up.
+    began: (Ticks, f64),
 }
 
 impl<'a> Meter<'a> {
-    /// Connects, and runs the load for `warm_up`, which pays for connections and buffers.
+    /// Runs the load for `warm_up`, which pays for connections and buffers.
     ///
     /// # Errors
     /// See the module.
-    pub(crate) fn connect(server: &'a Server, spec: LoadSpec, warm_up: Duration) -> Result<Self> {
+    pub(crate) fn warm_up(
+        target: &'a dyn Target,
+        generator: Generator,
+        warm_up: Duration,
+    ) -> Result<Self> {
+        let clocks = target.pids().into_iter().map(ProcessClock::of);
         let mut meter = Self {
-            server,
-            generator: server.connect(spec)?,
-            clock: server.clock()?,
+            target,
+            generator,
+            clocks: clocks.collect::<Result<_, _>>()?,
             counted: Duration::ZERO,
-            began: Ticks::default(),
+            began: Default::default(),
         };
         meter.slice(&Stop::After(warm_up))?;
-        meter.began = Ticks::of(&[meter.clock])?;
+        meter.began = (Ticks::of(&meter.clocks)?, meter.written_bytes());
         Ok(meter)
     }
 
-    /// The kernel's share of the server's processor time since the warm-up.
+    /// The kernel's share of the target's processor time since the warm-up.
     ///
     /// # Errors
-    /// If the server has ended.
+    /// If the target has ended.
     pub(crate) fn kernel_share(&self) -> Result<f64> {
-        Ok(Ticks::of(&[self.clock])?.kernel_share_since(&self.began))
+        Ok(Ticks::of(&self.clocks)?.kernel_share_since(&self.began.0))
     }
 
-    /// Runs the load until `stop`, and returns its outcome with the server's processor time.
+    /// What the target has written to disks since the warm-up.
+    pub(crate) fn written_bytes(&self) -> f64 {
+        let pids = self.target.pids().into_iter();
+        pids.map(procfs::written_bytes).sum::<f64>() - self.began.1
+    }
+
+    /// Runs the load until `stop`, and returns its outcome with the target's processor time.
     ///
     /// # Errors
     /// See the module.
     pub(crate) fn slice(&mut self, stop: &Stop) -> Result<(LoadOutcome, Duration)> {
         let outcome = self.generator.run(stop);
-        let outcome = outcome.map_err(|error| self.server.explain(error))?;
+        let outcome = outcome.map_err(|error| self.target.explain(error))?;
         ensure!(outcome.misses == 0, "reads of loaded keys found nothing");
-        let earlier = std::mem::replace(&mut self.counted, self.clock.read_settled()?);
+        self.wait_for_rest();
+        let now = self.clocks.iter().map(ProcessClock::read);
+        let earlier = std::mem::replace(&mut self.counted, now.sum::<Result<_, _>>()?);
         Ok((outcome, self.counted.saturating_sub(earlier)))
+    }
+
+    /// A sync or a checkpoint that goes on would slow down whoever has the next slice.
+    fn wait_for_rest(&self) {
+        let (pids, start) = (self.target.pids(), Instant::now());
+        let is_at_work = |pid: &u32| procfs::threads_at_work(*pid).contains(&true);
+        std::thread::sleep(SETTLE);
+        while pids.iter().any(is_at_work) && start.elapsed() < REST_TIMEOUT {
+            std::thread::sleep(SETTLE);
+        }
     }
 }

@@ -123,6 +123,29 @@ impl Drop for Process {
     }
 }
 
+/// Raises this process's limit of open files to the most it may have: thousands of clients for each
+/// of several servers exceed the usual one.
+///
+/// # Errors
+/// If the system refuses.
+pub(crate) fn allow_all_open_files() -> Result<()> {
+    let mut limit = libc::rlimit {
+        rlim_cur: 0,
+        rlim_max: 0,
+    };
+    // SAFETY: both pointers are to a live local of the right type.
+    let is_raised = unsafe {
+        libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) == 0 && {
+            limit.rlim_cur = limit.rlim_max;
+            libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) == 0
+        }
+    };
+    if !is_raised {
+        return Err(std::io::Error::last_os_error()).context("the limit of open files");
+    }
+    Ok(())
+}
+
 /// The chosen port was no longer free when the server came to it.
 #[derive(Debug)]
 pub(crate) struct PortTaken;

@@ -1,7 +1,7 @@
 //! Counts replies in a byte stream, at any split of it.
 //!
 //! Owns just enough of RESP to know where a reply ends: simple strings, integers, bulk strings,
-//! arrays of these, the null forms and errors. Values are skipped, never kept, so counting costs
+//! arrays, the null forms and errors. Values are skipped, never kept, so counting costs
 //! the load generator next to nothing.
 //!
 //! Not done here: other aggregates (no request of the generator is answered by one) and validation
@@ -67,7 +67,7 @@ enum State {
 pub(crate) struct ReplyCounter {
     state: State,
     line: Vec<u8>,
-    /// Elements that the present array still lacks; 0 outside an array.
+    /// Elements that the present array and those around it still lack; 0 outside an array.
     elements: u64,
     replies: u64,
     misses: u64,
@@ -95,6 +95,14 @@ impl ReplyCounter {
         self.misses
     }
 
+    /// How many of the next bytes belong to a value, and will not be looked at.
+    pub(crate) fn skippable(&self) -> usize {
+        match self.state {
+            State::Body { left } => left as usize,
+            _ => 0,
+        }
+    }
+
     /// Takes the next bytes of the stream.
     ///
     /// # Errors
@@ -102,10 +110,16 @@ impl ReplyCounter {
     pub(crate) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), ReplyError> {
         while let Some(&first) = bytes.first() {
             bytes = match self.state {
-                State::Start => {
-                    self.state = opening(first)?;
-                    &bytes[1..]
-                }
+                State::Start => match after_short_reply(bytes) {
+                    Some(rest) => {
+                        self.complete(false);
+                        rest
+                    }
+                    None => {
+                        self.state = opening(first)?;
+                        &bytes[1..]
+                    }
+                },
                 State::Line { null } => self.skip_line(bytes, null),
                 State::ErrorLine => {
                     let (rest, ended) = self.gather_line(bytes)?;
@@ -179,11 +193,13 @@ impl ReplyCounter {
 
     fn open_array(&mut self) -> Result<(), ReplyError> {
         match self.length() {
-            // An array in an array would have to be counted within it.
-            _ if self.elements > 0 => return Err(ReplyError::UnexpectedType(b'*')),
             Some(length @ (-1 | 0)) => self.complete(length < 0),
             Some(length) if length > 0 => {
-                self.elements = length as u64;
+                // In an array, its elements take its place.
+                self.elements = self
+                    .elements
+                    .saturating_sub(1)
+                    .saturating_add(length as u64);
                 self.state = State::Start;
             }
             _ => return Err(ReplyError::BadLength(self.take_line())),
@@ -218,6 +234,24 @@ impl ReplyCounter {
     }
 }
 
+/// What follows on `+OK` or a bulk string below 10,000 bytes, if that is there as a whole. Most
+/// replies are such, and need no state.
+fn after_short_reply(bytes: &[u8]) -> Option<&[u8]> {
+    let Some(mut rest) = bytes.strip_prefix(b"$") else {
+        return bytes.strip_prefix(b"+OK\r\n");
+    };
+    let mut length = 0;
+    for _ in 0..4 {
+        let (digit, after) = rest.split_first().filter(|(it, _)| it.is_ascii_digit())?;
+        length = length * 10 + usize::from(digit - b'0');
+        if let Some(value) = after.strip_prefix(b"\r\n") {
+            return value.get(length + 2..);
+        }
+        rest = after;
+    }
+    None
+}
+
 fn opening(byte: u8) -> Result<State, ReplyError> {
     match byte {
         b'+' | b':' | b'#' | b',' => Ok(State::Line { null: false }),
@@ -236,7 +270,8 @@ mod tests {
 
     const STREAM: &[u8] =
         b"+OK\r\n$5\r\nhello\r\n*3\r\n$1\r\n*\r\n$-1\r\n:1\r\n:42\r\n$-1\r\n$0\r\n\r\n\
-                            *0\r\n$4\r\n\r\n$1\r\n*-1\r\n_\r\n+PONG\r\n";
+                            *0\r\n$4\r\n\r\n$1\r\n*-1\r\n_\r\n+PONG\r\n\
+                            *3\r\n*1\r\n:1\r\n*-1\r\n*2\r\n*0\r\n$-1\r\n";
 
     fn counts(pieces: &[&[u8]]) -> (u64, u64) {
         let mut counter = ReplyCounter::new();
@@ -252,7 +287,7 @@ mod tests {
         for first in 0..=STREAM.len() {
             for second in first..=STREAM.len() {
                 let pieces = [&STREAM[..first], &STREAM[first..second], &STREAM[second..]];
-                assert_eq!(counts(&pieces), (11, 3), "split at {first} and {second}");
+                assert_eq!(counts(&pieces), (12, 3), "split at {first} and {second}");
             }
         }
     }
@@ -288,8 +323,8 @@ mod tests {
             Err(ReplyError::BadLength("-2".into()))
         );
         assert_eq!(
-            ReplyCounter::new().feed(b"*1\r\n*1\r\n"),
-            Err(ReplyError::UnexpectedType(b'*'))
+            ReplyCounter::new().feed(b"*1\r\n*1\r\n-ERR deep\r\n"),
+            Err(ReplyError::Refused("ERR deep".into()))
         );
         let endless = vec![b'1'; MAX_LINE_BYTES + 1];
         let mut counter = ReplyCounter::new();

@@ -53,6 +53,15 @@ impl Table {
         }
         text
     }
+
+    /// The same in Markdown.
+    pub(crate) fn markdown(&self) -> String {
+        let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | "));
+        let figures = self.rows[0].len() - self.name_columns;
+        let rule = "|---".repeat(self.name_columns) + &"|--:".repeat(figures);
+        let body: String = self.rows[1..].iter().map(line).collect();
+        format!("{}{rule}|\n{body}", line(&self.rows[0]))
+    }
 }
 
 /// A figure with a fixed number of decimals.
@@ -138,6 +147,10 @@ mod tests {
         assert_eq!(
             table.render(),
             "name     value\na            1\nlonger  123456\n"
+        );
+        assert_eq!(
+            table.markdown(),
+            "| name | value |\n|---|--:|\n| a | 1 |\n| longer | 123456 |\n"
         );
     }
 

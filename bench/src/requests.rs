@@ -1,14 +1,17 @@
 //! The requests of the load: which operation, which key, which bytes.
 //!
-//! Owns the key format, the random source and the preformatted parts of a GET and a SET, so that
-//! writing a request is a few copies and a dozen digits. Values are windows into a pool of random
-//! letters: no two neighbours are equal, none is a number, and none compresses to nothing.
+//! Owns the key format and the random source, with which it fills the placeholders of a `template`.
+//! Values are windows into a pool of random letters: no two neighbours are equal, none is a number,
+//! and none compresses to nothing.
 //!
 //! It opens no socket and reads no clock. It fails only when made, on sizes that cannot be.
 
+use std::ops::Range;
+
 use anyhow::{Result, ensure};
 
-use crate::lists::ListRequest;
+use crate::load::Batch;
+use crate::template::{NUMBER_DIGITS, Names, Placeholder, Template};
 
 const KEY_PREFIX: &[u8] = b"key:";
 
@@ -28,15 +31,6 @@ pub(crate) enum Mix {
     Set,
     /// Reads and writes, each with probability one half.
     Mixed,
-    /// Runs of this script, each with one key and one value.
-    #[value(skip)]
-    Eval(&'static str),
-    /// Runs of this script, each with one key and no value.
-    #[value(skip)]
-    EvalRead(&'static str),
-    /// Requests on one list.
-    #[value(skip)]
-    List(ListRequest),
 }
 
 /// In which order keys are taken.
@@ -92,17 +86,21 @@ impl KeyFormat {
     }
 
     /// Appends the key of a number.
-    pub(crate) fn write(&self, mut number: u64, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(KEY_PREFIX);
-        let first = out.len();
-        out.resize(first + self.digits, b'0');
-        for digit in out[first..].iter_mut().rev() {
-            if number == 0 {
-                break;
-            }
-            *digit = b'0' + (number % 10) as u8;
-            number /= 10;
+        write_padded(number, self.digits, out);
+    }
+}
+
+fn write_padded(mut number: u64, digits: usize, out: &mut Vec<u8>) {
+    let first = out.len();
+    out.resize(first + digits, b'0');
+    for digit in out[first..].iter_mut().rev() {
+        if number == 0 {
+            break;
         }
+        *digit = b'0' + (number % 10) as u8;
+        number /= 10;
     }
 }
 
@@ -133,7 +131,7 @@ impl Xorshift {
     }
 }
 
-/// The keys and values of one request after the other, in no protocol yet.
+/// The keys and values of one request after the other.
 #[derive(Debug)]
 pub(crate) struct Content {
     shape: Shape,
@@ -190,8 +188,8 @@ impl Content {
     /// Whether the next request writes.
     pub(crate) fn pick_write(&mut self) -> bool {
         match self.shape.mix {
-            Mix::Get | Mix::EvalRead(_) | Mix::List(_) => false,
-            Mix::Set | Mix::Eval(_) => true,
+            Mix::Get => false,
+            Mix::Set => true,
             Mix::Mixed => self.random.next() >> 63 == 1,
         }
     }
@@ -203,74 +201,53 @@ impl Content {
 
     /// Appends the next value.
     pub(crate) fn write_value(&mut self, out: &mut Vec<u8>) {
-        let from = self.random.below(POOL_POSITIONS as u64) as usize;
-        out.extend_from_slice(&self.letters[from..from + self.shape.value_bytes]);
+        let value = self.pick_value();
+        out.extend_from_slice(&self.letters[value]);
     }
-}
 
-/// Writes one RESP request after the other.
-#[derive(Debug)]
-pub(crate) struct RequestWriter {
-    content: Content,
-    read_head: Vec<u8>,
-    write_head: Vec<u8>,
-    write_middle: Vec<u8>,
-    /// The request on a list, if there are no others, and its beginning.
-    list: Option<(ListRequest, Vec<u8>)>,
-}
+    /// The letters of which each value is a part.
+    pub(crate) fn pool(&self) -> &[u8] {
+        &self.letters
+    }
 
-impl RequestWriter {
+    /// Commands with keys and values of these lengths.
+    ///
     /// # Errors
-    /// If the keys do not fit their length or the value is too large.
-    pub(crate) fn new(shape: Shape) -> Result<Self> {
-        let content = Content::new(shape)?;
-        let key_bytes = content.key_bytes();
-        let list = match shape.mix {
-            Mix::List(request) => Some((request, request.head(shape.value_bytes))),
-            _ => None,
-        };
-        let eval = |words: u8, script: &str| {
-            let len = script.len();
-            format!("*{words}\r\n$4\r\nEVAL\r\n${len}\r\n{script}\r\n$1\r\n1\r\n")
-        };
-        let read = match shape.mix {
-            Mix::EvalRead(script) => eval(4, script),
-            _ => "*2\r\n$3\r\nGET\r\n".to_owned(),
-        };
-        let write = match shape.mix {
-            Mix::Eval(script) => eval(5, script),
-            _ => "*3\r\n$3\r\nSET\r\n".to_owned(),
-        };
-        Ok(Self {
-            content,
-            read_head: format!("{read}${key_bytes}\r\n").into_bytes(),
-            write_head: format!("{write}${key_bytes}\r\n").into_bytes(),
-            write_middle: format!("\r\n${}\r\n", shape.value_bytes).into_bytes(),
-            list,
-        })
+    /// As [`Template::parse`].
+    pub(crate) fn template(&self, text: &str, names: &Names) -> Result<Template> {
+        Template::parse(text, names, (self.key_bytes(), self.value_bytes()))
     }
 
-    /// Appends the next request.
-    pub(crate) fn push(&mut self, out: &mut Vec<u8>) {
-        if let Some((request, head)) = &self.list {
-            out.extend_from_slice(head);
-            if request.has_element() {
-                self.content.write_value(out);
-                out.extend_from_slice(b"\r\n");
+    /// Appends the commands of the next operation of a client.
+    pub(crate) fn write(&mut self, template: &Template, client: u64, out: &mut Batch) {
+        let mut key = 0;
+        for (before, placeholder) in &template.parts {
+            out.bytes.extend_from_slice(before);
+            match placeholder {
+                Placeholder::Key => {
+                    key = self.pick_key();
+                    self.write_key(key, &mut out.bytes);
+                }
+                Placeholder::SameKey => self.write_key(key, &mut out.bytes),
+                Placeholder::Value => {
+                    let value = self.pick_value();
+                    out.push_value(&self.letters, value);
+                }
+                Placeholder::Number => {
+                    // With a leading zero it would be no integer to a server.
+                    let least = 10u64.pow(NUMBER_DIGITS as u32 - 1);
+                    let number = least + self.random.below(9 * least);
+                    write_padded(number, NUMBER_DIGITS, &mut out.bytes);
+                }
+                Placeholder::Client => write_padded(client, NUMBER_DIGITS, &mut out.bytes),
             }
-            return;
         }
-        let key = self.content.pick_key();
-        if self.content.pick_write() {
-            out.extend_from_slice(&self.write_head);
-            self.content.write_key(key, out);
-            out.extend_from_slice(&self.write_middle);
-            self.content.write_value(out);
-        } else {
-            out.extend_from_slice(&self.read_head);
-            self.content.write_key(key, out);
-        }
-        out.extend_from_slice(b"\r\n");
+        out.bytes.extend_from_slice(&template.end);
+    }
+
+    fn pick_value(&mut self) -> Range<usize> {
+        let from = self.random.below(POOL_POSITIONS as u64) as usize;
+        from..from + self.shape.value_bytes
     }
 }
 
@@ -314,18 +291,21 @@ mod tests {
 
     #[test]
     fn requests_are_exact() {
-        let mut out = Vec::new();
-        let mut gets = RequestWriter::new(shape(Mix::Get, KeyOrder::Sequential)).unwrap();
-        gets.push(&mut out);
-        gets.push(&mut out);
+        let written = |commands: &str| {
+            let mut content = Content::new(shape(Mix::Set, KeyOrder::Sequential)).unwrap();
+            let names = vec![("@script".to_owned(), "return 1".to_owned())];
+            let template = content.template(commands, &names).unwrap();
+            let mut batch = Batch::default();
+            content.write(&template, 42, &mut batch);
+            String::from_utf8(batch.bytes).unwrap()
+        };
         let get = |number: u32| format!("*2\r\n$3\r\nGET\r\n$16\r\nkey:{number:012}\r\n");
-        assert_eq!(String::from_utf8(out).unwrap(), get(0) + &get(1));
+        assert_eq!(
+            written("GET {key}; GET {key}; GET {same}"),
+            get(0) + &get(1) + &get(1)
+        );
 
-        let mut out = Vec::new();
-        RequestWriter::new(shape(Mix::Set, KeyOrder::Sequential))
-            .unwrap()
-            .push(&mut out);
-        let text = String::from_utf8(out).unwrap();
+        let text = written("SET {key} {value}");
         let value = text
             .strip_prefix("*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000000\r\n$8\r\n")
             .and_then(|rest| rest.strip_suffix("\r\n"))
@@ -333,15 +313,10 @@ mod tests {
         assert_eq!(value.len(), 8);
         assert!(value.bytes().all(|byte| byte.is_ascii_lowercase()));
 
-        let mut out = Vec::new();
-        RequestWriter::new(shape(Mix::Eval("return 1"), KeyOrder::Sequential))
-            .unwrap()
-            .push(&mut out);
-        let text = String::from_utf8(out).unwrap();
-        let head =
-            "*5\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$16\r\nkey:000000000000\r\n$8\r\n";
-        assert_eq!(text.len(), head.len() + 10);
-        assert!(text.starts_with(head));
+        let text = written("EVAL @script 1 c:{client} {number}");
+        let head = "*5\r\n$4\r\nEVAL\r\n$8\r\nreturn 1\r\n$1\r\n1\r\n$8\r\nc:000042\r\n$6\r\n";
+        let number = text.strip_prefix(head).unwrap().trim_end();
+        assert!((100_000..1_000_000).contains(&number.parse::<u32>().unwrap()));
     }
 
     #[test]

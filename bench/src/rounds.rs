@@ -19,6 +19,10 @@ pub(crate) enum Contender {
     Redis,
     Valkey,
     Etcd,
+    /// Another setup of bailiwick.
+    Base,
+    /// A second process of the first peer.
+    Twin,
     Floor,
     Bailiwick,
 }
@@ -29,13 +33,15 @@ impl Contender {
             Self::Redis => "redis",
             Self::Valkey => "valkey",
             Self::Etcd => "etcd",
+            Self::Base => "base",
+            Self::Twin => "twin",
             Self::Floor => "floor",
             Self::Bailiwick => "bailiwick",
         }
     }
 
     pub(crate) fn is_peer(self) -> bool {
-        !matches!(self, Self::Floor | Self::Bailiwick)
+        !matches!(self, Self::Twin | Self::Floor | Self::Bailiwick)
     }
 }
 

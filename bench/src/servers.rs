@@ -34,9 +34,6 @@ const READY_POLL: Duration = Duration::from_millis(10);
 /// A free port may be taken by somebody else before the server binds it; then try another.
 const START_ATTEMPTS: u32 = 3;
 
-/// A file system in memory, for servers that must not touch a disk.
-const MEMORY_DIR: &str = "/dev/shm";
-
 /// Which server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -66,11 +63,12 @@ impl From<Kind> for Contender {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Class {
-    /// Nothing reaches a disk: Redis without a log; bailiwick, which always has one, with
-    /// `--fsync never` and its data in a memory file system.
+    /// Nothing reaches a disk: Redis without a log, bailiwick with `--storage memory`.
     Memory,
     /// Nothing is synced: Redis without a log, bailiwick with `--fsync never`.
     Never,
+    /// The log is synced once a second, on both.
+    Interval,
     /// Each write is synced before its reply, on both.
     Always,
 }
@@ -80,7 +78,16 @@ impl Class {
         match self {
             Self::Memory => "memory",
             Self::Never => "never",
+            Self::Interval => "interval",
             Self::Always => "always",
+        }
+    }
+
+    /// The arguments that give a bailiwick this class.
+    pub(crate) fn node_arguments(self) -> [&'static str; 2] {
+        match self {
+            Self::Memory => ["--storage", "memory"],
+            _ => ["--fsync", self.name()],
         }
     }
 }
@@ -121,12 +128,9 @@ impl Binaries {
         }
     }
 
-    /// The directory in which the servers of a class keep their data.
-    pub(crate) fn parent_dir(&self, class: Class) -> PathBuf {
-        match class {
-            Class::Memory => PathBuf::from(MEMORY_DIR),
-            _ => self.node.parent_dir(),
-        }
+    /// The directory in which the servers keep their data.
+    pub(crate) fn parent_dir(&self) -> PathBuf {
+        self.node.parent_dir()
     }
 
     fn command(&self, kind: Kind, class: Class, port: u16, data: &Path) -> Command {
@@ -146,12 +150,17 @@ impl Binaries {
     fn redis_command(&self, class: Class) -> Command {
         let mut command = Command::new(&self.redis);
         command.args(["--save", "", "--daemonize", "no", "--loglevel", "warning"]);
-        match class {
-            Class::Memory | Class::Never => command.args(["--appendonly", "no"]),
+        let sync = match class {
+            Class::Memory | Class::Never => None,
+            Class::Interval => Some("everysec"),
+            Class::Always => Some("always"),
+        };
+        match sync {
+            None => command.args(["--appendonly", "no"]),
             // A rewrite of the log runs in a child whose processor time would go uncounted, and
             // would fall into some runs and not into others.
-            Class::Always => command
-                .args(["--appendonly", "yes", "--appendfsync", "always"])
+            Some(sync) => command
+                .args(["--appendonly", "yes", "--appendfsync", sync])
                 .args(["--auto-aof-rewrite-percentage", "0"]),
         };
         command
@@ -159,12 +168,7 @@ impl Binaries {
 
     fn bailiwick_command(&self, class: Class) -> Command {
         let mut command = self.node.command();
-        let fsync = if class == Class::Always {
-            "always"
-        } else {
-            "never"
-        };
-        command.args(["--fsync", fsync]);
+        command.args(class.node_arguments());
         command
     }
 }
@@ -200,7 +204,7 @@ impl Server {
         tls: Option<&Arc<Tls>>,
     ) -> Result<Self> {
         let command = |port, data: &Path| Ok(binaries.command(kind, class, port, data));
-        Self::launch(kind.name(), &binaries.parent_dir(class), tls, command)
+        Self::launch(kind.name(), &binaries.parent_dir(), tls, command)
     }
 
     /// Starts the floor, which answers a GET with so many bytes.
@@ -396,9 +400,17 @@ mod tests {
             ours,
             "--threads 1 --fsync always --port 7 --bind 127.0.0.1 --enable-debug-command local --data d"
         );
-        for class in [Class::Never, Class::Memory] {
-            assert!(arguments(Kind::Redis, class).contains("--appendonly no"));
-            assert!(arguments(Kind::Bailiwick, class).contains("--fsync never"));
+        for (class, theirs, ours) in [
+            (Class::Memory, "--appendonly no", "--storage memory"),
+            (Class::Never, "--appendonly no", "--fsync never"),
+            (
+                Class::Interval,
+                "--appendfsync everysec",
+                "--fsync interval",
+            ),
+        ] {
+            assert!(arguments(Kind::Redis, class).contains(theirs));
+            assert!(arguments(Kind::Bailiwick, class).contains(ours));
         }
     }
 

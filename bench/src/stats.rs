@@ -21,6 +21,8 @@ pub(crate) struct Figures {
     pub(crate) server_kernel_share: f64,
     /// Processor time of the load generator, to see that it was not the limit.
     pub(crate) generator_cpu_ns_per_operation: f64,
+    /// What the server wrote to disks, where it is measured.
+    pub(crate) written_bytes_per_operation: f64,
 }
 
 impl Figures {
@@ -47,6 +49,7 @@ impl Figures {
             server_cpu_ns_per_operation: figure(|run| run.server_cpu_ns_per_operation),
             server_kernel_share: figure(|run| run.server_kernel_share),
             generator_cpu_ns_per_operation: figure(|run| run.generator_cpu_ns_per_operation),
+            written_bytes_per_operation: figure(|run| run.written_bytes_per_operation),
         }
     }
 }

@@ -34,7 +34,7 @@ impl Line {
 pub(crate) fn render(names: &[&str], lines: &[Line]) -> String {
     let ran = lines.iter().flat_map(|line| line.cpu_ns.contenders());
     let mut others: BTreeSet<Contender> = ran.collect();
-    others.remove(&Contender::Bailiwick);
+    others.retain(|who| ![Contender::Bailiwick, Contender::Twin].contains(who));
     let has_floor = others.contains(&Contender::Floor);
     let over: Vec<String> = others
         .iter()

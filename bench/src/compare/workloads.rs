@@ -1,119 +1,225 @@
-//! The tests of `compare redis`: what each asks of a server.
+//! The workloads of `compare`: what applications ask of a server.
+//!
+//! Commands are written as `template` describes. An operation is one pass through the commands of
+//! a workload, or one job from its producer to its end.
 
-use serde::Serialize;
+use std::fmt::Write as _;
+use std::net::SocketAddr;
 
-use crate::lists::ListRequest;
-use crate::requests::Mix;
+use anyhow::Result;
 
-/// Adds a job to a queue, and takes the oldest one off and finishes it.
-const JOB: &str = "\
-local options = cmsgpack.unpack(cmsgpack.pack({ KEYS[1], 'add', 5, { attempts = 3, delay = 0 } }))
-local call = redis.call
-local id = call('INCR', 'job:id')
-call('HMSET', 'job:' .. id, 'name', options[2], 'data', ARGV[1], 'opts', cjson.encode(options[4]))
-call('ZADD', 'job:marker', 0, '0')
-call('LPUSH', 'job:wait', id)
-if call('HEXISTS', 'job:meta', 'paused') == 1 then return id end
-local taken = call('RPOPLPUSH', 'job:wait', 'job:active')
-call('HINCRBY', 'job:' .. taken, 'atm', 1)
-local job = call('HGETALL', 'job:' .. taken)
-call('LREM', 'job:active', -1, taken)
-call('ZADD', 'job:completed', id, taken)
-for _, old in ipairs(call('ZRANGEBYSCORE', 'job:completed', '-inf', id - 100)) do
-  call('DEL', 'job:' .. old)
-  call('ZREM', 'job:completed', old)
-end
-return job";
+use crate::admin::Admin;
+use crate::load::{Step, Then};
+use crate::template::Names;
 
-/// What a test does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Test {
-    /// Reads of keys that exist; measured in class `never` only, as no read waits for a disk.
-    Get,
-    /// Overwrites of keys that exist.
-    Set,
-    /// EVAL of a script that overwrites a key, as `set` does.
-    Eval,
-    /// EVAL of a script that only reads a key, as `get` does.
-    #[value(name = "eval_ro")]
-    #[serde(rename = "eval_ro")]
-    EvalRo,
-    /// EVAL of a script that does to hashes, lists and sorted sets what a queue of jobs does.
-    Job,
-    /// Pushes at the left end of a list.
-    Lpush,
-    /// Pushes at the right end of a list.
-    Rpush,
-    /// Pops off the left end of a long list.
-    Lpop,
-    /// Pops off the right end of a long list.
-    Rpop,
-    /// Reads of the first 100 elements of a list.
-    #[value(name = "lrange_100")]
-    #[serde(rename = "lrange_100")]
-    Lrange100,
-    /// Reads of the first 300 elements.
-    #[value(name = "lrange_300")]
-    #[serde(rename = "lrange_300")]
-    Lrange300,
-    /// Reads of the first 500 elements.
-    #[value(name = "lrange_500")]
-    #[serde(rename = "lrange_500")]
-    Lrange500,
-    /// Reads of the first 600 elements.
-    #[value(name = "lrange_600")]
-    #[serde(rename = "lrange_600")]
-    Lrange600,
+const KIB: usize = 1024;
+
+/// What the keys of each size of large values hold together: more than a processor's cache.
+const LARGE_DATA_BYTES: usize = 64 * KIB * KIB;
+
+/// Rows of the table in the large library of functions.
+const LIBRARY_ROWS: usize = 5000;
+
+/// One kind of work.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Workload {
+    pub(super) name: &'static str,
+    pub(super) commands: &'static str,
+    /// What is done to each key before.
+    pub(super) fill: Option<&'static str>,
+    pub(super) clients: usize,
+    /// Operations in flight per client.
+    pub(super) pipeline: u64,
+    pub(super) keys: u64,
+    pub(super) value_bytes: usize,
+    /// How many further connections take the jobs that the clients add, and how.
+    pub(super) workers: Option<(usize, &'static [Step])>,
 }
 
-impl Test {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Get => "get",
-            Self::Set => "set",
-            Self::Eval => "eval",
-            Self::EvalRo => "eval_ro",
-            Self::Job => "job",
-            Self::Lpush => "lpush",
-            Self::Rpush => "rpush",
-            Self::Lpop => "lpop",
-            Self::Rpop => "rpop",
-            Self::Lrange100 => "lrange_100",
-            Self::Lrange300 => "lrange_300",
-            Self::Lrange500 => "lrange_500",
-            Self::Lrange600 => "lrange_600",
+const GET: &str = "GET {key}";
+const SET: &str = "SET {key} {value}";
+const MIXED: &str = "GET {key}; GET {key}; GET {key}; SET {key} {value}";
+const SESSION: &str = "HSET session:{key} user {value} seen {number}; EXPIRE session:{same} 600; \
+                       HGETALL session:{same}";
+const LEADERBOARD: &str =
+    "ZINCRBY board {number} {key}; ZREVRANK board {same}; ZREVRANGE board 0 9";
+const TRANSACTION: &str = "MULTI; INCR count:{key}; EXPIRE count:{same} 60; EXEC";
+const LIMITER: &str = "EVAL @limit 2 used:{key} verdict:{same} 60000";
+
+/// Workers of Sidekiq's kind: a job is done when it is popped.
+pub(crate) const POPPING: &[Step] = &[Step {
+    command: "BRPOP queue:urgent queue:default queue:low 2",
+    after_reply: Then::FinishAndGo(0),
+    after_null: Then::Go(0),
+}];
+
+/// Workers of BullMQ's kind: wait for the marker, take a job, and finish jobs while there are any.
+const MOVING: &[Step] = &[
+    Step {
+        command: "BZPOPMIN jobs:marker 5",
+        after_reply: Then::Go(1),
+        after_null: Then::Go(1),
+    },
+    Step {
+        command: "EVALSHA @next_job_sha 1 jobs: {client}",
+        after_reply: Then::Go(2),
+        after_null: Then::Go(0),
+    },
+    Step {
+        command: "EVALSHA @next_job_sha 1 jobs: {client}",
+        after_reply: Then::FinishAndGo(2),
+        after_null: Then::FinishAndGo(0),
+    },
+];
+
+/// In the order in which they run. `setex-p16` comes after all that read the keys it lets expire.
+pub(super) const WORKLOADS: [Workload; 31] = [
+    Workload::cache("get", GET),
+    Workload::cache("set", SET),
+    Workload::cache("get-lone", GET).clients(1),
+    Workload::cache("set-lone", SET).clients(1),
+    Workload::cache("get-2000c", GET).clients(2000),
+    Workload::cache("get-p16", GET).pipeline(16),
+    Workload::cache("set-p16", SET).pipeline(16),
+    Workload::cache("mixed-p16", MIXED).pipeline(16),
+    Workload::cache("setex-p16", "SET {key} {value} EX 600").pipeline(16),
+    Workload::new("session", SESSION).value_bytes(20),
+    Workload::new("session-p8", SESSION)
+        .value_bytes(20)
+        .pipeline(8),
+    Workload::new("board-p8", LEADERBOARD)
+        .after("ZADD board {number} {key}")
+        .pipeline(8),
+    Workload::new("multi", TRANSACTION),
+    Workload::new("multi-p4", TRANSACTION).pipeline(4),
+    Workload::new("limiter", LIMITER),
+    Workload::new("limiter-p8", LIMITER).pipeline(8),
+    Workload::new("fcall-empty", "FCALL count_in_empty 1 calls:{key}"),
+    Workload::new("fcall-large", "FCALL count_in_large 1 calls:{key}"),
+    Workload::new(
+        "stream-p8",
+        "XADD events:{key} MAXLEN ~ 1000 * data {value}",
+    )
+    .keys(100)
+    .value_bytes(50)
+    .pipeline(8),
+    Workload::queue(
+        "sidekiq",
+        "SADD queues default; LPUSH queue:default {value}",
+        POPPING,
+    ),
+    Workload::queue("bullmq", "EVALSHA @add_job_sha 1 jobs: {value}", MOVING),
+    Workload::large("set-1k", "SET 1k:{key} {value}", KIB),
+    Workload::large("get-1k", "GET 1k:{key}", KIB).after("SET 1k:{key} {value}"),
+    Workload::large("set-4k-p4", "SET 4k:{key} {value}", 4 * KIB).pipeline(4),
+    Workload::large("get-4k-p4", "GET 4k:{key}", 4 * KIB)
+        .after("SET 4k:{key} {value}")
+        .pipeline(4),
+    Workload::large("set-16k", "SET 16k:{key} {value}", 16 * KIB),
+    Workload::large("get-16k", "GET 16k:{key}", 16 * KIB).after("SET 16k:{key} {value}"),
+    Workload::large("set-64k", "SET 64k:{key} {value}", 64 * KIB).clients(20),
+    Workload::large("get-64k", "GET 64k:{key}", 64 * KIB)
+        .after("SET 64k:{key} {value}")
+        .clients(20),
+    Workload::large("set-1m", "SET 1m:{key} {value}", KIB * KIB).clients(8),
+    Workload::large("get-1m", "GET 1m:{key}", KIB * KIB)
+        .after("SET 1m:{key} {value}")
+        .clients(8),
+];
+
+impl Workload {
+    const fn new(name: &'static str, commands: &'static str) -> Self {
+        Self {
+            name,
+            commands,
+            fill: None,
+            clients: 50,
+            pipeline: 1,
+            keys: 100_000,
+            value_bytes: 100,
+            workers: None,
         }
     }
 
-    pub(super) fn writes(self) -> bool {
-        match self.mix() {
-            Mix::Get | Mix::EvalRead(_) => false,
-            Mix::Set | Mix::Mixed | Mix::Eval(_) => true,
-            Mix::List(request) => !matches!(request, ListRequest::Range(_)),
+    const fn cache(name: &'static str, commands: &'static str) -> Self {
+        Self::new(name, commands).keys(1_000_000).after(SET)
+    }
+
+    const fn large(name: &'static str, commands: &'static str, value_bytes: usize) -> Self {
+        let keys = (LARGE_DATA_BYTES / value_bytes) as u64;
+        let workload = Self::new(name, commands).value_bytes(value_bytes);
+        workload.keys(keys).after(commands)
+    }
+
+    const fn queue(name: &'static str, commands: &'static str, steps: &'static [Step]) -> Self {
+        Self {
+            workers: Some((40, steps)),
+            ..Self::new(name, commands).clients(10).value_bytes(300)
         }
     }
 
-    /// Whether the floor's reply has the size of the real one.
-    pub(super) fn suits_floor(self) -> bool {
-        matches!(self, Self::Get | Self::Set)
-    }
-
-    pub(super) fn mix(self) -> Mix {
-        match self {
-            Self::Get => Mix::Get,
-            Self::Set => Mix::Set,
-            Self::Eval => Mix::Eval("return redis.call('set', KEYS[1], ARGV[1])"),
-            Self::EvalRo => Mix::EvalRead("return redis.call('get', KEYS[1])"),
-            Self::Job => Mix::Eval(JOB),
-            Self::Lpush => Mix::List(ListRequest::Push("LPUSH")),
-            Self::Rpush => Mix::List(ListRequest::Push("RPUSH")),
-            Self::Lpop => Mix::List(ListRequest::Pop("LPOP")),
-            Self::Rpop => Mix::List(ListRequest::Pop("RPOP")),
-            Self::Lrange100 => Mix::List(ListRequest::Range(100)),
-            Self::Lrange300 => Mix::List(ListRequest::Range(300)),
-            Self::Lrange500 => Mix::List(ListRequest::Range(500)),
-            Self::Lrange600 => Mix::List(ListRequest::Range(600)),
+    const fn after(self, fill: &'static str) -> Self {
+        Self {
+            fill: Some(fill),
+            ..self
         }
     }
+
+    const fn clients(self, clients: usize) -> Self {
+        Self { clients, ..self }
+    }
+
+    const fn pipeline(self, pipeline: u64) -> Self {
+        Self { pipeline, ..self }
+    }
+
+    const fn keys(self, keys: u64) -> Self {
+        Self { keys, ..self }
+    }
+
+    const fn value_bytes(self, value_bytes: usize) -> Self {
+        Self {
+            value_bytes,
+            ..self
+        }
+    }
+
+    /// Whether the floor's replies have the size of the real ones.
+    pub(super) fn suits_floor(&self) -> bool {
+        let is_plain = |command: &str| matches!(command.trim().get(..4), Some("GET " | "SET "));
+        self.commands.split(';').all(is_plain)
+    }
+
+    /// Loads the scripts and functions that it calls, and returns their names.
+    pub(super) fn load_scripts(&self, server: SocketAddr) -> Result<Names> {
+        let mut admin = Admin::connect(server)?;
+        let limit = include_str!("scripts/limit.lua");
+        let mut names = vec![("@limit".to_owned(), limit.to_owned())];
+        if self.commands.starts_with("EVALSHA") {
+            for (name, script) in [
+                ("@add_job_sha", include_str!("scripts/add_job.lua")),
+                ("@next_job_sha", include_str!("scripts/next_job.lua")),
+            ] {
+                names.push((name.to_owned(), admin.ask(&["SCRIPT", "LOAD", script])?));
+            }
+        }
+        if self.commands.starts_with("FCALL") {
+            for library in [library("empty", 0), library("large", LIBRARY_ROWS)] {
+                admin.ask(&["FUNCTION", "LOAD", "REPLACE", &library])?;
+            }
+        }
+        Ok(names)
+    }
+}
+
+/// A library with a table of so many rows, and a function that does the same with any table.
+fn library(name: &str, rows: usize) -> String {
+    let mut code = format!("#!lua name={name}\nlocal tariffs = {{\n");
+    for row in 1..=rows {
+        let _ = writeln!(code, "  {{ name = 'tariff {row}', price = {row} }},");
+    }
+    code + &format!(
+        "}}\nredis.register_function('count_in_{name}', function(keys)\n  \
+         return redis.call('INCR', keys[1]) + #tariffs\nend)"
+    )
 }

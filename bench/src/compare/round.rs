@@ -1,0 +1,164 @@
+//! The targets of one round, and the runs of one workload after the other on them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::workloads::Workload;
+use crate::load::{Generator, LoadSpec};
+use crate::meter::Meter;
+use crate::requests::{KeyOrder, Mix};
+use crate::rounds::Contender;
+use crate::schedule::Stop;
+use crate::stats::Figures;
+use crate::target::Target;
+use crate::template::Names;
+use crate::timed::figures;
+
+/// Keys are filled by so many connections, each with a batch of at most these bounds.
+const FILL_CLIENTS: usize = 16;
+const FILL_PIPELINE: usize = 256;
+const FILL_BATCH_BYTES: usize = 256 * 1024;
+
+/// One who takes part in a round.
+pub(super) struct Entrant {
+    pub(super) who: Contender,
+    target: Box<dyn Target>,
+    /// In place of the number of keys that a workload has.
+    keys: Option<u64>,
+    filled: BTreeSet<&'static str>,
+}
+
+/// How a run is cut up.
+pub(super) struct Turns {
+    pub(super) warm_up: Duration,
+    pub(super) slices: u32,
+    pub(super) slice: Stop,
+}
+
+impl Entrant {
+    pub(super) fn new(who: Contender, target: Box<dyn Target>, keys: Option<u64>) -> Self {
+        Self {
+            who,
+            target,
+            keys,
+            filled: BTreeSet::new(),
+        }
+    }
+
+    /// Sets the keys that a workload needs, unless an earlier one has.
+    pub(super) fn fill(&mut self, workload: &Workload) -> Result<()> {
+        let Some(commands) = workload.fill.filter(|it| self.filled.insert(it)) else {
+            return Ok(());
+        };
+        let mut spec = self.spec(workload);
+        spec.clients = FILL_CLIENTS;
+        spec.pipeline =
+            (FILL_BATCH_BYTES / workload.value_bytes.max(1)).clamp(1, FILL_PIPELINE) as u64;
+        spec.shape.order = KeyOrder::Sequential;
+        let mut generator = Generator::connect(spec)?.sending(commands, &Names::new())?;
+        let filled = generator.run(&Stop::Requests(spec.shape.keys));
+        filled.map(drop).map_err(|error| self.target.explain(error))
+    }
+
+    fn spec(&self, workload: &Workload) -> LoadSpec {
+        let size = (self.keys.unwrap_or(workload.keys), workload.value_bytes);
+        LoadSpec {
+            pipeline: workload.pipeline,
+            ..LoadSpec::at_random(self.target.address(), workload.clients, Mix::Set, size)
+        }
+    }
+
+    fn connect(&self, workload: &Workload, seed: u64) -> Result<Generator> {
+        let names = workload.load_scripts(self.target.address())?;
+        let mut spec = self.spec(workload).seeded(seed);
+        spec.clients += workload.workers.map_or(0, |(count, _)| count);
+        let generator = self.target.connect(spec)?;
+        let generator = generator.sending(workload.commands, &names)?;
+        match workload.workers {
+            Some((count, steps)) => generator.with_workers(count, steps, &names),
+            None => Ok(generator),
+        }
+    }
+}
+
+/// Makes one run of each entrant, in slices that take turns.
+pub(super) fn measure(
+    entrants: &[&Entrant],
+    workload: &Workload,
+    turns: &Turns,
+    seed: u64,
+) -> Result<Vec<Figures>> {
+    let mut meters = Vec::new();
+    for entrant in entrants {
+        let generator = entrant.connect(workload, seed)?;
+        meters.push(Meter::warm_up(&*entrant.target, generator, turns.warm_up)?);
+    }
+    let first = meters.iter_mut().map(|meter| meter.slice(&turns.slice));
+    let mut totals = first.collect::<Result<Vec<_>>>()?;
+    for _ in 1..turns.slices {
+        for (meter, (outcome, cpu)) in meters.iter_mut().zip(&mut totals) {
+            let (slice, slice_cpu) = meter.slice(&turns.slice)?;
+            outcome.add(&slice)?;
+            *cpu += slice_cpu;
+        }
+    }
+    let runs = meters.iter().zip(&totals).map(|(meter, (outcome, cpu))| {
+        Ok(Figures {
+            server_kernel_share: meter.kernel_share()?,
+            written_bytes_per_operation: meter.written_bytes() / outcome.operations as f64,
+            ..figures(outcome, *cpu)?
+        })
+    });
+    runs.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::workloads::WORKLOADS;
+    use super::*;
+    use crate::admin::Admin;
+    use crate::node_program::NodeProgram;
+    use crate::servers::{Binaries, Class, Kind, Server};
+
+    /// Runs 60 operations of each workload on a redis-server, and returns a connection to it.
+    fn run_on_redis(workloads: &[Workload]) -> (Entrant, Admin) {
+        let binaries = Binaries::of_node(&NodeProgram::at("bailiwick", &[]));
+        let server = Server::start(&binaries, Kind::Redis, Class::Memory).unwrap();
+        let admin = Admin::connect(server.address()).unwrap();
+        let mut entrant = Entrant::new(Contender::Redis, Box::new(server), Some(3));
+        let turns = Turns {
+            warm_up: Duration::ZERO,
+            slices: 2,
+            slice: Stop::Requests(30),
+        };
+        for workload in workloads {
+            let workload = Workload {
+                clients: workload.clients.min(4),
+                ..*workload
+            };
+            entrant.fill(&workload).unwrap();
+            let runs = measure(&[&entrant], &workload, &turns, 1);
+            let runs = runs.unwrap_or_else(|error| panic!("{}: {error:#}", workload.name));
+            assert!(runs[0].p99_us > 0.0, "{}", workload.name);
+        }
+        (entrant, admin)
+    }
+
+    #[test]
+    fn each_workload_runs_by_itself_without_an_error_or_a_miss() {
+        for workload in WORKLOADS {
+            run_on_redis(&[workload]);
+        }
+    }
+
+    #[test]
+    fn a_run_ends_when_all_jobs_are_finished() {
+        let queues = WORKLOADS.into_iter().filter(|it| it.workers.is_some());
+        let (_redis, mut admin) = run_on_redis(&queues.collect::<Vec<_>>());
+        assert_eq!(admin.ask(&["ZCARD", "jobs:finished"]).unwrap(), "60");
+        let left = ["EXISTS", "jobs:wait", "jobs:active", "queue:default"];
+        assert_eq!(admin.ask(&left).unwrap(), "0");
+    }
+}
