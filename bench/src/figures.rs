@@ -23,7 +23,7 @@ use crate::node_program::NodeProgram;
 use crate::report::Machine;
 use crate::rounds::ROUNDS;
 
-/// The lengths are chosen so that seven rounds of all take about 20 minutes on two cores.
+/// The runs are short, so that seven rounds of all take minutes and not hours.
 const SECTIONS: [Section; 6] = [
     Section {
         name: "redis",
