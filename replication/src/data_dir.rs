@@ -135,6 +135,12 @@ impl DataDir {
         Ok(Some(to))
     }
 
+    /// Whether a node has used the directory at `path`, or may have.
+    pub fn exists(path: &Path) -> bool {
+        let is_there = |name| path.join(name).try_exists().unwrap_or(true);
+        is_there(IDENTITY) || is_there(INCARNATION)
+    }
+
     /// The place in a cluster of the directory at `path`, without locking it. `None` also if its
     /// identity cannot be read, which opening it reports.
     pub fn membership_at(path: &Path) -> Option<Membership> {

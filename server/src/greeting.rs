@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use bailiwick_cluster::cluster_file::Port;
 
-use crate::config::{Fsync, Settings};
+use crate::config::{Fsync, Settings, Storage};
 use crate::node::Node;
 
 /// Logs that the node is up. The command that connects to it is on a line of its own, so that it
@@ -22,14 +22,23 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         listening = shown(&[Port::Plain]),
         tls,
         data = %settings.data.display(),
-        fsync = match settings.fsync {
+        fsync = (settings.storage == Storage::Disk).then_some(match settings.fsync {
             Fsync::Always => "always",
             Fsync::Interval => "interval",
             Fsync::Never => "never",
-        },
+        }),
         threads = settings.worker_threads(),
         "Bailiwick starts"
     );
+    if settings.storage == Storage::Memory {
+        let directives = &settings.directives;
+        let reason = (directives.is_redis_conf && !directives.has_storage)
+            .then_some("save \"\" and appendonly no, in a directory that cannot be written");
+        tracing::warn!(
+            reason,
+            "storage memory: no log is written, so a restart loses all that is not in the RDB file"
+        );
+    }
     settings.log_ignored();
     if let Some(address) = node.http_addresses().first() {
         let scheme = if settings.http_uses_tls() {

@@ -11,7 +11,7 @@
 //! Invariant: the number of clients of a process is at most [`room`]. That leaves the nodes what
 //! they need for themselves, or half of a limit that is too low for that.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use bailiwick_replication::WalOptions;
 use bailiwick_replication::link::LinkLimits;
@@ -25,6 +25,9 @@ const PER_THREAD: u64 = 4;
 /// Connections with another node, two of which are for large transfers.
 const PER_NODE: u64 = 4;
 
+/// Files of the log that a node with much data may have beyond its needs, if the system allows it.
+const SPARE_LOG_FILES: u64 = 8192;
+
 /// Connections beyond `max-clients` that the Unix socket and the HTTP port each take, so that a full
 /// node does not seem dead to health checks. They are among the various descriptors.
 pub const PROBES: usize = 4;
@@ -33,6 +36,8 @@ pub const PROBES: usize = 4;
 static WANTED: Mutex<Needs> = Mutex::new(Needs { clients: 0, own: 0 });
 /// Maximum number of clients of this process.
 static ROOM: AtomicUsize = AtomicUsize::new(usize::MAX);
+/// Descriptors that neither clients nor nodes need.
+static SPARE: AtomicU64 = AtomicU64::new(0);
 /// Current number of clients of this process.
 static CLIENTS: AtomicUsize = AtomicUsize::new(0);
 
@@ -146,6 +151,14 @@ pub fn max_clients(allowed: usize) -> usize {
     allowed.min(room())
 }
 
+/// Returns how much later checkpoints may be, in bytes of log, before the log runs out of
+/// descriptors. It is trimmed one checkpoint behind, and grows while one is written.
+#[must_use]
+pub fn extra_checkpoint_log_bytes() -> u64 {
+    let files = SPARE.load(Ordering::Relaxed).min(SPARE_LOG_FILES);
+    files * WalOptions::default().file_bytes / 3
+}
+
 /// Counts a new client; false if there is no room for it.
 pub fn admit() -> bool {
     let count = |clients| (clients < room()).then_some(clients + 1);
@@ -162,7 +175,9 @@ pub fn release() {
 /// Raises the limit to what is wanted, as far as possible, and divides it between clients and
 /// nodes. Returns the limit.
 fn fit(wanted: Needs) -> u64 {
-    let limit = raise(wanted.clients.saturating_add(wanted.own));
+    let needed = wanted.clients.saturating_add(wanted.own);
+    let limit = raise(needed.saturating_add(SPARE_LOG_FILES));
+    SPARE.store(limit.saturating_sub(needed), Ordering::Relaxed);
     let room = limit - wanted.own.min(limit / 2);
     ROOM.store(
         usize::try_from(room).unwrap_or(usize::MAX),

@@ -34,7 +34,7 @@ use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
 
 use crate::acl;
-use crate::config::{self, Settings, tuning};
+use crate::config::{self, Settings, Storage, tuning};
 use crate::daemon::Daemon;
 use crate::follow::FollowError;
 use crate::follow::takeover::Takeover;
@@ -60,6 +60,9 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     Data(#[from] bailiwick_replication::Error),
+    /// The data directory of a node that runs alone may not be written.
+    #[error("{0}; name a directory that can be written, or keep no data with --storage memory")]
+    ReadOnly(bailiwick_replication::Error),
     /// The data cannot be loaded.
     #[error(transparent)]
     Recover(#[from] RecoverError),
@@ -122,6 +125,18 @@ pub struct Running {
 }
 
 impl StartError {
+    fn of_data(error: bailiwick_replication::Error) -> Self {
+        use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+        match &error {
+            bailiwick_replication::Error::Io { source, .. }
+                if matches!(source.kind(), PermissionDenied | ReadOnlyFilesystem) =>
+            {
+                Self::ReadOnly(error)
+            }
+            _ => Self::Data(error),
+        }
+    }
+
     /// Whether the configuration is wrong, rather than the machine or the data.
     #[must_use]
     pub fn is_configuration(&self) -> bool {
@@ -156,11 +171,13 @@ impl Running {
             .as_ref()
             .map_or(expected, |host| host.cluster.nodes.len() - 1);
         let open_files = open_files::claim(descriptors(&now, others));
-        let data = Arc::new(match &host {
-            Some(host) => group::open_data(host, &now.data)?,
-            None if now.joining.has_joined => DataDir::open_existing(&now.data)?,
-            None => DataDir::open(&now.data)?,
-        });
+        let data = match &host {
+            Some(host) => Some(group::open_data(host, &now.data)?),
+            None if now.joining.has_joined => Some(DataDir::open_existing(&now.data)?),
+            None if now.storage == Storage::Memory => None,
+            None => Some(DataDir::open(&now.data).map_err(StartError::of_data)?),
+        };
+        let data = data.map(Arc::new);
         let tls = Tls::default();
         if now.needs_certificate() {
             tls.reload(&now.tls)?;
@@ -178,11 +195,14 @@ impl Running {
             listeners.add_sentinel(&now, &crate::sentinel_port::acceptor())?;
         }
         let (addresses, run_id) = (listeners.addresses.clone(), random_id()?);
-        let membership = Membership::at_start(&settings, host, &addresses, &data)?;
+        let membership = match &data {
+            Some(data) => Membership::at_start(&settings, host, &addresses, data)?,
+            None => None,
+        };
         let node = Arc::new_cyclic(|this| {
             Node::new(this.clone(), settings, addresses, tls, run_id, logging)
         });
-        load_users(&node, &now, &data)?;
+        load_users(&node, &now, data.as_deref())?;
         status.attach(&node);
         greeting::greet(&node, &now);
         traces::start(&node);
@@ -205,22 +225,25 @@ impl Running {
 
     fn load(
         &self,
-        data: Arc<DataDir>,
+        data: Option<Arc<DataDir>>,
         membership: Option<Membership>,
         now: &Settings,
     ) -> Result<(), StartError> {
         let is_member = membership.is_some() || now.joining.is_on();
-        let takeover = Takeover::prepare(&data, now)?;
+        let takeover = match &data {
+            Some(data) => Takeover::prepare(data, now)?,
+            None => Takeover::without_log(now)?,
+        };
         let entrance = Arc::new(Entrance::new(self.status.clone()));
         self.node.entrance.get_or_init(|| entrance.clone());
-        match membership {
-            Some(mut membership) => {
+        match (membership, data) {
+            (Some(mut membership), Some(data)) => {
                 membership.host.gate = gate::gate_of(&self.node);
                 let (config, listener) = (membership.host.clone(), membership.listener.take());
                 let host = Host::open(data, config, random_bytes()?, listener)?;
                 start_member(&self.node, host, &membership, self.status.clone(), now)?;
             }
-            None => start_alone(&self.node, data, takeover, now)?,
+            (_, data) => start_alone(&self.node, data, takeover, now)?,
         }
         if now.joining.is_on() && !now.joining.has_joined {
             entrance.follow_flags(&self.node)?;
@@ -235,8 +258,12 @@ impl Running {
 
     /// Waits until the node is told to stop, and shuts it down in order.
     pub fn wait(self) {
+        let storage = self.node.settings.load().storage;
         self.stop();
-        tracing::info!("stopped; everything that was acknowledged is on disk");
+        match storage {
+            Storage::Disk => tracing::info!("stopped; everything that was acknowledged is on disk"),
+            Storage::Memory => tracing::info!("stopped"),
+        }
     }
 
     fn stop(self) {
@@ -248,7 +275,7 @@ impl Running {
     }
 }
 
-fn load_users(node: &Node, now: &Settings, data: &DataDir) -> Result<(), StartError> {
+fn load_users(node: &Node, now: &Settings, data: Option<&DataDir>) -> Result<(), StartError> {
     let has_file = !now.aclfile.is_empty() || !now.directives.users.is_empty();
     if !now.aclfile.is_empty() {
         node.read_acl_file(Path::new(&now.aclfile))?;
@@ -261,7 +288,7 @@ fn load_users(node: &Node, now: &Settings, data: &DataDir) -> Result<(), StartEr
              a password; change it there"
         );
     }
-    if let Some(cluster_users) = node.cluster_users.get() {
+    if let Some((cluster_users, data)) = node.cluster_users.get().zip(data) {
         cluster_users.restore(has_file, data.is_copied()?);
     }
     Ok(())
@@ -269,18 +296,19 @@ fn load_users(node: &Node, now: &Settings, data: &DataDir) -> Result<(), StartEr
 
 fn start_alone(
     node: &Arc<Node>,
-    data: Arc<DataDir>,
+    data: Option<Arc<DataDir>>,
     takeover: Option<Takeover>,
     now: &Settings,
 ) -> Result<(), StartError> {
-    let group = Group::recover(
-        data,
-        now.databases,
-        now.disk_reserve_bytes,
-        tuning(now),
-        node.core.group_replicas.hooks(),
-        &node.core.group_replicas.loading,
-    )?;
+    let replicas = &node.core.group_replicas;
+    let (tuning, hooks) = (tuning(now), replicas.hooks());
+    let group = match data {
+        Some(data) => {
+            let (reserve, progress) = (now.disk_reserve_bytes, &replicas.loading);
+            Group::recover(data, now.databases, reserve, tuning, hooks, progress)?
+        }
+        None => Group::in_memory(now.databases, tuning, hooks)?,
+    };
     let open = opener(node, 2);
     node.core.group_replicas.add(group, open.clone());
     if let Some(takeover) = takeover {
@@ -409,7 +437,7 @@ fn opener(node: &Arc<Node>, parts: usize) -> impl Fn() + Clone + Send + 'static 
 fn descriptors(settings: &Settings, other_nodes: usize) -> Demand {
     Demand {
         max_clients: settings.max_clients,
-        checkpoint_log_bytes: settings.checkpoint_log_size_bytes,
+        checkpoint_log_bytes: settings.checkpoint_log_bytes(),
         threads: settings.worker_threads(),
         listeners: settings.bind.len()
             * (1 + usize::from(settings.http.port > 0) + usize::from(settings.sentinel.port > 0))

@@ -25,6 +25,8 @@ pub(super) fn replace(
     mut admit: impl FnMut(usize) -> io::Result<()>,
 ) -> io::Result<()> {
     let partial = with_suffix(path, ".partial");
+    // With `storage memory`, nothing else has needed the directory.
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
     durable::replace(path, &partial, durable::SHARED, |file| {
         let mut unsynced = 0;
         snapshot.write(&mut |bytes| {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::{Snapshot, at_one_instant, catch_up, file, own_groups};
 use crate::clock;
-use crate::config::Settings;
+use crate::config::{Settings, Storage};
 
 /// Pause before a save point is tried again after a failure.
 const RETRY_MS: i64 = 5000;
@@ -29,6 +29,8 @@ pub struct Saves {
     failed_ms: AtomicI64,
     /// Number of changes that the last file includes.
     saved_changes: AtomicU64,
+    /// Number of saves that have succeeded.
+    completed: AtomicU64,
     /// True after SHUTDOWN SAVE.
     is_ordered: AtomicBool,
     /// Held from the snapshot to the rename, so that no older file replaces a newer one.
@@ -47,6 +49,12 @@ impl Saves {
     pub fn last_ms(&self) -> Option<i64> {
         let last_ms = self.last_ms.load(Ordering::Acquire);
         (last_ms > 0).then_some(last_ms)
+    }
+
+    /// Returns the number of saves that have succeeded.
+    #[must_use]
+    pub fn completed(&self) -> u64 {
+        self.completed.load(Ordering::Acquire)
     }
 
     /// Whether the last attempt failed.
@@ -98,7 +106,7 @@ impl Saves {
         let is_wanted = self.is_ordered.load(Ordering::Acquire) || !settings.save.is_empty();
         // A node that has not loaded would replace a good file by an incomplete one.
         if is_wanted && !core.attention.has(Condition::Loading) {
-            // A failure has been logged; the log has everything regardless.
+            // A failure has been logged.
             let _ = self.write(core, settings, false);
         }
     }
@@ -108,7 +116,10 @@ impl Saves {
         let changes = changes(core);
         if settings.rdb {
             write_file(core, settings, asks).inspect_err(|error| {
-                tracing::error!(%error, "the RDB file was not written; the data is safe without it");
+                match settings.storage {
+                    Storage::Disk => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
+                    Storage::Memory => tracing::error!(%error, "the RDB file was not written; a restart loses what the last one lacks"),
+                }
             })?;
         }
         self.saved_changes.store(changes, Ordering::Relaxed);
@@ -155,6 +166,7 @@ impl Drop for Saving {
         let (saves, now_ms) = (&self.saves, clock::now_ms());
         if self.is_complete {
             saves.last_ms.store(now_ms, Ordering::Release);
+            saves.completed.fetch_add(1, Ordering::Release);
         }
         let failed_ms = if self.is_complete { 0 } else { now_ms };
         saves.failed_ms.store(failed_ms, Ordering::Release);

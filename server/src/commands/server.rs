@@ -12,6 +12,7 @@ use super::info::state::last_save_ms;
 use super::{Flow, NodeContext, NodeOutcome, Pending};
 use crate::backup::{Saving, check_open_keys};
 use crate::clock;
+use crate::config::Storage;
 use crate::node::Shutdown;
 
 const NOT_BUSY: CommandError = CommandError::text("NOTBUSY No scripts in execution right now.");
@@ -47,7 +48,10 @@ fn check_file(context: &NodeContext<'_>) -> Result<(), CommandError> {
     let settings = context.node.settings.load();
     match settings.rdb {
         true => check_open_keys(&context.node.core, &settings),
-        false => Ok(()),
+        false if settings.storage == Storage::Disk => Ok(()),
+        false => Err(CommandError::text(
+            "ERR with storage memory and rdb no, nothing would be saved",
+        )),
     }
 }
 

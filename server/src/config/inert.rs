@@ -10,13 +10,19 @@
 
 use super::parameter::{Parameter, Section, rows};
 use super::value::{INT, Invalid, SIZE, SWITCH, range};
-use super::{Settings, inert_rows};
+use super::{Settings, Storage, inert_rows};
 
 /// The rows.
 static INERT: &[Parameter] = rows! {
     inert("Every write goes to the log; --fsync says how") => {
         // Redis lets it be set at any time, so scripts do.
-        "appendonly": SWITCH, "yes", AtRunTime { set: only_default };
+        "appendonly": SWITCH, "yes", AtRunTime {
+            get: |settings, _| has_log(settings).to_owned(),
+            set: |settings, row, text| match row.kind.canonical(text)? == has_log(settings) {
+                true => Ok(()),
+                false => Err(Invalid::Only(has_log(settings))),
+            },
+        };
     }
     inert("A node cannot be part of a Redis Cluster: see --cluster and --cluster-port") => {
         "cluster-enabled": SWITCH, "no", AtStart { set: only_default };
@@ -97,6 +103,13 @@ pub(super) fn only_default(
         return Err(Invalid::Only(row.default));
     }
     keep(settings, row, text)
+}
+
+fn has_log(settings: &Settings) -> &'static str {
+    match settings.storage {
+        Storage::Disk => "yes",
+        Storage::Memory => "no",
+    }
 }
 
 fn keep(settings: &mut Settings, row: &Parameter, text: String) -> Result<(), Invalid> {

@@ -31,6 +31,7 @@ mod redis_conf;
 mod ring;
 mod sentinel;
 mod settings;
+mod storage;
 mod store;
 mod subcommand;
 mod table;
@@ -59,7 +60,7 @@ pub use redis_conf::{Directives, Ignored, Renamed, Renames};
 pub use sentinel::SentinelSettings;
 pub use settings::{
     BindAddress, BufferLimit, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
-    OutputBufferLimits, PeerEncryption, Settings,
+    OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
 pub use store::{Reloaded, Store};
 pub use tls::{CertificateUser, ClientAuth, TlsSettings};
@@ -152,6 +153,7 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
                     --cluster and --node, or leave the port out";
         return Err(ConfigError::Usage(text.to_owned()));
     }
+    storage::settle(&mut settings, is_member)?;
     tls::settle_ports(&mut settings, is_member)?;
     redis_conf::check(&settings)?;
     let store = Store::new(settings, path).read_from(read, overruled);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use bailiwick_cluster::group::RingSettings;
+use bailiwick_cluster::group::{DEFAULT_CHECKPOINT_LOG_BYTES, RingSettings};
 pub use bailiwick_replication::link::PeerEncryption;
 
 use bailiwick_state_machine::acl::DefaultChannels;
@@ -79,6 +79,8 @@ pub struct Settings {
     /// Its place in a cluster without a file.
     pub joining: JoinSettings,
 
+    /// Where the data is kept.
+    pub storage: Storage,
     /// The data directory, as it was given.
     pub data: PathBuf,
     /// RDB file in the data directory that SAVE writes.
@@ -101,7 +103,7 @@ pub struct Settings {
     pub fsync: Fsync,
     /// Number of logical databases.
     pub databases: usize,
-    /// Bytes of log after which a checkpoint begins.
+    /// Bytes of log after which a checkpoint begins; 0 if the size of the data decides.
     pub checkpoint_log_size_bytes: u64,
     /// Log entries whose commands are not run.
     pub skip_entries: Vec<bailiwick_state_machine::state::EntryName>,
@@ -210,6 +212,15 @@ impl Settings {
         }
     }
 
+    /// Returns the growth of the log before which no checkpoint is due.
+    #[must_use]
+    pub fn checkpoint_log_bytes(&self) -> u64 {
+        match self.checkpoint_log_size_bytes {
+            0 => DEFAULT_CHECKPOINT_LOG_BYTES,
+            bytes => bytes,
+        }
+    }
+
     /// Whether clients can use TCP without TLS. Port 0 stands for any free port, except beside a port
     /// for TLS and in a `redis.conf`.
     #[must_use]
@@ -243,6 +254,7 @@ impl Settings {
             follow: FollowSettings::default(),
             http: HttpSettings::default(),
             joining: JoinSettings::default(),
+            storage: Storage::Disk,
             data: PathBuf::new(),
             dbfilename: String::new(),
             rdb: true,
@@ -306,6 +318,15 @@ pub struct BindAddress {
     pub ip: IpAddr,
     /// Written with a leading `-`: it is not an error if this machine lacks the address.
     pub optional: bool,
+}
+
+/// Where a node keeps its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    /// In memory, and in a log and checkpoints.
+    Disk,
+    /// Only in memory.
+    Memory,
 }
 
 /// Point at which a write is acknowledged.

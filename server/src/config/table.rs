@@ -11,10 +11,12 @@ use super::encodings::Encodings;
 use super::inert;
 use super::parameter::{Parameter, Section, all, rows};
 use super::settings::{
-    DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Settings,
+    DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Settings, Storage,
 };
 use super::traces;
-use super::value::{COUNT, INT, INT_MAX, Invalid, Kind, PORT, SIZE, SWITCH, TEXT, range};
+use super::value::{
+    COUNT, INT, INT_MAX, Invalid, Kind, PORT, SIZE, SWITCH, TEXT, Value as _, parse_memory, range,
+};
 use super::words::{APPENDFSYNC, LOGLEVEL, Word};
 
 /// The rows, in the order of `--help`.
@@ -71,6 +73,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "Who may use DEBUG: nobody, everybody, or clients on this machine";
     }
     Section::Data.row() => {
+        storage "storage": Storage::WORDS.kind(), "disk", AtStart,
+            "Where data is kept: disk, or only in memory, for a cache that runs alone and needs no \
+             disk; then a restart loses all that is not in the file of SAVE";
         data "data": DIRECTORY, "./data", AtStart,
             "Directory of the log and the checkpoints; created if absent, one node each";
         data "dir": DIRECTORY, "./data", AtStart,
@@ -119,9 +124,18 @@ pub(super) static WORKING: &[Parameter] = rows! {
             };
         databases "databases": range(1, 1024), "16", AtStart,
             "Logical databases that SELECT can choose from";
-        checkpoint_log_size_bytes "checkpoint-log-size":
-            Kind::Memory { min: 1 << 20 }, "268435456", AtRunTime,
-            "Log written since the last checkpoint before the next one is begun";
+        checkpoint_log_size_bytes "checkpoint-log-size": SIZE, "0", AtRunTime,
+            "Log written since the last checkpoint before the next one is begun; 0 is four times \
+             the last checkpoint, and at least 256mb"
+            {
+                set: |settings, _, text| {
+                    settings.checkpoint_log_size_bytes = match parse_memory(text)? {
+                        0 => 0,
+                        _ => u64::parse(text, &Kind::Memory { min: 1 << 20 })?,
+                    };
+                    Ok(())
+                },
+            };
         skip_entries "skip-entries": ENTRY_NAMES, "", AtStart,
             "Log entries that end the process at every start, and whose commands are therefore not \
              run; the same on all members of their group";

@@ -5,7 +5,8 @@ use std::time::Duration;
 use bailiwick_cluster::group::{Eviction, Fsync, Tuning};
 use bailiwick_keyspace::AccessPolicy;
 
-use super::{EvictionPolicy, Settings};
+use super::{EvictionPolicy, Settings, Storage};
+use crate::open_files;
 
 /// Returns the settings that concern the groups.
 #[must_use]
@@ -15,6 +16,7 @@ pub fn tuning(settings: &Settings) -> Tuning {
     let volatile = policy.is_volatile();
     Tuning {
         fsync: match settings.fsync {
+            _ if settings.storage == Storage::Memory => Fsync::Never,
             super::Fsync::Always => Fsync::Always,
             super::Fsync::Interval => Fsync::Interval,
             super::Fsync::Never => Fsync::Never,
@@ -36,7 +38,11 @@ pub fn tuning(settings: &Settings) -> Tuning {
         } else {
             AccessPolicy::Recency
         },
-        checkpoint_log_bytes: settings.checkpoint_log_size_bytes,
+        checkpoint_log_bytes: settings.checkpoint_log_bytes(),
+        checkpoint_log_extra_bytes: match settings.checkpoint_log_size_bytes {
+            0 => open_files::extra_checkpoint_log_bytes(),
+            _ => 0,
+        },
         disk_reserve_bytes: settings.disk_reserve_bytes,
         request_timeout: Duration::from_millis(settings.request_timeout_ms),
         open_transfer_bytes_per_s: settings.open_transfer_rate_bytes,

@@ -3,7 +3,9 @@
 use bailiwick_cluster::group::DirectoryMode;
 use bailiwick_state_machine::acl::DefaultChannels;
 
-use super::settings::{DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption};
+use super::settings::{
+    DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel, PeerEncryption, Storage,
+};
 use super::value::{Invalid, Kind, Value, choose};
 
 /// The words for the values of a type; `words[i]` stands for `values[i]`.
@@ -59,6 +61,8 @@ macro_rules! words {
 pub(super) use words;
 
 words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
+
+words!(Storage { "disk" => Disk, "memory" => Memory });
 
 words!(Fsync { "always" => Always, "interval" => Interval, "never" => Never });
 

@@ -19,7 +19,7 @@ use super::progress::FollowProgress;
 use super::session::{OWN_ADDRESS, SPOOL_PREFIX};
 use super::task::FollowTask;
 use super::{Consent, FollowError, FollowHost, LinkPhase, Master, MasterStatus, fail, switch};
-use crate::config::replace_file;
+use crate::config::{Storage, replace_file};
 
 const MARKER: &str = "FOLLOWING";
 
@@ -50,7 +50,8 @@ impl Following {
         mut wanted: Option<Address>,
     ) -> Result<(), FollowError> {
         let data = &host.settings().data;
-        for file in fs::read_dir(data)?.flatten() {
+        // With `storage memory` there need not be a directory.
+        for file in fs::read_dir(data).into_iter().flatten().flatten() {
             let name = file.file_name().to_string_lossy().into_owned();
             if name.starts_with(SPOOL_PREFIX) && name.ends_with(".tmp") {
                 fs::remove_file(file.path())?;
@@ -279,7 +280,9 @@ fn assign(
     masters: Vec<Master>,
     consent: Consent,
 ) -> Result<bool, FollowError> {
-    replace_file(&host.settings().data.join(MARKER), b"")?;
+    if host.settings().storage == Storage::Disk {
+        replace_file(&host.settings().data.join(MARKER), b"")?;
+    }
     feeder.progress.node = node_id(host);
     match masters.is_empty() {
         true => switch::end(feeder).map(|()| true),

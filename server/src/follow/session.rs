@@ -234,6 +234,7 @@ impl MasterSession<'_> {
                 "no room for the snapshot in the data directory: {error}"
             ))
         };
+        fs::create_dir_all(&self.host.settings().data).map_err(unwritable)?;
         let (mut file, mut read_bytes) = (File::create_new(&spool.0).map_err(unwritable)?, 0);
         link.snapshot(|piece, total_bytes| {
             file.write_all(piece).map_err(unwritable)?;

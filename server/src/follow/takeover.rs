@@ -66,6 +66,13 @@ impl Takeover {
         Ok(Some(Self { found }))
     }
 
+    /// Looks for files at any start of a node with `storage memory`, as Redis does.
+    pub fn without_log(settings: &Settings) -> Result<Option<Self>, FollowError> {
+        let found = RedisFiles::find(&settings.data, settings)?;
+        found.log_choice();
+        Ok((!found.files.is_empty()).then_some(Self { found }))
+    }
+
     /// Loads the files into the node's group, and makes that durable.
     pub fn run(&self, host: &Arc<dyn FollowHost>) -> Result<(), FollowError> {
         // An old file may have scripts, which need a large stack.
@@ -75,6 +82,11 @@ impl Takeover {
             loading.join().expect("a panic ends the process")
         })?;
         let group = host.core().group().expect("the group has taken batches");
+        let keys = group.state().keyspace.len();
+        if !group.has_files() {
+            tracing::info!(keys, skipped, files = ?self.found.files, "loaded");
+            return Ok(());
+        }
         let checkpoints = group.checkpoints();
         checkpoints
             .wait(checkpoints.request().0)
@@ -82,7 +94,6 @@ impl Takeover {
         let data = &host.settings().data;
         fs::remove_file(data.join(MARKER))?;
         File::open(data)?.sync_all()?;
-        let keys = group.state().keyspace.len();
         tracing::info!(
             keys,
             skipped,

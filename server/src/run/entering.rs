@@ -18,6 +18,7 @@ use super::gate::gate_of;
 use super::membership::Applicant;
 use super::own_entry::{FIRST_NODE, Surroundings};
 use super::start_member;
+use crate::config::Storage;
 use crate::node::{ClusterEntrance, Node, Shutdown};
 use crate::status::StatusService;
 
@@ -201,6 +202,11 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
             "this is node {id} of the cluster '{}' already",
             cluster.name
         )));
+    }
+    if node.settings.load().storage == Storage::Memory {
+        let text = "this node has storage memory, and a node of a cluster needs a log; run SAVE, \
+                    and start it with storage disk";
+        return Err(JoinError::Refused(text.to_owned()));
     }
     node.core
         .group()

@@ -152,7 +152,7 @@ impl Host {
         listener: TcpListener,
     ) -> Result<Arc<Self>, RecoverError> {
         let (_, incarnation) = group.incarnation();
-        let storage = (group.data.clone(), group.wal.clone());
+        let storage = (group.data().clone(), group.wal().clone());
         Self::start(storage, config, (key, incarnation, false), Some(listener))
     }
 

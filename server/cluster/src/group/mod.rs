@@ -70,7 +70,7 @@ use order::replica::inbox::Event;
 pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
-pub use tuning::{Eviction, Fsync, SYNC_INTERVAL, Tuning};
+pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
 pub use write::build::Genesis;
 
 use crate::proposal::Proposal;
@@ -86,13 +86,19 @@ pub const FIRST_CONFIGURATION: ConfigurationId = ConfigurationId(0);
 /// A log on this node with the keyspace that results from it.
 pub struct Group {
     id: GroupId,
-    data: Arc<DataDir>,
-    wal: Arc<Wal>,
+    /// `None` with `storage memory`.
+    files: Option<Files>,
     shared: Arc<Shared>,
     /// Set if the node was started without a cluster; out of use once `replica` is set.
     alone: Option<Alone>,
     replica: OnceLock<GroupReplica>,
     checkpoints: Arc<Checkpoints>,
+}
+
+/// Where a group keeps its log and its checkpoints.
+struct Files {
+    data: Arc<DataDir>,
+    wal: Arc<Wal>,
 }
 
 /// The engine that puts proposals into the log.
@@ -292,7 +298,9 @@ impl Group {
 
     /// Changes the settings.
     pub fn set_tuning(&self, tuning: Tuning) {
-        self.wal.set_reserve(tuning.disk_reserve_bytes);
+        if let Some(files) = &self.files {
+            files.wal.set_reserve(tuning.disk_reserve_bytes);
+        }
         self.shared.tuning.store(Arc::new(tuning));
         self.checkpoints.wake();
     }
@@ -309,22 +317,37 @@ impl Group {
         &self.checkpoints
     }
 
+    /// Whether the group has a log and checkpoints; false with `storage memory`.
+    #[must_use]
+    pub fn has_files(&self) -> bool {
+        self.files.is_some()
+    }
+
     /// The node's data directory.
+    ///
+    /// # Panics
+    /// If the group [has no files](Group::has_files).
     #[must_use]
     pub fn data(&self) -> &Arc<DataDir> {
-        &self.data
+        &self.files.as_ref().expect("the group has files").data
+    }
+
+    /// The node's log. Panics like [`Group::data`].
+    fn wal(&self) -> &Arc<Wal> {
+        &self.files.as_ref().expect("the group has files").wal
     }
 
     /// Size of the log on disk, in bytes.
     #[must_use]
     pub fn log_disk_bytes(&self) -> u64 {
-        self.wal.size_bytes()
+        self.files.as_ref().map_or(0, |it| it.wal.size_bytes())
     }
 
     /// Durations of the syncs of the log, which all groups of the node share.
     #[must_use]
     pub fn log_sync_times(&self) -> SyncTimes {
-        self.wal.sync_times()
+        let files = self.files.as_ref();
+        files.map_or_else(SyncTimes::default, |it| it.wal.sync_times())
     }
 
     /// Commits the proposals, here or on the group's thread. Answered proposals are put into their
@@ -377,7 +400,7 @@ impl Group {
         on_ready: impl FnOnce() + Send + 'static,
     ) -> Vec<thread::JoinHandle<()>> {
         self.look_after_scripts();
-        let is_first = self.disk_space().add(self);
+        let is_first = self.has_files() && self.disk_space().add(self);
         let group = self.clone();
         let mut threads = vec![spawn(
             "checkpoint",
@@ -415,7 +438,7 @@ impl Group {
         self.checkpoints.close();
         self.shared.stall.close();
         self.disk_space().call();
-        if let Err(error) = self.wal.sync() {
+        if let Some(Err(error)) = self.files.as_ref().map(|it| it.wal.sync()) {
             stop_process(&error.to_string());
         }
     }
@@ -454,7 +477,7 @@ impl Group {
             {
                 continue;
             }
-            if let Err(error) = self.wal.sync() {
+            if let Err(error) = self.wal().sync() {
                 stop_process(&error.to_string());
             }
             synced.store(appended, Ordering::Release);

@@ -59,6 +59,8 @@ pub struct Tuning {
     pub access: AccessPolicy,
     /// Growth of the log since the last checkpoint, in bytes, at which a new one is started.
     pub checkpoint_log_bytes: u64,
+    /// How much all groups of the node together may add to that because their data is large.
+    pub checkpoint_log_extra_bytes: u64,
     /// Free disk space below which only removals are logged.
     pub disk_reserve_bytes: u64,
     /// Maximum time that a node alone lets writes wait for its disk.
@@ -97,7 +99,8 @@ impl Default for Tuning {
             eviction: Eviction::None,
             eviction_samples: 5,
             access: AccessPolicy::Recency,
-            checkpoint_log_bytes: 256 << 20,
+            checkpoint_log_bytes: DEFAULT_CHECKPOINT_LOG_BYTES,
+            checkpoint_log_extra_bytes: 0,
             disk_reserve_bytes: DEFAULT_RESERVE_BYTES,
             request_timeout: Duration::from_secs(10),
             busy_ms: 5000,
@@ -109,6 +112,9 @@ impl Default for Tuning {
         }
     }
 }
+
+/// Growth of the log at which a group with little data takes a checkpoint.
+pub const DEFAULT_CHECKPOINT_LOG_BYTES: u64 = 256 << 20;
 
 /// Interval for syncing the log under [`Fsync::Interval`].
 pub const SYNC_INTERVAL: Duration = Duration::from_secs(1);

@@ -314,7 +314,11 @@ fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     lines.field("rdb_last_bgsave_status", outcome);
     lines.field("rdb_last_bgsave_time_sec", last_s);
     lines.field("rdb_current_bgsave_time_sec", current_s);
-    lines.field("rdb_saves", status.completed);
+    let saves = match group.has_files() {
+        true => status.completed,
+        false => node.saves.completed(),
+    };
+    lines.field("rdb_saves", saves);
     lines.field("rdb_last_cow_size", 0);
     lines.field("checkpoint_last_size", status.last_bytes);
     lines.field("checkpoint_last_duration_ms", status.last_duration_ms);
@@ -341,7 +345,8 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
     let refused = load(&totals.refused_commits) > 0;
     let since = load(&totals.log_bytes)
         - load(&totals.log_bytes_at_checkpoint).min(load(&totals.log_bytes));
-    lines.field("aof_enabled", 1);
+    lines.field("storage", if group.has_files() { "disk" } else { "memory" });
+    lines.field("aof_enabled", u8::from(group.has_files()));
     lines.field("aof_rewrite_in_progress", u8::from(status.in_progress));
     lines.field("aof_rewrite_scheduled", 0);
     lines.field("aof_last_rewrite_time_sec", -1);

@@ -44,6 +44,8 @@ pub struct Directives {
     pub is_redis_conf: bool,
     /// Whether Redis keeps an append-only file with this configuration, if that is known.
     pub appendonly: Option<bool>,
+    /// True if there is a directive `storage`.
+    pub has_storage: bool,
     /// The directory of `dir`, to which other paths are relative.
     pub working_directory: Option<PathBuf>,
     /// The users of `user` lines.
@@ -130,7 +132,8 @@ impl Settings {
             is_deliberate: true,
         };
         inert
-            .filter(|row| row.value(self) != row.default)
+            // With `storage memory`, that one is not the default, and is in effect.
+            .filter(|row| row.value(self) != row.default && row.name != "appendonly")
             .map(|row| (row.name, deliberate(row.summary)))
             .collect()
     }

@@ -225,6 +225,7 @@ impl DirectiveReader {
     /// Sets a parameter, also to the values that redis-server takes and the table does not.
     fn set_value(&mut self, row: &Parameter, value: &[u8]) -> Result<(), Invalid> {
         let text = syntax::name_of(value);
+        self.settings.directives.has_storage |= row.name == "storage";
         let value = match (row.name, text.as_str()) {
             ("appendonly", _) => {
                 let is_on = bool::parse(&text, &Kind::Switch)?;

@@ -213,13 +213,23 @@ impl Checkpoints {
         totals.entries.fetch_add(entries, Ordering::Relaxed);
         let log_bytes = totals.log_bytes.fetch_add(bytes, Ordering::Release) + bytes;
         let since = totals.log_bytes_at_checkpoint.load(Ordering::Relaxed);
-        let enough = shared.tuning().checkpoint_log_bytes;
+        let least = shared.tuning().checkpoint_log_bytes;
         if log_bytes % LOOK_BYTES < bytes {
             shared.hooks.disk_space.call();
         }
-        if enough > 0 && log_bytes - since >= enough && !self.in_progress.load(Ordering::Relaxed) {
+        if (1..=log_bytes - since).contains(&least)
+            && !self.in_progress.load(Ordering::Relaxed)
+            && log_bytes - since >= self.due_log_bytes(shared)
+        {
             self.request_automatic();
         }
+    }
+
+    /// The growth of the log at which the next checkpoint is due; 0 for never.
+    pub(crate) fn due_log_bytes(&self, shared: &Shared) -> u64 {
+        let tuning = shared.tuning();
+        let extra_bytes = tuning.checkpoint_log_extra_bytes / shared.memory.sharers();
+        (self.sizes.lock()).due_log_bytes(tuning.checkpoint_log_bytes, extra_bytes)
     }
 
     /// Whether anything waits for the checkpoint in progress, including the closing of the group.
@@ -286,8 +296,11 @@ impl Group {
     }
 
     fn newest_checkpoint_bytes(&self) -> u64 {
+        if !self.has_files() {
+            return 0;
+        }
         let index = LogIndex(self.checkpoints.last_index.load(Ordering::Acquire));
-        let file = checkpoint::open_raw(&self.data.group_checkpoint_path(self.id), index);
+        let file = checkpoint::open_raw(&self.data().group_checkpoint_path(self.id), index);
         let metadata = file.ok().flatten().and_then(|file| file.metadata().ok());
         metadata.map_or(0, |metadata| metadata.len())
     }
@@ -315,10 +328,13 @@ impl Group {
     }
 
     fn take_checkpoint(&self) -> io::Result<()> {
+        if !self.has_files() {
+            return Ok(());
+        }
         let expected_bytes = self.next_checkpoint_bytes();
-        let mut claim = self.disk_space().claim(&self.wal, expected_bytes);
+        let mut claim = self.disk_space().claim(self.wal(), expected_bytes);
         let _writing = self.checkpoints.writing.lock();
-        let log_file = self.wal.file_number();
+        let log_file = self.wal().file_number();
         let started = Instant::now();
         self.checkpoints
             .started_ms
@@ -345,7 +361,7 @@ impl Group {
             content_version: frozen.content_version(),
             created_at_ms: created_at_ms as u64,
         };
-        let directory = self.data.group_checkpoint_path(self.id);
+        let directory = self.data().group_checkpoint_path(self.id);
         let writer = CheckpointWriter::create(&directory, header)?;
         let writer = self.write_content(frozen, writer, &mut claim)?;
         let bytes = writer.bytes_written();
@@ -355,7 +371,7 @@ impl Group {
         // by their logs.
         let is_synced = self.tuning().fsync == Fsync::Always;
         if (matches!(self.engine(), Engine::Alone(_)) || !is_synced)
-            && let Err(error) = self.wal.sync()
+            && let Err(error) = self.wal().sync()
         {
             stop_process(&error.to_string());
         }
@@ -415,7 +431,7 @@ impl Group {
         while content.step(STEP_SEGMENTS, &mut write)? {
             // Garbage must not pile up while a long checkpoint is written.
             drop(mem::take(&mut self.checkpoints.inner.lock().garbage));
-            let enough = self.tuning().checkpoint_log_bytes;
+            let enough = self.checkpoints.due_log_bytes(&self.shared);
             let is_late = enough > 0 && log_bytes() - begun_at >= enough;
             if !is_late && !self.checkpoints.is_awaited() && !self.disk_space().is_awaited() {
                 rests.rest(self.totals().accesses());

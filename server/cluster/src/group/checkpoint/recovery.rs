@@ -24,7 +24,7 @@ use crate::group::disk::space::RoomWait;
 use crate::group::order::local::alone::{Alone, CommitQueue, ONLY_NODE};
 use crate::group::order::local::commit::Committer;
 use crate::group::{
-    Engine, FIRST_CONFIGURATION, Genesis, Group, GroupHooks, LocalOrder, ROOT_GROUP, Shared,
+    Engine, FIRST_CONFIGURATION, Files, Genesis, Group, GroupHooks, LocalOrder, ROOT_GROUP, Shared,
     Standing, Tuning,
 };
 use crate::node_key::KeyError;
@@ -136,10 +136,37 @@ impl Group {
         let (wal, recovery) = Wal::open(&data, options)?;
         report_cuts(&recovery);
         let state = replay(&data, &wal, state, &refused, &tuning, progress)?;
-        let identity = data.identity();
-        let origin = first_origin(&data, &state)?;
-        let (applied, hash_seed) = (state.applied, identity.hash_seed);
-        let is_new = applied == LogIndex(0);
+        let first = (first_origin(&data, &state)?, data.identity().hash_seed);
+        let wal = Arc::new(wal);
+        let files = Some(Files { data, wal });
+        let group = Self::alone(state, files, first, databases, tuning, hooks)?;
+        (group.checkpoints).set_last(checkpoint_index, checkpoint_time_ms);
+        Ok(group)
+    }
+
+    /// Creates an empty root group whose entries are applied without being logged.
+    pub fn in_memory(
+        databases: usize,
+        tuning: Tuning,
+        hooks: GroupHooks,
+    ) -> Result<Arc<Self>, RecoverError> {
+        let origin = Origin {
+            node: ONLY_NODE,
+            incarnation: 1,
+        };
+        let first = (origin, entropy());
+        Self::alone(State::empty(), None, first, databases, tuning, hooks)
+    }
+
+    fn alone(
+        state: State,
+        files: Option<Files>,
+        (origin, hash_seed): (Origin, u64),
+        databases: usize,
+        tuning: Tuning,
+        hooks: GroupHooks,
+    ) -> Result<Arc<Self>, RecoverError> {
+        let is_new = state.applied == LogIndex(0);
         let genesis = Genesis {
             databases,
             hash_seed,
@@ -158,17 +185,13 @@ impl Group {
         shared.set_name(DEFAULT_GROUP);
         let group = Arc::new(Self {
             id: ROOT_GROUP,
-            data,
-            wal: Arc::new(wal),
+            files,
             shared: Arc::new(shared),
             alone: Some(alone),
             replica: OnceLock::new(),
             checkpoints: Arc::default(),
         });
         group.shared.begin_own_time();
-        group
-            .checkpoints
-            .set_last(checkpoint_index, checkpoint_time_ms);
         if is_new {
             group.begin_log()?;
         }

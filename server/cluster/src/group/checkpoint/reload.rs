@@ -17,6 +17,9 @@ pub enum ReloadError {
     /// Other nodes would not wait.
     #[error("a member of a group of several nodes is not reloaded while it runs; restart it")]
     Replicated,
+    /// There is nothing to load.
+    #[error("with storage memory there is no log to load")]
+    NoFiles,
     /// The checkpoint to load could not be written.
     #[error("the checkpoint failed: {0}")]
     Checkpoint(String),
@@ -32,6 +35,9 @@ impl Group {
     /// Replaces the state with the data on disk, after writing a checkpoint if `save` is set. Takes
     /// as long as a restart, so it must not run on a thread that serves connections.
     pub fn reload(&self, save: bool) -> Result<(), ReloadError> {
+        if !self.has_files() {
+            return Err(ReloadError::NoFiles);
+        }
         if save {
             let (ticket, _) = self.checkpoints.request();
             self.checkpoints
@@ -45,13 +51,20 @@ impl Group {
         if self.group_replica().is_some() {
             return Err(ReloadError::Replicated);
         }
-        if let Err(error) = self.wal.sync() {
+        if let Err(error) = self.wal().sync() {
             stop_process(&error.to_string());
         }
         let progress = LoadProgress::default();
-        let (loaded, _, refused) = load_checkpoint(&self.data, self.id, &progress)?;
+        let (loaded, _, refused) = load_checkpoint(self.data(), self.id, &progress)?;
         let tuning = self.tuning();
-        let mut loaded = replay(&self.data, &self.wal, loaded, &refused, &tuning, &progress)?;
+        let mut loaded = replay(
+            self.data(),
+            self.wal(),
+            loaded,
+            &refused,
+            &tuning,
+            &progress,
+        )?;
         if let Some(difference) = difference(&self.shared.state.read(), &loaded) {
             return Err(ReloadError::Different(difference));
         }

@@ -17,8 +17,12 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, checkpoint};
 use crate::group::order::replica::inbox::Event;
 use crate::group::{DiskSpace, Engine, Group};
 
-/// The log counts as large at this multiple of the size at which a group takes a checkpoint.
+/// The log counts as large at this multiple of the size at which its largest group takes a
+/// checkpoint.
 const LARGE_LOG: u64 = 4;
+/// A checkpoint is due when the log has grown by this multiple of the last one. Checkpoints then add
+/// at most a quarter to what a write costs, whatever the size of the data.
+const LOG_PER_CHECKPOINT: u64 = 4;
 /// Maximum wait for a replica's thread to trim the log; a script may keep it busy.
 const TRIM_TIMEOUT: Duration = Duration::from_secs(1);
 /// A checkpoint is worth writing if it is this much smaller than the one that it replaces.
@@ -37,7 +41,8 @@ impl Group {
     /// Free space on the disk with the log, and its size, if the system tells.
     #[must_use]
     pub fn disk_bytes(&self) -> Option<(u64, u64)> {
-        self.wal.free_bytes().zip(self.wal.disk_bytes())
+        let wal = &self.files.as_ref()?.wal;
+        wal.free_bytes().zip(wal.disk_bytes())
     }
 
     /// The expected size of a checkpoint that is begun now.
@@ -57,7 +62,7 @@ impl Group {
         if newest <= checkpoints.trimmed.load(Ordering::Acquire) || checkpoints.is_closed() {
             return false;
         }
-        let directory = self.data.group_checkpoint_path(self.id);
+        let directory = self.data().group_checkpoint_path(self.id);
         if let Err(error) = checkpoint::remove_before(&directory, LogIndex(newest)) {
             tracing::warn!(%error, "an old checkpoint could not be removed");
         }
@@ -85,9 +90,9 @@ impl Group {
         let newest = self.checkpoints.newest().load(Ordering::Acquire);
         let state = self.state_unless_held();
         let has_entries = state.is_some_and(|state| state.applied.0 > newest);
-        let frees = self.wal.file_number() > sizes.log_file.max(1)
+        let frees = self.wal().file_number() > sizes.log_file.max(1)
             || next_bytes + SHRUNK_BYTES <= sizes.file_bytes;
-        let free = self.wal.free_bytes().unwrap_or(0);
+        let free = self.wal().free_bytes().unwrap_or(0);
         has_entries && frees && next_bytes / HOPEFUL_PART < free
     }
 
@@ -106,7 +111,7 @@ impl Group {
         match self.engine() {
             Engine::Alone(_) => {
                 if let Err(error) =
-                    self.wal
+                    self.wal()
                         .compact(self.id, crate::group::FIRST_CONFIGURATION, index)
                 {
                     tracing::warn!(
@@ -123,7 +128,7 @@ impl Group {
 
     /// Removes files of the log that hold nothing needed.
     pub(crate) fn purge_log(&self) {
-        match self.wal.purge() {
+        match self.wal().purge() {
             Ok(holders) => self.call_on(&holders),
             Err(error) => tracing::warn!(%error, "files of the log could not be removed"),
         }
@@ -132,7 +137,7 @@ impl Group {
 
     /// Removes unneeded files. Those that remain take space until the next checkpoint tries again.
     fn remove_unneeded(&self) {
-        if let Err(reason) = self.wal.remove_unneeded() {
+        if let Err(reason) = self.wal().remove_unneeded() {
             tracing::warn!(reason, "obsolete log files could not be removed");
         }
     }
@@ -142,10 +147,12 @@ impl Group {
         let Engine::Member(group_replica) = self.engine() else {
             return;
         };
-        let enough = self.tuning().checkpoint_log_bytes.saturating_mul(LARGE_LOG);
+        let groups = self.disk_space().groups();
+        let due = (groups.iter()).map(|it| it.checkpoints.due_log_bytes(&it.shared));
+        let enough = due.max().unwrap_or(0).saturating_mul(LARGE_LOG);
         let mut others = holders.iter().map(|(group, _)| *group).collect::<Vec<_>>();
         others.retain(|group| *group != self.id);
-        if others.is_empty() || enough == 0 || self.wal.size_bytes() < enough {
+        if others.is_empty() || enough == 0 || self.wal().size_bytes() < enough {
             return;
         }
         for group in others {
@@ -168,6 +175,12 @@ pub(crate) struct CheckpointSizes {
 }
 
 impl CheckpointSizes {
+    /// The growth of the log at which the next one is due.
+    pub(crate) fn due_log_bytes(&self, least_bytes: u64, extra_bytes: u64) -> u64 {
+        let by_size = self.file_bytes.saturating_mul(LOG_PER_CHECKPOINT);
+        by_size.clamp(least_bytes, least_bytes.saturating_add(extra_bytes))
+    }
+
     /// Memory that was added is assumed to take as much in the file, whatever the rest took.
     fn next_bytes(&self) -> u64 {
         match self.sample {
@@ -183,6 +196,22 @@ impl CheckpointSizes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_checkpoint_is_due_by_the_size_of_the_last_within_the_bounds() {
+        let due = |file_bytes, extra_bytes| {
+            let sizes = CheckpointSizes {
+                file_bytes,
+                ..CheckpointSizes::default()
+            };
+            sizes.due_log_bytes(256, extra_bytes)
+        };
+        assert_eq!(
+            [0, 64, 100, 5000].map(|it| due(it, 9000)),
+            [256, 256, 400, 9256]
+        );
+        assert_eq!(due(5000, 0), 256);
+    }
 
     #[test]
     fn the_next_checkpoint_is_estimated_from_the_last() {

@@ -65,7 +65,7 @@ impl DiskSpace {
     /// it. Blocks, perhaps for some checkpoints. `None` if there is no group.
     pub fn claim_for_snapshot(&self, old_bytes: u64) -> Option<SpaceClaim<'_>> {
         let groups = self.groups();
-        let wal = &groups.first()?.wal;
+        let wal = groups.first()?.wal();
         let bytes = checkpoint_bytes(&groups);
         // Afterwards there must still be room for checkpoints.
         let growth = bytes.saturating_sub(old_bytes);
@@ -141,7 +141,7 @@ impl DiskSpace {
         }
     }
 
-    fn groups(&self) -> Vec<Arc<Group>> {
+    pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
         let inner = self.inner.lock();
         inner.groups.iter().filter_map(Weak::upgrade).collect()
     }
@@ -152,7 +152,7 @@ impl DiskSpace {
         let Some(first) = groups.first() else {
             return false;
         };
-        let wal = &first.wal;
+        let wal = first.wal();
         let is_short = || {
             let needed = checkpoint_bytes(groups) + wal.size_bytes() + extra_bytes;
             let needed = wal.reserve_bytes().saturating_add(needed);

@@ -55,10 +55,17 @@ impl LocalLog for WalWriter<'_> {
             let error = CommandError::text("ERR the request is too large for the log");
             return Appended::Refused(error);
         }
+        if !group.has_files() {
+            return Appended::Yes;
+        }
         let sync = self.thread == CommitThread::Group { sync: true };
         let began_ns = self.times.as_ref().map_or(0, |_| boot_ns());
         let (log, entries) = ((group.id, FIRST_CONFIGURATION), std::slice::from_ref(entry));
-        let append = || (group.wal).append_with(log, index, entries, sync, uses_reserve);
+        let append = || {
+            group
+                .wal()
+                .append_with(log, index, entries, sync, uses_reserve)
+        };
         let write = || group.shared.stall.during(bytes, append);
         let written = match self.thread {
             // It could not send the replies that another thread makes meanwhile.

@@ -82,7 +82,7 @@ impl Group {
     pub(crate) fn commit_here(&self, alone: &Alone, proposals: &mut Vec<Box<Proposal>>) {
         let may_take_long = || {
             self.shared.script_monitor.is_occupied()
-                || self.wal.is_file_full()
+                || self.has_files() && self.wal().is_file_full()
                 || self.is_disk_stalled()
         };
         while !may_take_long() {

@@ -53,7 +53,7 @@ impl Group {
         };
         let _no_checkpoint = self.checkpoints.writing.lock();
         let committer = self.lock_between_entries(alone);
-        self.wal.has_room(0).map_err(|error| error.to_string())?;
+        self.wal().has_room(0).map_err(|error| error.to_string())?;
         let (cluster, node_id) = (host.cluster(), host.me().node);
         let meta = match cluster.root().nodes == [node_id] {
             true => self.keep_log(host)?,
@@ -63,7 +63,7 @@ impl Group {
             cluster_id: cluster.id(),
             node_id,
         };
-        if let Err(error) = self.data.assign(membership) {
+        if let Err(error) = self.data().assign(membership) {
             // It is unknown which of the two identities the next start will find.
             stop_process(&error.to_string());
         }
@@ -85,7 +85,7 @@ impl Group {
             meta: meta.encode(),
             ..LogWrite::default()
         };
-        match self.wal.write_log(self.id, &write, true) {
+        match self.wal().write_log(self.id, &write, true) {
             Ok(()) => Ok(meta),
             Err(error) if error.is_refusal() => Err(error.to_string()),
             Err(error) => stop_process(&error.to_string()),
@@ -95,10 +95,10 @@ impl Group {
     fn discard_log(&self) -> Result<Meta, String> {
         self.check_empty()?;
         let meta = Meta::new(Configuration::default());
-        if let Err(error) = self.wal.begin_anew(self.id, &meta.encode()) {
+        if let Err(error) = self.wal().begin_anew(self.id, &meta.encode()) {
             stop_process(&error.to_string());
         }
-        if let Err(error) = self.data.set_aside(self.id) {
+        if let Err(error) = self.data().set_aside(self.id) {
             stop_process(&error.to_string());
         }
         self.checkpoints.set_last(LogIndex::ZERO, 0);

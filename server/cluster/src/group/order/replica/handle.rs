@@ -24,8 +24,8 @@ use crate::group::clock::boot_ns;
 use crate::group::host::{Host, read_meta};
 use crate::group::order::member::{Change, Description, Member, MemberOptions, Survey};
 use crate::group::{
-    Checkpoints, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared, Standing,
-    Tuning, stop_process,
+    Checkpoints, Files, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared,
+    Standing, Tuning, stop_process,
 };
 
 /// Maximum wait for a description.
@@ -291,8 +291,10 @@ impl Group {
         let replica = GroupReplica::new(host, &group_config, meta, &shared, &checkpoints);
         Ok(Arc::new(Self {
             id,
-            data: data.clone(),
-            wal: wal.clone(),
+            files: Some(Files {
+                data: data.clone(),
+                wal: wal.clone(),
+            }),
             shared,
             alone: None,
             replica: replica.into(),

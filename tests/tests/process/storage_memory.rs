@@ -1,0 +1,108 @@
+//! A node that keeps its data only in memory.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use bailiwick_harness::ports::free_address;
+use bailiwick_harness::server::{Directory, Launch, directory, wait_until};
+
+use super::{run, setting};
+
+fn in_memory(holder: &Directory) -> Launch {
+    Launch::bailiwick_in(holder).args(["--storage", "memory"])
+}
+
+/// Returns the output of a start that has to fail.
+fn refusal(launch: &Launch) -> String {
+    let mut server = launch.spawn().unwrap();
+    assert_ne!(server.wait_for_end().unwrap(), 0);
+    server.output()
+}
+
+#[test]
+fn nothing_is_written_until_save_and_each_start_loads_that_file() {
+    let holder = directory().unwrap();
+    let launch = in_memory(&holder).args(["--enable-debug-command", "yes"]);
+    let mut server = launch.start().unwrap();
+    assert_eq!(run(&server, "SET saved 1"), "OK");
+    assert!(run(&server, "BGREWRITEAOF").starts_with("Background"));
+    assert!(run(&server, "DEBUG RELOAD").contains("storage memory"));
+    assert!(run(&server, "CLUSTER FOUND").contains("storage memory"));
+    assert_eq!(setting(&server, "appendonly"), "no");
+    assert_eq!(run(&server, "CONFIG SET appendonly no"), "OK");
+    assert!(run(&server, "CONFIG SET appendonly yes").contains("CONFIG SET failed"));
+    assert!(!launch.data_path().exists());
+    wait_until("the file is saved", || run(&server, "SAVE") == "OK").unwrap();
+    let info = run(&server, "INFO persistence");
+    for field in ["storage:memory", "aof_enabled:0", "rdb_saves:1"] {
+        assert!(info.contains(field), "{field}: {info}");
+    }
+    for _ in 0..2 {
+        run(&server, "SET unsaved 1");
+        server.kill().unwrap();
+        server = launch.start().unwrap();
+        assert_eq!(run(&server, "GET saved"), "1");
+        assert_eq!(run(&server, "DBSIZE"), "1");
+    }
+    assert_eq!(fs::read_dir(launch.data_path()).unwrap().count(), 1);
+    server.kill().unwrap();
+
+    let mut on_disk = Launch::bailiwick_in(&holder).start().unwrap();
+    assert_eq!(run(&on_disk, "GET saved"), "1");
+    on_disk.kill().unwrap();
+    assert!(refusal(&launch).contains("has the log of a node"));
+}
+
+#[test]
+fn save_points_write_the_file_at_the_shutdown() {
+    let launch = in_memory(&directory().unwrap()).args(["--save", "3600", "1"]);
+    let mut server = launch.start().unwrap();
+    run(&server, "SET k v");
+    server.signal(libc::SIGTERM).unwrap();
+    assert_eq!(server.wait_for_end().unwrap(), 0);
+    assert_eq!(run(&launch.start().unwrap(), "GET k"), "v");
+}
+
+#[test]
+fn a_node_of_a_cluster_needs_a_log() {
+    let launch = in_memory(&directory().unwrap()).args(["--found", "c"]);
+    assert!(refusal(&launch).contains("only a node that runs alone"));
+}
+
+#[test]
+fn a_redis_conf_gets_it_only_if_it_keeps_nothing_and_cannot_write() {
+    // Permissions do not hold root back.
+    // SAFETY: a plain system call.
+    let is_root = unsafe { libc::geteuid() } == 0;
+    let no_override = ["setpriv", "--bounding-set", "-dac_override"];
+    if is_root {
+        let dropped = Command::new("setpriv")
+            .args(&no_override[1..])
+            .arg("true")
+            .status();
+        assert!(dropped.unwrap().success());
+    }
+    let launch = |mode, lines: &str| {
+        let holder = directory().unwrap();
+        let (data, file) = (holder.path().join("data"), holder.path().join("redis.conf"));
+        fs::create_dir(&data).unwrap();
+        fs::set_permissions(&data, fs::Permissions::from_mode(mode)).unwrap();
+        fs::write(&file, format!("bind 127.0.0.1\n{lines}\n")).unwrap();
+        let script = format!("exec \"$0\" {file:?} \"$@\"");
+        let prefix = no_override.into_iter().filter(|_| is_root);
+        let launch = Launch::bailiwick_in(&holder).at(free_address().unwrap());
+        launch.through(prefix.chain(["sh", "-c", &script]))
+    };
+    let cache = launch(0o555, "save \"\"\nappendonly no").start().unwrap();
+    assert_eq!(run(&cache, "SET k v"), "OK");
+    assert!(cache.output().contains("storage memory: no log is written"));
+    assert!(run(&cache, "SAVE").contains("cannot be written"));
+
+    let writable = launch(0o755, "save \"\"\nappendonly no").start().unwrap();
+    assert_eq!(setting(&writable, "storage"), "disk");
+    for lines in ["", "save \"\"\nappendonly yes", "save \"\"\nstorage disk"] {
+        let output = refusal(&launch(0o555, lines));
+        assert!(output.contains("--storage memory"), "{lines}: {output}");
+    }
+}
