@@ -1,11 +1,14 @@
 //! Requests as ranges into the buffer they were read into.
 //!
 //! Owns the record of where arguments lie, but no argument bytes, so extracting a request from a
-//! buffer copies nothing, and a value is copied once, when it is stored. It only fails by a panic,
+//! buffer copies nothing, and a value is copied once, when it is stored. A large argument may
+//! instead have a buffer of its own, which whoever stores it can share. It only fails by a panic,
 //! for an argument that does not exist or a buffer other than the parsed one: both are mistakes of
 //! the calling code, never of a client.
 
 use std::ops::Index;
+
+use bytes::Bytes;
 
 /// Capacity that [`Requests`] keeps over [`Requests::clear`]. One huge request must not pin
 /// its megabytes for as long as the connection lives.
@@ -13,7 +16,7 @@ const KEPT_RANGES: usize = 16 * 1024;
 
 /// A half-open byte range in the buffer that was parsed.
 ///
-/// Invariant: `start <= end <= buffer length`.
+/// Invariant: `start <= end <= buffer length`, unless it is [shared](ArgRange::shared).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ArgRange {
     /// Offset of the first byte.
@@ -23,6 +26,21 @@ pub struct ArgRange {
 }
 
 impl ArgRange {
+    /// Stands for the argument with this index among those that have buffers of their own.
+    #[must_use]
+    pub fn shared(index: usize) -> ArgRange {
+        ArgRange {
+            start: u32::MAX,
+            end: index as u32,
+        }
+    }
+
+    /// The index of a [shared](ArgRange::shared) argument.
+    #[inline]
+    pub(crate) fn shared_index(self) -> Option<usize> {
+        (self.start > self.end).then_some(self.end as usize)
+    }
+
     /// Makes a range from offsets that the parser has bounded by `u32::MAX`.
     #[inline]
     pub(crate) fn new(start: usize, end: usize) -> ArgRange {
@@ -39,12 +57,37 @@ impl ArgRange {
 pub struct Args<'a> {
     buf: &'a [u8],
     ranges: &'a [ArgRange],
+    shared: &'a [Bytes],
 }
 
 impl<'a> Args<'a> {
     /// Combines ranges with the buffer they point into.
     pub fn new(buf: &'a [u8], ranges: &'a [ArgRange]) -> Args<'a> {
-        Args { buf, ranges }
+        Args::with_shared(buf, ranges, &[])
+    }
+
+    /// The same, where some ranges are [shared](ArgRange::shared).
+    #[inline]
+    pub fn with_shared(buf: &'a [u8], ranges: &'a [ArgRange], shared: &'a [Bytes]) -> Args<'a> {
+        Args {
+            buf,
+            ranges,
+            shared,
+        }
+    }
+
+    /// The buffer of argument `i`, if it has one of its own.
+    #[inline]
+    pub fn shared(&self, i: usize) -> Option<&'a Bytes> {
+        self.shared.get(self.ranges.get(i)?.shared_index()?)
+    }
+
+    #[inline]
+    fn slice(&self, range: &ArgRange) -> &'a [u8] {
+        match self.buf.get(range.start as usize..range.end as usize) {
+            Some(arg) => arg,
+            None => shared_slice(self.shared, *range),
+        }
     }
 
     /// Number of arguments, the command's name included.
@@ -62,7 +105,7 @@ impl<'a> Args<'a> {
     /// Argument `i`, if there are that many.
     #[inline]
     pub fn get(&self, i: usize) -> Option<&'a [u8]> {
-        self.ranges.get(i).map(|range| slice(self.buf, range))
+        self.ranges.get(i).map(|range| self.slice(range))
     }
 
     /// Argument `i`.
@@ -71,14 +114,14 @@ impl<'a> Args<'a> {
     /// If there are not that many arguments; commands check their arity first.
     #[inline]
     pub fn arg(&self, i: usize) -> &'a [u8] {
-        slice(self.buf, &self.ranges[i])
+        self.slice(&self.ranges[i])
     }
 
     /// The arguments in order.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a> {
-        let buf = self.buf;
-        self.ranges.iter().map(move |range| slice(buf, range))
+        let args = *self;
+        self.ranges.iter().map(move |range| args.slice(range))
     }
 
     /// Like [`Args::iter`], with the `N` bytes of the buffer at which each argument begins, if they
@@ -87,10 +130,13 @@ impl<'a> Args<'a> {
     pub fn iter_padded<const N: usize>(
         &self,
     ) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8; N]>)> + use<'a, N> {
-        let buf = self.buf;
+        let args = *self;
         self.ranges.iter().map(move |range| {
-            let arg = slice(buf, range);
-            let padded = buf[range.start as usize..].first_chunk();
+            let arg = args.slice(range);
+            let padded = args
+                .buf
+                .get(range.start as usize..)
+                .and_then(<[u8]>::first_chunk);
             (arg, padded.filter(|_| arg.len() <= N))
         })
     }
@@ -99,8 +145,8 @@ impl<'a> Args<'a> {
     #[inline]
     pub fn before(&self, end: usize) -> Args<'a> {
         Args {
-            buf: self.buf,
             ranges: self.ranges.get(..end).unwrap_or(self.ranges),
+            ..*self
         }
     }
 
@@ -108,8 +154,8 @@ impl<'a> Args<'a> {
     #[inline]
     pub fn from(&self, first: usize) -> Args<'a> {
         Args {
-            buf: self.buf,
             ranges: self.ranges.get(first..).unwrap_or(&[]),
+            ..*self
         }
     }
 }
@@ -131,9 +177,12 @@ impl std::fmt::Debug for Args<'_> {
     }
 }
 
-#[inline]
-fn slice<'a>(buf: &'a [u8], range: &ArgRange) -> &'a [u8] {
-    &buf[range.start as usize..range.end as usize]
+#[cold]
+#[inline(never)]
+fn shared_slice(shared: &[Bytes], range: ArgRange) -> &[u8] {
+    &shared[range
+        .shared_index()
+        .expect("a range lies within its buffer")]
 }
 
 /// Requests extracted from one buffer; reused between batches, so that parsing allocates nothing in
@@ -145,6 +194,8 @@ fn slice<'a>(buf: &'a [u8], range: &ArgRange) -> &'a [u8] {
 pub struct Requests {
     pub(crate) ranges: Vec<ArgRange>,
     ends: Vec<u32>,
+    /// The arguments that have buffers of their own.
+    pub(crate) shared: Vec<Bytes>,
     /// See [`Requests::has_inline`].
     pub(crate) has_inline: bool,
 }
@@ -155,6 +206,7 @@ impl Requests {
     pub fn clear(&mut self) {
         self.ranges.clear();
         self.ends.clear();
+        self.shared.clear();
         self.has_inline = false;
         if self.ranges.capacity() > KEPT_RANGES {
             self.ranges.shrink_to(KEPT_RANGES);
@@ -174,6 +226,12 @@ impl Requests {
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
+    }
+
+    /// The size of the arguments that are not in the buffer.
+    #[inline]
+    pub fn shared_bytes(&self) -> usize {
+        self.shared.iter().map(Bytes::len).sum()
     }
 
     /// Whether any of them is an inline line of words, as a person types it, or as another
@@ -197,6 +255,7 @@ impl Requests {
         Args {
             buf,
             ranges: &self.ranges[start..self.ends[i] as usize],
+            shared: &self.shared,
         }
     }
 
@@ -247,7 +306,7 @@ mod tests {
         assert_eq!(args.get(3), None);
         assert_eq!(args.iter().len(), 3);
         assert_eq!(args.iter().collect::<Vec<_>>(), [&b"a"[..], b"bb", b"ccc"]);
-        assert_eq!(size_of::<Args<'_>>(), 32);
+        assert_eq!(size_of::<Args<'_>>(), 48);
     }
 
     #[test]

@@ -12,7 +12,9 @@
 use std::fmt::Display;
 use std::io::Write;
 
-use crate::format_double;
+use bytes::Bytes;
+
+use crate::{Splices, format_double};
 
 /// The longest header: a type byte, 20 characters of a 64-bit number, the line end.
 const MAX_HEADER: usize = 23;
@@ -54,6 +56,7 @@ pub struct Encoder<'a> {
     /// Number of bytes that were left out.
     dropped: usize,
     last_cut_bytes: usize,
+    splices: Option<&'a mut Splices>,
 }
 
 /// The place of an array whose length is not known yet; see [`Encoder::deferred_array`].
@@ -79,7 +82,15 @@ impl<'a> Encoder<'a> {
             quota,
             dropped: 0,
             last_cut_bytes: 0,
+            splices: None,
         }
+    }
+
+    /// Makes [`Encoder::bulk_shared`] put values into `splices` instead of copying them. They count
+    /// for the quota, but not for [`Encoder::position`].
+    #[inline]
+    pub fn splice_into(&mut self, splices: &'a mut Splices) {
+        self.splices = Some(splices);
     }
 
     /// The protocol version in which replies are written.
@@ -104,8 +115,13 @@ impl<'a> Encoder<'a> {
 
     /// Takes back everything behind a position at which the encoder was not cut.
     pub fn rewind(&mut self, position: usize) {
-        let (end, is_cut) = (self.position(), self.is_cut());
+        let (mut end, is_cut) = (self.position(), self.is_cut());
         self.out.truncate(position);
+        if let Some(splices) = &mut self.splices {
+            end += splices.bytes();
+            splices.truncate(position);
+            end -= splices.bytes();
+        }
         if is_cut {
             (self.dropped, self.last_cut_bytes) = (0, end - position);
             if self.out.capacity() / 2 > position {
@@ -171,6 +187,26 @@ impl<'a> Encoder<'a> {
         self.header(b'$', bytes.len() as u64);
         self.out.extend_from_slice(bytes);
         self.out.extend_from_slice(b"\r\n");
+    }
+
+    /// A bulk string that need not be copied. Not for a [deferred](Encoder::deferred_array) array.
+    pub fn bulk_shared(&mut self, bytes: &Bytes) {
+        let len = self.out.len();
+        let needed = len + self.spliced_bytes() + bytes.len() + MAX_HEADER + 2;
+        let is_granted = || self.quota.grant(len, needed, needed).is_some();
+        if self.splices.is_none() || self.is_cut() || !is_granted() {
+            return self.bulk(bytes);
+        }
+        self.header(b'$', bytes.len() as u64);
+        match &mut self.splices {
+            Some(splices) if self.dropped == 0 => splices.push(self.out.len(), bytes.clone()),
+            _ => self.dropped += bytes.len(),
+        }
+        self.raw(b"\r\n");
+    }
+
+    fn spliced_bytes(&self) -> usize {
+        self.splices.as_ref().map_or(0, |splices| splices.bytes())
     }
 
     /// A bulk string of a number's text, without an intermediate string.
@@ -297,7 +333,13 @@ impl<'a> Encoder<'a> {
         let len = self.out.len();
         let needed = len + bytes;
         let wanted = needed.max(2 * self.out.capacity()).max(MIN_CAPACITY);
-        let granted = self.quota.grant(len, needed, wanted);
+        let spliced = self.spliced_bytes();
+        let granted = self.quota.grant(len, needed + spliced, wanted + spliced);
+        // The quota may have granted the room of a value that is about to be spliced.
+        let granted = granted.map(|capacity| match self.splices {
+            Some(_) => wanted.min(capacity - spliced),
+            None => capacity,
+        });
         granted.is_some_and(|capacity| self.out.try_reserve_exact(capacity - len).is_ok())
     }
 

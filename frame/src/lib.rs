@@ -34,6 +34,7 @@ mod parser;
 pub mod reply;
 mod reply_ref;
 mod request_buf;
+mod splices;
 
 pub use args::{ArgRange, Args, Requests};
 pub use double::format_double;
@@ -44,3 +45,4 @@ pub use limits::Limits;
 pub use parser::Parser;
 pub use reply_ref::ReplyRef;
 pub use request_buf::{RequestBuf, put_request};
+pub use splices::{LARGE_BYTES, Splices};

@@ -10,6 +10,9 @@
 //! scanned again with each piece, and a line without an end is searched once. Does not own the
 //! buffer, reads nothing and answers nothing.
 //!
+//! A caller may have large arguments [set aside](Parser::set_aside). Their bytes are then missing
+//! from the buffer, and the line end that follows them comes right after their length.
+//!
 //! Failures: [`ProtocolError`], after which the connection is to be closed. Whether a request is
 //! accepted does not depend on how its bytes were split on their way. For that reason one rule is
 //! stricter than in Redis, which refuses an overlong line only if its end has not arrived at the
@@ -17,14 +20,19 @@
 //!
 //! [`fast`]: crate::fast
 
+use bytes::Bytes;
 use memchr::memchr;
 
-use crate::{ArgRange, Limits, ProtocolError, Requests, fast, inline};
+use crate::{ArgRange, LARGE_BYTES, Limits, ProtocolError, Requests, fast, inline};
 
 /// Capacity for the ranges of an incomplete request that is kept after the request is complete.
 const KEPT_RANGES: usize = 1024;
 /// The shortest argument on the wire: `$0\r\n\r\n`.
 const MIN_ARG_BYTES: usize = 6;
+/// The buffer of a large argument begins with this size at most, and grows by this factor. So an
+/// announced length alone takes little memory.
+const FIRST_LARGE_BYTES: usize = 1 << 20;
+const LARGE_GROWTH: usize = 4;
 /// Maximum size of a request, as offsets are 32 bits wide.
 const MAX_REQUEST_BYTES: usize = u32::MAX as usize;
 
@@ -50,6 +58,35 @@ pub struct Parser {
     worth: usize,
     /// See [`Parser::wanted`].
     wanted: usize,
+    /// The argument in progress, if it is large.
+    large: Option<LargeArgument>,
+    /// The earlier arguments of the request that were set aside, and their size.
+    shared: Vec<Bytes>,
+    shared_bytes: usize,
+}
+
+/// An argument of at least [`LARGE_BYTES`] that has not arrived completely.
+struct LargeArgument {
+    /// Where it begins in the request.
+    from: usize,
+    len: usize,
+    /// Its first bytes, which are not in the buffer any more.
+    bytes: Vec<u8>,
+}
+
+impl LargeArgument {
+    fn missing(&self) -> usize {
+        self.len - self.bytes.len()
+    }
+
+    /// Makes room for `more` bytes, and never for more than are missing.
+    fn reserve(&mut self, more: usize) {
+        let (len, capacity) = (self.bytes.len(), self.bytes.capacity());
+        if capacity - len < more {
+            let grown = (LARGE_GROWTH * capacity).max(FIRST_LARGE_BYTES);
+            (self.bytes).reserve_exact(grown.max(len + more).min(self.len) - len);
+        }
+    }
 }
 
 impl Parser {
@@ -93,8 +130,41 @@ impl Parser {
         Ok(consumed)
     }
 
-    /// Minimum number of bytes in the buffer, counted from the first byte not yet consumed, before
-    /// the request in progress can be complete; 0 if unknown. It helps to size the buffer, but a
+    /// Moves what has arrived of a large argument out of `buf`, into a buffer of its own. `buf` is
+    /// that of the next call of [`Parser::parse`]. Once used, this must precede each such call.
+    #[inline]
+    pub fn set_aside(&mut self, buf: &mut Vec<u8>) {
+        let Some(large) = &mut self.large else {
+            return;
+        };
+        let count = large.missing().min(buf.len() - large.from);
+        large.reserve(count);
+        let arrived = large.from..large.from + count;
+        large.bytes.extend_from_slice(&buf[arrived.clone()]);
+        buf.drain(arrived);
+        self.worth = large.from + 2 + large.missing();
+    }
+
+    /// The buffer to which the next bytes of the stream can be appended, in place of `buf`, as far
+    /// as it has capacity. There is one while an argument that was set aside is incomplete.
+    #[inline]
+    pub fn large_buffer(&mut self, buf: &[u8]) -> Option<&mut Vec<u8>> {
+        let large = self.large.as_mut()?;
+        if large.missing() == 0 || buf.len() > large.from {
+            return None;
+        }
+        large.reserve(1);
+        assert!(large.bytes.capacity() <= large.len);
+        Some(&mut large.bytes)
+    }
+
+    /// Number of bytes of the request in progress that were set aside.
+    #[inline]
+    pub fn aside_bytes(&self) -> usize {
+        self.shared_bytes + self.large.as_ref().map_or(0, |it| it.bytes.len())
+    }
+
+    /// Minimum size of the request in progress, including what is set aside; 0 if unknown. It helps to size the buffer, but a
     /// client announces it without having sent the bytes, so never reserve more than a bounded step
     /// beyond those that have arrived.
     pub fn wanted(&self) -> usize {
@@ -104,7 +174,7 @@ impl Parser {
     /// Memory that the parser holds for the request in progress, in bytes.
     #[inline]
     pub fn held_bytes(&self) -> usize {
-        self.partial.len() * size_of::<ArgRange>()
+        self.partial.len() * size_of::<ArgRange>() + self.aside_bytes()
     }
 
     /// Parses the request at `start`. Returns its end, or `None` if it is incomplete.
@@ -181,12 +251,12 @@ impl Parser {
             }
         }
         while self.missing > 0 {
-            let Some(range) = self.argument(buf, start, limits)? else {
+            let Some((range, end)) = self.argument(buf, start, limits)? else {
                 return Ok(None);
             };
             self.partial.push(range);
             self.missing -= 1;
-            self.cursor = range.end as usize + 2;
+            self.cursor = end + 2;
         }
         let end = start + self.cursor;
         self.complete(start, out);
@@ -214,14 +284,21 @@ impl Parser {
         Ok(Some((count.max(0) as usize, end + 2)))
     }
 
-    /// Parses the argument at `cursor`. Returns it as a range relative to the request, if it is
-    /// complete.
+    /// Parses the argument at `cursor`. Returns it as a range relative to the request, and its
+    /// end in the buffer, if it is complete.
     fn argument(
         &mut self,
         buf: &[u8],
         start: usize,
         limits: &Limits,
-    ) -> Result<Option<ArgRange>, ProtocolError> {
+    ) -> Result<Option<(ArgRange, usize)>, ProtocolError> {
+        if let Some(large) = self.large.take_if(|it| !it.bytes.is_empty()) {
+            assert!(large.missing() == 0, "an argument is partly set aside");
+            self.shared_bytes += large.len;
+            self.shared.push(large.bytes.into());
+            return Ok(Some((ArgRange::shared(self.shared.len() - 1), large.from)));
+        }
+        self.large = None;
         let at = start + self.cursor;
         let (bytes, data) = match fast::length(buf, at) {
             Some((bytes, data)) if buf[at] == b'$' => {
@@ -244,6 +321,7 @@ impl Parser {
         let to = from.saturating_add(bytes as usize);
         let least = to
             .saturating_add(2)
+            .saturating_add(self.shared_bytes)
             .saturating_add((self.missing - 1) * MIN_ARG_BYTES);
         if least > MAX_REQUEST_BYTES {
             return Err(ProtocolError::TooBigRequest);
@@ -251,9 +329,14 @@ impl Parser {
         if buf.len() - start < to + 2 {
             self.worth = to + 2;
             self.wanted = least;
+            self.large = (to - from >= LARGE_BYTES).then(|| LargeArgument {
+                from,
+                len: to - from,
+                bytes: Vec::new(),
+            });
             return Ok(None);
         }
-        Ok(Some(ArgRange::new(from, to)))
+        Ok(Some((ArgRange::new(from, to), to)))
     }
 
     /// Parses the line `$<length>` at `at`. Returns the length and the offset of the bytes.
@@ -277,8 +360,13 @@ impl Parser {
 
     /// Adds the finished request to `out` and resets the parser.
     fn complete(&mut self, start: usize, out: &mut Requests) {
-        let moved = |r: &ArgRange| ArgRange::new(start + r.start as usize, start + r.end as usize);
+        let moved = |r: &ArgRange| match r.shared_index() {
+            Some(index) => ArgRange::shared(out.shared.len() + index),
+            None => ArgRange::new(start + r.start as usize, start + r.end as usize),
+        };
         out.ranges.extend(self.partial.iter().map(moved));
+        out.shared.append(&mut self.shared);
+        self.shared_bytes = 0;
         out.finish();
         self.partial.clear();
         self.partial.shrink_to(KEPT_RANGES);

@@ -17,6 +17,7 @@ mod durability;
 mod follow;
 mod frameworks;
 mod http;
+mod large_values;
 mod monitoring;
 mod node_commands;
 mod notifications;

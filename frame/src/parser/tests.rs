@@ -421,3 +421,64 @@ proptest! {
         prop_assert_eq!(decimal(text.as_bytes()), reference_decimal(&text));
     }
 }
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+
+    /// Each piece of the stream goes to the buffer, or as far as possible to that of the argument.
+    #[test]
+    fn large_arguments_that_are_set_aside_parse_like_all_others(
+        lens in prop::collection::vec(prop::collection::vec(prop_oneof![
+            0..9usize,
+            LARGE_BYTES - 1..LARGE_BYTES + 2,
+            FIRST_LARGE_BYTES..FIRST_LARGE_BYTES + 3,
+        ], 1..4), 1..4),
+        pieces in prop::collection::vec((prop_oneof![1..12usize, 9000..40_000usize], any::<bool>()), 1..9),
+    ) {
+        let word = |len: &usize| (0..*len).map(|at| (at % 251) as u8).collect::<Vec<_>>();
+        let expected: Batch = lens.iter().map(|it| it.iter().map(word).collect()).collect();
+        let mut stream = Vec::new();
+        for args in &expected {
+            crate::put_request(&mut stream, args.iter().map(Vec::as_slice));
+        }
+        let (mut parser, mut buf, mut out) = (Parser::default(), Vec::new(), Requests::default());
+        let (mut rest, mut parsed) = (&stream[..], Batch::new());
+        for (len, is_direct) in pieces.into_iter().chain([(20_000, true)]).cycle() {
+            let Some(mut piece) = rest.split_off(..len.min(rest.len())).filter(|it| !it.is_empty()) else {
+                break;
+            };
+            if let Some(large) = parser.large_buffer(&buf).filter(|_| is_direct) {
+                let fitting = piece.len().min(large.capacity() - large.len());
+                large.extend_from_slice(piece.split_off(..fitting).unwrap());
+            }
+            buf.extend_from_slice(piece);
+            parser.set_aside(&mut buf);
+            let consumed = parser.parse(&mut buf, &Limits::default(), 9, &mut out).unwrap();
+            for args in (0..out.len()).map(|at| out.args(at, &buf)) {
+                for (at, arg) in args.iter().enumerate() {
+                    let is_shared = args.shared(at).is_some();
+                    prop_assert!(is_shared == (arg.len() >= LARGE_BYTES) || arg.len() < 40_000);
+                }
+                parsed.push(args.iter().map(<[u8]>::to_vec).collect());
+            }
+            out.clear();
+            buf.drain(..consumed);
+            parser.set_aside(&mut buf);
+        }
+        prop_assert!(parsed == expected);
+        prop_assert_eq!((buf.len(), parser.held_bytes()), (0, 0));
+    }
+}
+
+#[test]
+fn an_announced_length_takes_little_memory() {
+    let (mut parser, mut buf) = (Parser::default(), b"*1\r\n$500000000\r\nx".to_vec());
+    let parsed = parser.parse(&mut buf, &Limits::default(), 1, &mut Requests::default());
+    assert_eq!(parsed, Ok(0));
+    parser.set_aside(&mut buf);
+    assert_eq!(
+        parser.large_buffer(&buf).unwrap().capacity(),
+        FIRST_LARGE_BYTES
+    );
+    assert_eq!(parser.held_bytes(), 1);
+}

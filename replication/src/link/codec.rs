@@ -21,6 +21,8 @@
 //! the bytes that have arrived: a length beyond the limit is refused before any memory is reserved
 //! for it.
 
+use std::ops::Range;
+
 use bytes::{Bytes, BytesMut};
 
 use super::types::{Class, Frame};
@@ -69,20 +71,28 @@ pub(super) enum CodecError {
     Malformed(&'static str),
 }
 
-/// Appends a frame, or its part from `offset` on as one fragment. Returns the offset behind that
-/// part, which is the payload's length when the message is complete.
-pub(super) fn encode(out: &mut Vec<u8>, frame: &Frame, offset: usize) -> usize {
+/// Appends the header for a frame, or for its part from `offset` on as one fragment. Returns that
+/// part of the payload, which has to follow.
+pub(super) fn encode_header(out: &mut Vec<u8>, frame: &Frame, offset: usize) -> Range<usize> {
     let end = frame.payload.len().min(offset + FRAGMENT_BYTES);
     let flags = if end < frame.payload.len() { MORE } else { 0 };
     let tag = (frame.group, frame.configuration);
-    put(
+    put_header(
         out,
         frame.class as u8,
         flags,
         tag,
         &frame.payload[offset..end],
     );
-    end
+    offset..end
+}
+
+/// Appends header and part, and returns the offset behind the part.
+#[cfg(test)]
+pub(super) fn encode(out: &mut Vec<u8>, frame: &Frame, offset: usize) -> usize {
+    let part = encode_header(out, frame, offset);
+    out.extend_from_slice(&frame.payload[part.clone()]);
+    part.end
 }
 
 /// Appends a probe.
@@ -97,7 +107,7 @@ pub(super) fn encode_pong(out: &mut Vec<u8>, number: u64) {
 
 /// Extracts messages from a stream of bytes.
 ///
-/// Invariant: `unfinished[c].len() <= max_message_bytes` for each class.
+/// Invariant: `unfinished[c].bytes <= max_message_bytes` for each class.
 pub(super) struct Decoder {
     buffer: BytesMut,
     unfinished: [Option<Unfinished>; 3],
@@ -107,7 +117,9 @@ pub(super) struct Decoder {
 /// Fragments of a message that have arrived.
 struct Unfinished {
     tag: (GroupId, ConfigurationId),
-    payload: BytesMut,
+    /// They are joined once, when the size of the whole is known.
+    fragments: Vec<Bytes>,
+    bytes: usize,
 }
 
 impl Decoder {
@@ -169,21 +181,19 @@ impl Decoder {
             }));
         };
         let slot = &mut self.unfinished[class as usize];
-        let payload = match (slot.as_mut(), header.flags & MORE != 0) {
-            (None, false) => payload,
-            (None, true) => {
-                let payload = BytesMut::from(&payload[..]);
-                let tag = header.tag;
-                check_message(payload.len(), self.max_message_bytes)?;
-                *slot = Some(Unfinished { tag, payload });
-                return Ok(None);
-            }
-            (Some(unfinished), more) => {
-                unfinished.add(header.tag, &payload, self.max_message_bytes)?;
-                match slot.take_if(|_| !more) {
-                    Some(finished) => finished.payload.freeze(),
-                    None => return Ok(None),
-                }
+        let more = header.flags & MORE != 0;
+        let payload = if slot.is_none() && !more {
+            payload
+        } else {
+            let unfinished = slot.get_or_insert_with(|| Unfinished {
+                tag: header.tag,
+                fragments: Vec::new(),
+                bytes: 0,
+            });
+            unfinished.add(header.tag, payload, self.max_message_bytes)?;
+            match slot.take_if(|_| !more) {
+                Some(finished) => finished.fragments.concat().into(),
+                None => return Ok(None),
             }
         };
         check_message(payload.len(), self.max_message_bytes)?;
@@ -200,14 +210,23 @@ impl Unfinished {
     fn add(
         &mut self,
         tag: (GroupId, ConfigurationId),
-        fragment: &[u8],
+        fragment: Bytes,
         most: usize,
     ) -> Result<(), CodecError> {
         if tag != self.tag {
             return Err(CodecError::Malformed("fragments of two messages are mixed"));
         }
-        check_message(self.payload.len() + fragment.len(), most)?;
-        self.payload.extend_from_slice(fragment);
+        self.bytes += fragment.len();
+        check_message(self.bytes, most)?;
+        match self.fragments.last_mut() {
+            // No sender makes these. Each would keep a whole read buffer alive.
+            Some(last) if last.len() < FRAGMENT_BYTES => {
+                let mut joined = BytesMut::from(std::mem::take(last));
+                joined.extend_from_slice(&fragment);
+                *last = joined.freeze();
+            }
+            _ => self.fragments.push(fragment),
+        }
         Ok(())
     }
 }
@@ -268,6 +287,17 @@ fn check_message(bytes: usize, most: usize) -> Result<(), CodecError> {
 }
 
 fn put(out: &mut Vec<u8>, kind: u8, flags: u8, tag: (GroupId, ConfigurationId), payload: &[u8]) {
+    put_header(out, kind, flags, tag, payload);
+    out.extend_from_slice(payload);
+}
+
+fn put_header(
+    out: &mut Vec<u8>,
+    kind: u8,
+    flags: u8,
+    tag: (GroupId, ConfigurationId),
+    payload: &[u8],
+) {
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&(payload.len() as u32).to_le_bytes());
     header[4] = kind;
@@ -277,7 +307,6 @@ fn put(out: &mut Vec<u8>, kind: u8, flags: u8, tag: (GroupId, ConfigurationId), 
     let crc = crc(&header[..CRC_AT], payload);
     header[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     out.extend_from_slice(&header);
-    out.extend_from_slice(payload);
 }
 
 fn crc(header: &[u8], payload: &[u8]) -> u32 {

@@ -8,7 +8,9 @@
 //! a peer that is this far behind better than a gap would.
 
 use std::collections::VecDeque;
+use std::io::IoSlice;
 
+use bytes::{Buf as _, Bytes};
 use parking_lot::Mutex;
 
 use super::codec::{self, HEADER_BYTES};
@@ -17,6 +19,8 @@ use super::types::{Class, Frame, LinkLimits};
 
 /// Approximate size of one write of a connection, so that urgent frames need not wait for more.
 const FLUSH_BYTES: usize = 256 << 10;
+/// From this size on, a part of a payload is written from its own buffer.
+const SHARED_BYTES: usize = 32 << 10;
 /// A write buffer that has grown beyond this is freed when it runs empty.
 const KEEP_BYTES: usize = 1 << 20;
 
@@ -113,6 +117,8 @@ pub(super) struct Outbox {
     offset: [usize; 3],
     /// Frames and bytes encoded since the queue was last locked.
     done: [(usize, usize); 3],
+    /// What is written before `out`: large payloads, and the bytes between them.
+    pieces: VecDeque<Bytes>,
     out: Vec<u8>,
     written: usize,
 }
@@ -128,18 +134,35 @@ impl Outbox {
             taken: Default::default(),
             offset: [0; 3],
             done: [(0, 0); 3],
+            pieces: VecDeque::new(),
             out: Vec::new(),
             written: 0,
         }
     }
 
-    /// Bytes that are ready to be written.
+    /// The next bytes that are ready to be written; empty if there are none.
     pub(super) fn pending(&self) -> &[u8] {
-        &self.out[self.written..]
+        self.pieces
+            .front()
+            .map_or(&self.out[self.written..], |piece| piece)
+    }
+
+    /// The same, and the bytes that follow them.
+    pub(super) fn pending_slices(&self) -> [IoSlice<'_>; 3] {
+        let pieces = self.pieces.iter().map(|piece| &piece[..]);
+        let mut all = pieces.chain([&self.out[self.written..]]);
+        std::array::from_fn(|_| IoSlice::new(all.next().unwrap_or_default()))
     }
 
     /// Removes the first `bytes` of them, which have been written.
-    pub(super) fn advance(&mut self, bytes: usize) {
+    pub(super) fn advance(&mut self, mut bytes: usize) {
+        while let Some(piece) = self.pieces.front_mut() {
+            if bytes < piece.len() {
+                return piece.advance(bytes);
+            }
+            bytes -= piece.len();
+            self.pieces.pop_front();
+        }
         self.written += bytes;
         if self.written == self.out.len() {
             self.written = 0;
@@ -156,7 +179,7 @@ impl Outbox {
     /// Takes the waiting frames and encodes the next portion of them, unless there are unwritten
     /// bytes. Returns the number of frames and payload bytes completed, for each class.
     pub(super) fn refill(&mut self, queue: &Mutex<Queue>, signal: &Signal) -> [(usize, usize); 3] {
-        if self.written < self.out.len() || self.classes.is_empty() {
+        if !self.pending().is_empty() || self.classes.is_empty() {
             return [(0, 0); 3];
         }
         let mut queue = queue.lock();
@@ -190,11 +213,21 @@ impl Outbox {
     }
 
     fn encode(&mut self, class: usize) {
-        while self.out.len() < FLUSH_BYTES || class == Class::Urgent as usize {
+        let mut shared_bytes: usize = self.pieces.iter().map(Bytes::len).sum();
+        while shared_bytes + self.out.len() < FLUSH_BYTES || class == Class::Urgent as usize {
             let Some(frame) = self.taken[class].front() else {
                 return;
             };
-            self.offset[class] = codec::encode(&mut self.out, frame, self.offset[class]);
+            let part = codec::encode_header(&mut self.out, frame, self.offset[class]);
+            self.offset[class] = part.end;
+            if part.len() < SHARED_BYTES {
+                self.out.extend_from_slice(&frame.payload[part]);
+            } else {
+                shared_bytes += self.out.len() + part.len();
+                let before = Bytes::copy_from_slice(&self.out);
+                self.pieces.extend([before, frame.payload.slice(part)]);
+                self.out.clear();
+            }
             if self.offset[class] == frame.payload.len() {
                 self.offset[class] = 0;
                 self.done[class].0 += 1;
@@ -279,8 +312,8 @@ mod tests {
         for _ in 0..3 {
             outbox.refill(&queue, &Signal::default());
             assert_eq!(queue.lock().len().0, 1);
-            let bytes = outbox.pending().len();
-            assert!(bytes > 0);
+            let bytes = outbox.pending_slices().iter().map(|it| it.len()).sum();
+            assert_eq!(bytes, HEADER_BYTES + FLUSH_BYTES);
             outbox.advance(bytes);
         }
         outbox.refill(&queue, &Signal::default());

@@ -58,11 +58,13 @@ impl Sender {
         if let Some(error) = self.failure.take() {
             return Poll::Ready(Err(error));
         }
-        let (bytes, mut written) = (self.outbox.pending(), 0);
-        if !bytes.is_empty() {
-            written = ready!(Pin::new(&mut self.writer).poll_write(cx, bytes))?;
-            self.outbox.advance(written);
-        }
+        let writer = Pin::new(&mut self.writer);
+        let written = match self.outbox.pending_slices() {
+            [first, ..] if first.is_empty() => 0,
+            [only, second, _] if second.is_empty() => ready!(writer.poll_write(cx, &only))?,
+            several => ready!(writer.poll_write_vectored(cx, &several))?,
+        };
+        self.outbox.advance(written);
         self.is_flushed = Pin::new(&mut self.writer).poll_flush(cx)?.is_ready();
         match written == 0 && !self.is_flushed {
             true => Poll::Pending,

@@ -36,13 +36,36 @@ impl Scratch {
         first: LogIndex,
         entries: &[Bytes],
     ) {
-        let Scratch { batch, records } = self;
         let mut mark = Some(mark);
-        records.extend((first.0..).zip(entries).map(|(index, entry)| Record {
-            index: LogIndex(index),
-            mark: mark.take(),
-            payload: entry.clone(),
-        }));
+        self.records
+            .extend((first.0..).zip(entries).map(|(index, entry)| Record {
+                index: LogIndex(index),
+                mark: mark.take(),
+                payload: entry.clone(),
+                more: Vec::new(),
+            }));
+        self.add_records(region);
+    }
+
+    /// Like [`Scratch::put_entries`], for one entry in at least one piece.
+    pub(super) fn put_pieces(
+        &mut self,
+        region: u64,
+        mark: DurableExtent,
+        index: LogIndex,
+        pieces: &[Bytes],
+    ) {
+        self.records.push(Record {
+            index,
+            mark: Some(mark),
+            payload: pieces[0].clone(),
+            more: pieces[1..].to_vec(),
+        });
+        self.add_records(region);
+    }
+
+    fn add_records(&mut self, region: u64) {
+        let Scratch { batch, records } = self;
         batch
             .add_entries::<Extension>(region, records)
             .expect("an append within its bound fits into a batch");

@@ -70,6 +70,9 @@ const MAX_POOL: usize = 16;
 /// Callback of [`Wal::read`] for each entry; its error ends the read.
 pub type Visit<'a, E> = dyn FnMut(LogIndex, &[u8]) -> Result<(), E> + 'a;
 
+/// Puts entries, or the pieces of one, into a record.
+type PutEntries = fn(&mut Scratch, u64, DurableExtent, LogIndex, &[Bytes]);
+
 /// Options of a log. None of them affects the disk format.
 #[derive(Clone, Debug)]
 pub struct WalOptions {
@@ -190,15 +193,34 @@ impl Wal {
         entries: &[Bytes],
         sync: bool,
     ) -> Result<(), WalError> {
-        self.append_with((group, configuration), first, entries, sync, false)
+        let (log, put) = ((group, configuration), Scratch::put_entries);
+        self.append_with(log, first, (entries, put), sync, false)
     }
 
-    /// Like [`Wal::append`]; with `uses_reserve`, the entries may take all free space.
-    pub fn append_with(
+    /// Like [`Wal::append`], for one entry that consists of these pieces. With `uses_reserve`, it
+    /// may take all free space.
+    pub fn append_pieces(
+        &self,
+        log: (GroupId, ConfigurationId),
+        index: LogIndex,
+        pieces: &[Bytes],
+        sync: bool,
+        uses_reserve: bool,
+    ) -> Result<(), WalError> {
+        self.append_with(
+            log,
+            index,
+            (pieces, Scratch::put_pieces),
+            sync,
+            uses_reserve,
+        )
+    }
+
+    fn append_with(
         &self,
         (group, configuration): (GroupId, ConfigurationId),
         first: LogIndex,
-        entries: &[Bytes],
+        (entries, put): (&[Bytes], PutEntries),
         sync: bool,
         uses_reserve: bool,
     ) -> Result<(), WalError> {
@@ -214,7 +236,7 @@ impl Wal {
         if self.begins_at_or_below(region, floor) {
             scratch.put_compact(region, floor);
         }
-        scratch.put_entries(region, self.mark(), first, entries);
+        put(&mut scratch, region, self.mark(), first, entries);
         self.write(scratch, sync)
     }
 

@@ -78,6 +78,8 @@ pub(crate) struct Record {
     pub(crate) mark: Option<DurableExtent>,
     /// The bytes that were appended.
     pub(crate) payload: Bytes,
+    /// Further pieces of the payload; a record that was read has none.
+    pub(crate) more: Vec<Bytes>,
 }
 
 impl Record {
@@ -96,6 +98,7 @@ impl Record {
             index: LogIndex(u64::from_le_bytes(*index)),
             mark,
             payload: Bytes::copy_from_slice(payload),
+            more: Vec::new(),
         })
     }
 }
@@ -142,12 +145,14 @@ impl Message for Record {
     }
 
     fn write_to_vec(&self, out: &mut Vec<u8>) -> ProtobufResult<()> {
+        out.reserve(self.compute_size() as usize);
         out.extend_from_slice(&self.index.0.to_le_bytes());
         out.push(if self.mark.is_some() { FLAG_MARK } else { 0 });
         if let Some(mark) = self.mark {
             out.extend_from_slice(&mark.encode());
         }
         out.extend_from_slice(&self.payload);
+        self.more.iter().for_each(|it| out.extend_from_slice(it));
         Ok(())
     }
 
@@ -158,7 +163,8 @@ impl Message for Record {
 
     fn compute_size(&self) -> u32 {
         let mark_bytes = self.mark.map_or(0, |_| DurableExtent::BYTES);
-        (HEAD_BYTES + mark_bytes + self.payload.len()) as u32
+        let more_bytes: usize = self.more.iter().map(Bytes::len).sum();
+        (HEAD_BYTES + mark_bytes + self.payload.len() + more_bytes) as u32
     }
 
     fn get_cached_size(&self) -> u32 {
@@ -201,7 +207,7 @@ mod tests {
             mark in proptest::option::of((any::<u64>(), any::<u32>(), any::<u64>())),
         ) {
             let mark = mark.map(|(tag, seq, durable)| DurableExtent { tag, seq, durable });
-            let record = Record { index: LogIndex(index), mark, payload: payload.into() };
+            let record = Record { index: LogIndex(index), mark, payload: payload.into(), more: Vec::new() };
             let mut encoded = Vec::new();
             record.write_to_vec(&mut encoded).unwrap();
             prop_assert_eq!(DurableExtent::of_entries(&encoded), mark);

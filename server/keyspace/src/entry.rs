@@ -20,10 +20,11 @@ mod shape;
 use std::sync::atomic::Ordering;
 
 use block::Block;
+use bytes::Bytes;
 use shape::{KIND_HASH, KIND_INT, KIND_SORTED_SET, KIND_STRING};
 
 use crate::cache::{LINE_BYTES, prefetch_line};
-use crate::{HashRef, Object, ObjectRef, SortedSetRef, ValueRef};
+use crate::{HashRef, INLINE_MAX_BYTES, Object, ObjectRef, SortedSetRef, ValueRef};
 
 /// Version and access time that an entry gets when it is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,7 +84,20 @@ impl Entry {
                     .expect("a number has eight bytes");
                 ValueRef::Int(i64::from_ne_bytes(*word))
             }
-            _ => ValueRef::Object(self.object()),
+            _ => match self.shared_string() {
+                Some(bytes) if bytes.len() <= INLINE_MAX_BYTES => ValueRef::String(bytes),
+                _ => ValueRef::Object(self.object()),
+            },
+        }
+    }
+
+    /// The value, if it is a string in a buffer that can be shared.
+    #[must_use]
+    #[inline]
+    pub fn shared_string(&self) -> Option<&Bytes> {
+        match self.0.object()? {
+            Object::SharedString(bytes) => Some(bytes),
+            _ => None,
         }
     }
 

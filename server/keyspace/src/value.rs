@@ -7,14 +7,17 @@
 
 use std::mem::size_of;
 
+use bailiwick_frame::Args;
+use bytes::Bytes;
+
 use super::defrag::Mover;
 use super::{
     Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
     parse_canonical_int,
 };
 
-/// Maximum length of a string stored inside its entry, in bytes. Longer ones become an
-/// [`Object::String`].
+/// Maximum length of a [`ValueRef::String`], in bytes; longer ones are an [`ObjectRef::String`].
+/// Checkpoints and digests tell the two apart, so this is fixed.
 pub const INLINE_MAX_BYTES: usize = u16::MAX as usize;
 
 /// Maximum length of a string that Redis stores together with its object header; it only affects
@@ -30,9 +33,11 @@ const HEAVY_PIECES: usize = 64;
 /// A value other than a number or a short string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
-    /// A string that is long, or was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare
-    /// capacity for the next edit. Redis calls both `raw`.
+    /// A string that was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare capacity for
+    /// the next edit.
     String(Vec<u8>),
+    /// A large string, whose buffer requests and replies may share. It is all of that buffer.
+    SharedString(Bytes),
     /// A string with a fencing token; see [`Fenced`].
     Fenced(Box<Fenced>),
     /// A list.
@@ -63,6 +68,7 @@ impl Object {
     pub fn view(&self) -> ObjectRef<'_> {
         match self {
             Self::String(bytes) => ObjectRef::String(bytes),
+            Self::SharedString(bytes) => ObjectRef::String(bytes),
             Self::Fenced(fenced) => ObjectRef::Fenced(fenced),
             Self::List(list) => ObjectRef::List(list),
             Self::Set(set) => ObjectRef::Set(set),
@@ -93,6 +99,7 @@ impl Object {
             + size_of::<Self>()
             + match self {
                 Self::String(bytes) => bytes.capacity(),
+                Self::SharedString(bytes) => bytes.len(),
                 Self::Fenced(fenced) => size_of::<Fenced>() + fenced.value.len(),
                 Self::List(list) => list.heap_bytes(),
                 Self::Set(set) => set.heap_bytes(),
@@ -106,6 +113,12 @@ impl Object {
     pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
         match self {
             Self::String(bytes) => mover.vec(bytes),
+            Self::SharedString(bytes) if bytes.is_unique() => {
+                let mut owned = Vec::from(std::mem::take(bytes));
+                mover.vec(&mut owned);
+                *bytes = owned.into();
+            }
+            Self::SharedString(_) => {}
             Self::Fenced(fenced) => mover.slice(&mut fenced.value),
             Self::List(list) => return list.defragment(piece, mover),
             Self::Set(set) => return set.defragment(piece, mover),
@@ -210,7 +223,7 @@ aggregates!(
 pub enum ValueRef<'a> {
     /// A string that is the decimal form of this number.
     Int(i64),
-    /// A string stored in the entry.
+    /// A string of up to [`INLINE_MAX_BYTES`] that has not been edited.
     String(&'a [u8]),
     /// Anything else.
     Object(ObjectRef<'a>),
@@ -274,6 +287,25 @@ impl<'a> NewValue<'a> {
     #[must_use]
     pub fn from_bytes(bytes: &'a [u8]) -> Self {
         parse_canonical_int(bytes).map_or(Self::String(bytes), Self::Int)
+    }
+
+    /// Like [`NewValue::from_bytes`] for an argument, which is not copied if it can be shared.
+    #[must_use]
+    #[inline]
+    pub fn from_arg(args: Args<'a>, index: usize) -> Self {
+        match args.shared(index) {
+            Some(bytes) => Self::Object(Object::SharedString(bytes.clone())),
+            None => Self::from_bytes(args.arg(index)),
+        }
+    }
+
+    /// Creates a value from a string that is an [`ObjectRef::String`].
+    #[must_use]
+    pub fn raw(bytes: &'a [u8]) -> Self {
+        match bytes.len() {
+            ..=INLINE_MAX_BYTES => Self::Object(Object::String(bytes.to_vec())),
+            _ => Self::String(bytes),
+        }
     }
 
     /// Returns the name that `OBJECT ENCODING` will report for the stored value.

@@ -14,7 +14,7 @@ mod scripts;
 mod wire;
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::proposal::Proposal;
-use bailiwick_frame::{Encoder, Limits, Parser};
+use bailiwick_frame::{Encoder, Limits, Parser, Splices};
 use bailiwick_state_machine::acl::User;
 
 pub use blocking::run_abandoned_waiters;
@@ -146,6 +146,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         has_pushed: false,
         is_relayed,
         carried_bytes: 0,
+        splices: Splices::new(),
         last_batch: LastBatch::default(),
         meter: Meter::of(worker),
         trace: None,
@@ -211,6 +212,9 @@ pub(crate) struct Connection {
     is_relayed: bool,
     /// Bytes from the client's push queue that are among the replies.
     carried_bytes: usize,
+    /// Large values that belong into the replies. Invariant: the replies are sent before anything
+    /// else is done with them.
+    splices: Splices,
     last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.
     meter: Option<Box<Meter>>,
@@ -340,7 +344,6 @@ impl Connection {
     fn poll_receive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let stream = stream_of(&mut self.socket);
         ready!(stream.poll_read_ready(context))?;
-        let wanted = self.parser.wanted();
         let buffer = &mut self
             .proposal
             .as_mut()
@@ -350,11 +353,12 @@ impl Connection {
         if buffer.capacity() == 0 {
             *buffer = self.guard.worker.read_buffers.take();
         }
-        // The buffer for a large request grows step by step, so that an announced length alone
-        // reserves nothing.
-        let missing = wanted.saturating_sub(buffer.len());
-        buffer.reserve(missing.clamp(READ_BYTES, READ_MAX_BYTES));
-        let received = stream.poll_receive(context, buffer);
+        // A request of many arguments is read in growing steps.
+        buffer.reserve(buffer.len().clamp(READ_BYTES, READ_MAX_BYTES));
+        let received = match self.parser.large_buffer(buffer) {
+            Some(large) => stream.poll_receive_two(context, large, buffer),
+            None => stream.poll_receive(context, buffer),
+        };
         if received.is_pending() && buffer.is_empty() {
             // Encrypted bytes need not contain any for the connection.
             self.guard.worker.read_buffers.give(std::mem::take(buffer));
@@ -389,6 +393,7 @@ impl Connection {
         let proposal = self.proposal.as_mut().expect("nothing is under way");
         let (buffer, requests) = (&mut proposal.request.buffer, &mut proposal.request.requests);
         requests.clear();
+        self.parser.set_aside(buffer);
         let mut parsed = self.parser.parse(buffer, &limits, max_requests, requests);
         let count = requests.len();
         if requests.has_inline()
@@ -412,10 +417,15 @@ impl Connection {
         }
         match parsed {
             Ok(consumed) => {
-                let proposal = self.proposal();
-                proposal.request.requests.clear();
-                proposal.request.buffer.drain(..consumed);
-                let is_too_long = proposal.request.buffer.len() > query_limit;
+                let request = &mut self
+                    .proposal
+                    .as_mut()
+                    .expect("nothing is under way")
+                    .request;
+                request.requests.clear();
+                request.buffer.drain(..consumed);
+                self.parser.set_aside(&mut request.buffer);
+                let is_too_long = request.buffer.len() + self.parser.aside_bytes() > query_limit;
                 self.count_input()?;
                 if self.may_lend_socket() {
                     return Ok(false);
@@ -465,19 +475,28 @@ impl Connection {
         let trace = self.trace.as_mut();
         let span = trace.and_then(|trace| trace.begin_reply(replies, self.session.protocol));
         let (client, input, counted) = (&self.guard.client, &self.input, self.input.bytes());
+        let splices = std::mem::take(&mut self.splices);
+        let sent = replies.len() + splices.bytes();
         let on_wait = |read: usize| {
-            client
-                .output_bytes
-                .store(replies.len() as u64, Ordering::Relaxed);
-            (replies.len() <= room.bytes() || room.resize(replies.len()))
-                && input.resize(counted + read - before)
+            client.output_bytes.store(sent as u64, Ordering::Relaxed);
+            (sent <= room.bytes() || room.resize(sent)) && input.resize(counted + read - before)
         };
         let read_ahead = (&mut *buffer, read_ahead_bytes);
-        let write = stream_of(&mut self.socket).write_and_read(replies, read_ahead, on_wait);
-        if replies.len() <= UNLIMITED_BYTES {
+        let (whole, mut pieces) = (&mut [IoSlice::new(replies)], Vec::new());
+        for (part, value) in splices.parts(replies.len()).filter(|_| !splices.is_empty()) {
+            pieces.push(IoSlice::new(&replies[part]));
+            pieces.extend(value.map(|value| IoSlice::new(value)));
+        }
+        let pieces = if pieces.is_empty() {
+            whole
+        } else {
+            &mut pieces[..]
+        };
+        let write = stream_of(&mut self.socket).write_and_read(pieces, read_ahead, on_wait);
+        if sent <= UNLIMITED_BYTES {
             write.await?;
         } else {
-            within_limit(replies.len(), limit, write).await?;
+            within_limit(sent, limit, write).await?;
         }
         if let Some(span) = span {
             worker.node.core.tracer().finish(*span, boot_ns());
@@ -485,7 +504,7 @@ impl Connection {
         let received = (buffer.len() - before) as u64;
         bump(&worker.stats.received_bytes, received);
         bump(&self.guard.client.received_bytes, received);
-        let sent = replies.len() as u64;
+        let sent = sent as u64;
         release_replies(replies, room);
         self.guard.client.output_bytes.store(0, Ordering::Relaxed);
         if self.carried_bytes > 0 {

@@ -1,11 +1,12 @@
 //! A client's socket: TCP, with or without TLS, or a Unix socket on the same machine.
 
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};
 
+use socket2::{MaybeUninitSlice, SockRef};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, Interest, Ready};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -60,27 +61,69 @@ impl Stream {
         )
     }
 
+    /// Like [`Stream::poll_receive`], but fills the capacity of `first` before anything goes to
+    /// `rest`, in one system call. Over TLS, everything goes to `rest`.
+    pub(crate) fn poll_receive_two(
+        &mut self,
+        context: &mut Context<'_>,
+        first: &mut Vec<u8>,
+        rest: &mut Vec<u8>,
+    ) -> Poll<io::Result<usize>> {
+        if let Self::Tls(tls) = self {
+            return tls.poll_receive(context, rest);
+        }
+        loop {
+            ready!(self.poll_read_ready(context))?;
+            let mut received = None;
+            let mut receive = || {
+                let (count, is_drained) = receive_two(self.as_fd(), first, rest)?;
+                received = Some(count);
+                // Tells the runtime to wait for more, which saves a call that would find nothing.
+                (!is_drained)
+                    .then_some(())
+                    .ok_or(io::ErrorKind::WouldBlock.into())
+            };
+            let outcome = either!(
+                &*self,
+                socket => socket.try_io(Interest::READABLE, &mut receive),
+                _tls => unreachable!("it was served above")
+            );
+            match (received, outcome) {
+                (Some(count), _) => return Poll::Ready(Ok(count)),
+                (None, Err(error)) if error.kind() != io::ErrorKind::WouldBlock => {
+                    return Poll::Ready(Err(error));
+                }
+                (None, _) => {}
+            }
+        }
+    }
+
     /// Writes all of `out`, and reads incoming bytes meanwhile, up to `max_bytes` in `read`. Many
     /// clients write a whole pipeline before they read anything; if this side did the same, both
     /// would wait for ever. `on_wait` gets the length of `read` whenever the client takes no more,
     /// and returns false to give up.
     pub(crate) async fn write_and_read(
         &mut self,
-        out: &[u8],
+        mut out: &mut [IoSlice<'_>],
         (read, max_bytes): (&mut Vec<u8>, usize),
         on_wait: impl Fn(usize) -> bool,
     ) -> io::Result<()> {
-        let (mut written, mut has_ended) = (0, false);
+        let mut has_ended = false;
+        IoSlice::advance_slices(&mut out, 0);
         poll_fn(|context| {
             loop {
-                while written < out.len() {
-                    match Pin::new(&mut *self).poll_write(context, &out[written..])? {
+                while !out.is_empty() {
+                    let written = match &*out {
+                        [only] => Pin::new(&mut *self).poll_write(context, only),
+                        _ => Pin::new(&mut *self).poll_write_vectored(context, out),
+                    };
+                    match written? {
                         Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                        Poll::Ready(count) => written += count,
+                        Poll::Ready(count) => IoSlice::advance_slices(&mut out, count),
                         Poll::Pending => break,
                     }
                 }
-                if written == out.len() {
+                if out.is_empty() {
                     return Poll::Ready(Ok(()));
                 }
                 if !on_wait(read.len()) {
@@ -107,6 +150,25 @@ impl Stream {
     }
 }
 
+/// Appends to the spare capacities of two buffers. Returns the number of bytes, and whether there
+/// were some, but fewer than would have fitted.
+fn receive_two(
+    socket: BorrowedFd<'_>,
+    first: &mut Vec<u8>,
+    rest: &mut Vec<u8>,
+) -> io::Result<(usize, bool)> {
+    let mut spare =
+        [first.spare_capacity_mut(), rest.spare_capacity_mut()].map(MaybeUninitSlice::new);
+    let [first_room, rest_room] = spare.each_ref().map(|it| it.len());
+    let (count, _) = SockRef::from(&socket).recv_vectored(&mut spare)?;
+    // SAFETY: the system has written this many bytes to the spare capacities, in their order.
+    unsafe {
+        first.set_len(first.len() + count.min(first_room));
+        rest.set_len(rest.len() + count.saturating_sub(first_room));
+    }
+    Ok((count, (1..first_room + rest_room).contains(&count)))
+}
+
 impl AsFd for Stream {
     fn as_fd(&self) -> BorrowedFd<'_> {
         either!(self, socket => socket.as_fd(), tls => tls.socket.as_fd())
@@ -129,6 +191,21 @@ impl AsyncWrite for Stream {
             self.get_mut(),
             socket => Pin::new(socket).poll_write(context, bytes),
             tls => tls.poll_write(context, bytes)
+        )
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        either!(
+            self.get_mut(),
+            socket => Pin::new(socket).poll_write_vectored(context, pieces),
+            tls => {
+                let first = pieces.iter().find(|piece| !piece.is_empty());
+                tls.poll_write(context, first.map_or(&[], |piece| piece))
+            }
         )
     }
 

@@ -115,7 +115,7 @@ impl ProposalRequest {
             Item::Transaction(transaction) => transaction.arguments.bytes_len(),
             _ => 0,
         });
-        self.buffer.len() + queued.sum::<usize>()
+        self.buffer.len() + self.requests.shared_bytes() + queued.sum::<usize>()
     }
 
     /// Whether it changes nothing, so that it needs no log entry.

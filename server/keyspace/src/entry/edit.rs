@@ -6,11 +6,13 @@
 
 use std::sync::Arc;
 
+use bailiwick_frame::LARGE_BYTES;
+
 use super::block::{Block, Stored};
 use super::shape::{KIND_HASH, KIND_INT, KIND_SORTED_SET, KIND_STRING};
 use super::{Entry, Stamp};
 use crate::embedded::{self, EMBEDDED_MAX_BYTES};
-use crate::{Hash, INLINE_MAX_BYTES, NewValue, Object, SortedSet};
+use crate::{Hash, NewValue, Object, SortedSet};
 
 impl Entry {
     /// Creates an unshared entry.
@@ -85,10 +87,10 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
             *word = number.to_ne_bytes();
             Stored::Inline(KIND_INT, word)
         }
-        NewValue::String(bytes) if bytes.len() <= INLINE_MAX_BYTES => {
-            Stored::Inline(KIND_STRING, bytes)
+        NewValue::String(bytes) if bytes.len() < LARGE_BYTES => Stored::Inline(KIND_STRING, bytes),
+        NewValue::String(bytes) => {
+            Stored::Object(Arc::new(Object::SharedString(bytes.to_vec().into())))
         }
-        NewValue::String(bytes) => Stored::Object(Arc::new(Object::String(bytes.to_vec()))),
         NewValue::Object(mut object) => match as_embedded(&mut object) {
             Some((kind, bytes)) => Stored::Inline(kind, buffer.insert(std::mem::take(bytes))),
             None => Stored::Object(Arc::new(object)),

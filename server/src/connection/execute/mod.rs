@@ -50,6 +50,7 @@ use crate::clients::{ClientFlag, bump};
 use crate::clock;
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
+use crate::worker::Stream;
 use admission::Admission;
 use overtaking::TiedKeys;
 use reads::Reads;
@@ -151,7 +152,9 @@ impl Connection {
             }
             if self.proposal().outcome.room.missing.get() > 0 {
                 Box::pin(self.wait_to_reply()).await?;
-            } else if self.proposal().outcome.replies.len() >= FLUSH_BYTES {
+            } else if self.proposal().outcome.replies.len() >= FLUSH_BYTES
+                || !self.splices.is_empty()
+            {
                 self.flush().await?;
             }
         }
@@ -264,6 +267,9 @@ impl Connection {
                     next += 1;
                     break stop;
                 }
+            }
+            if !self.splices.is_empty() {
+                break Stop::Propose;
             }
             if next < proposal.request.requests.len() {
                 next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
@@ -488,6 +494,14 @@ impl Connection {
         let database = self.session.database;
         let quota = room.quota(!command.runs_script());
         let mut encoder = Encoder::limited(out, self.session.protocol, &quota);
+        // Otherwise the replies are looked at, or encrypted in pieces of their own.
+        let is_direct = self
+            .socket
+            .as_ref()
+            .is_some_and(|it| !matches!(it.stream, Stream::Tls(_)));
+        if is_direct && self.trace.is_none() && self.session.reply_mode == ReplyMode::On {
+            encoder.splice_into(&mut self.splices);
+        }
         let outcome = run.reads.run(
             (command, handler),
             database,
@@ -508,11 +522,12 @@ impl Connection {
             outcome = Err(CommandError::REPLY_TOO_LONG);
         }
         if let Err(error) = outcome {
-            out.truncate(before);
+            encoder.rewind(before);
             self.note_failure(command, &error, out);
         }
         if let Some(meter) = &mut self.meter {
-            meter.count(run.routes.as_ref(), command, args, out.len() - before);
+            let reply_bytes = out.len() - before + self.splices.bytes();
+            meter.count(run.routes.as_ref(), command, args, reply_bytes);
         }
         if self.session.reply_mode != ReplyMode::On {
             out.truncate(before);

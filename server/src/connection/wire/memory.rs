@@ -41,7 +41,8 @@ impl Connection {
             buffer.shrink_to(buffer.len() + READ_MAX_BYTES);
         }
         let input_bytes = &self.guard.client.input_bytes;
-        input_bytes.store(buffer.len() as u64, Ordering::Relaxed);
+        let arrived = buffer.len() + self.parser.aside_bytes();
+        input_bytes.store(arrived as u64, Ordering::Relaxed);
         let held = buffer.len() + self.parser.held_bytes() + self.session.held_bytes();
         let promised = self.parser.wanted().min(self.input.bytes());
         self.input.resize(held.max(promised));

@@ -27,7 +27,11 @@ impl Connection {
         let room = Reservation::new(client.memory.clone());
         let (stream, on_wait) = (stream_of(&mut self.socket), |_| room.resize(taken));
         stream
-            .write_and_read(&pushes, (&mut Vec::new(), 0), on_wait)
+            .write_and_read(
+                &mut [std::io::IoSlice::new(&pushes)],
+                (&mut Vec::new(), 0),
+                on_wait,
+            )
             .await?;
         client.push_queue.note_written(taken);
         bump(&worker.stats.sent_bytes, taken as u64);

@@ -213,7 +213,8 @@ impl<'a> ReplicaLink<'a> {
         let node = &guard.worker.node;
         let patience = Duration::from_secs(node.settings.load().repl_timeout_s.into());
         let stream = stream_of(&mut self.connection.socket);
-        let write = stream.write_and_read(bytes, (&mut self.input, MAX_INPUT_BYTES), |_| true);
+        let pieces = &mut [std::io::IoSlice::new(bytes)];
+        let write = stream.write_and_read(pieces, (&mut self.input, MAX_INPUT_BYTES), |_| true);
         timeout(patience, write).await.map_err(|_| End::Closed)??;
         let sent = bytes.len() as u64;
         node.replicas.sent_bytes.fetch_add(sent, Ordering::Relaxed);

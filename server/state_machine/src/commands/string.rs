@@ -4,7 +4,7 @@
 //! options that SET and GETEX share. Values that look like integers are stored as such.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Expiry, Fenced, NewValue, Object};
+use bailiwick_keyspace::{Entry, Expiry, Fenced, NewValue, Object};
 use bailiwick_replication::Level;
 
 use super::comparison::Comparison;
@@ -133,14 +133,23 @@ pub(super) static COMMANDS: &[Command] = &[
 ];
 
 fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    write_string(ctx.string(args.arg(1))?, out);
+    write_value(ctx.get(args.arg(1)), out)
+}
+
+/// Like [`write_string`], without a copy of a large string.
+#[inline]
+pub(super) fn write_value(entry: Option<&Entry>, out: &mut Encoder<'_>) -> Outcome {
+    match entry.and_then(Entry::shared_string) {
+        Some(bytes) => out.bulk_shared(bytes),
+        None => write_string(entry.map(StringRef::of).transpose()?, out),
+    }
     Ok(())
 }
 
 fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (key, value) = (args.arg(1), args.arg(2));
     if args.len() == 3 {
-        ctx.set(key, NewValue::from_bytes(value), Expiry::None);
+        ctx.set(key, NewValue::from_arg(args, 2), Expiry::None);
         out.ok();
         return Ok(());
     }
@@ -183,7 +192,7 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
             value: value.into(),
             token,
         }))),
-        None => NewValue::from_bytes(value),
+        None => NewValue::from_arg(args, 2),
     };
     ctx.set(key, value, expiry);
     match token {
@@ -208,7 +217,7 @@ fn only_stores_if_absent(args: Args<'_>) -> bool {
 fn setnx(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let absent = ctx.peek(args.arg(1)).is_none();
     if absent {
-        ctx.set(args.arg(1), NewValue::from_bytes(args.arg(2)), Expiry::None);
+        ctx.set(args.arg(1), NewValue::from_arg(args, 2), Expiry::None);
     }
     out.integer(absent.into());
     Ok(())
@@ -230,18 +239,14 @@ fn set_expiring(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let at_ms = positive_expiry_ms(args.arg(2), unit, Base::Now(ctx.now_ms), command)?;
-    ctx.set(
-        args.arg(1),
-        NewValue::from_bytes(args.arg(3)),
-        Expiry::At(at_ms),
-    );
+    ctx.set(args.arg(1), NewValue::from_arg(args, 3), Expiry::At(at_ms));
     out.ok();
     Ok(())
 }
 
 fn getset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     write_string(ctx.read_string(args.arg(1))?, out);
-    ctx.set(args.arg(1), NewValue::from_bytes(args.arg(2)), Expiry::None);
+    ctx.set(args.arg(1), NewValue::from_arg(args, 2), Expiry::None);
     Ok(())
 }
 

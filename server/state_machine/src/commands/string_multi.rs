@@ -6,7 +6,7 @@ use bailiwick_keyspace::{Expiry, NewValue};
 use super::flags::{DENYOOM, FAST, LEVEL_6, READONLY, WRITE};
 use super::parse::int32;
 use super::set_options::{Condition, SetOptions, Setter};
-use super::string::write_string;
+use super::string::write_value;
 use super::{
     Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Keys, Outcome, ReadContext,
     WriteContext,
@@ -91,7 +91,7 @@ fn mget(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     out.array(keys.len());
     for key in keys.iter() {
         // A key of another type is not an error here.
-        write_string(ctx.string(key).unwrap_or(None), out);
+        write_value(ctx.get(key), out).unwrap_or_else(|_| out.null());
     }
     Ok(())
 }
@@ -133,7 +133,7 @@ fn msetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     });
     if is_allowed {
         for at in keys {
-            ctx.set(args.arg(at), NewValue::from_bytes(args.arg(at + 1)), expiry);
+            ctx.set(args.arg(at), NewValue::from_arg(args, at + 1), expiry);
         }
     }
     out.integer(is_allowed.into());
@@ -150,7 +150,7 @@ fn check_pairs(args: Args<'_>, command: &str) -> Outcome {
 
 fn set_pairs(ctx: &mut WriteContext<'_>, args: Args<'_>) {
     for index in (1..args.len()).step_by(2) {
-        let value = NewValue::from_bytes(args.arg(index + 1));
+        let value = NewValue::from_arg(args, index + 1);
         ctx.set(args.arg(index), value, Expiry::None);
     }
 }

@@ -276,13 +276,16 @@ impl WriteContext<'_> {
             key,
             self.clock,
             |object| matches!(object, ObjectRef::String(_)),
-            |object| match object {
-                Object::String(bytes) => {
-                    let (result, changed) = change(bytes);
-                    has_changed = changed;
-                    (Some(result), changed)
+            |object| {
+                if let Object::SharedString(bytes) = object {
+                    *object = Object::String(std::mem::take(bytes).into());
                 }
-                _ => (None, false),
+                let Object::String(bytes) = object else {
+                    return (None, false);
+                };
+                let (result, changed) = change(bytes);
+                has_changed = changed;
+                (Some(result), changed)
             },
         );
         Counters::add(&self.counters.changes, u64::from(has_changed));

@@ -183,7 +183,7 @@ pub(crate) fn take_record<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Re
     let value = match tag & KIND_MASK {
         KIND_INT => NewValue::Int(i64::from_le_bytes(take(rest)?)),
         KIND_STRING => NewValue::String(take_bytes(rest)?),
-        KIND_RAW => NewValue::Object(Object::String(take_bytes(rest)?.to_vec())),
+        KIND_RAW => NewValue::raw(take_bytes(rest)?),
         KIND_FENCED => {
             let token = u64::from_le_bytes(take(rest)?);
             let value = take_bytes(rest)?.into();

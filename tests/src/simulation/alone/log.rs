@@ -35,7 +35,7 @@ impl LocalLog for SimLog<'_> {
     fn append(
         &mut self,
         index: LogIndex,
-        entry: &Bytes,
+        entry: &[Bytes],
         uses_reserve: bool,
         proposals: &mut Vec<Box<Proposal>>,
     ) -> Appended {
@@ -64,7 +64,7 @@ impl LocalLog for SimLog<'_> {
             entries.len() as u64 + 1,
             "entries follow each other"
         );
-        entries.insert(index.0, entry.clone());
+        entries.insert(index.0, entry.concat().into());
         // A commit that is put off does nothing more, like one whose process has ended.
         if self.is_fatal {
             Appended::Later

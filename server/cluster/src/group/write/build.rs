@@ -5,7 +5,9 @@
 //!
 //! Invariant: the times of the entries never decrease.
 
-use bailiwick_frame::RequestBuf;
+use std::borrow::Cow;
+
+use bailiwick_frame::{RequestBuf, Splices};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
@@ -28,6 +30,8 @@ pub(crate) struct EntryBuilder {
     random: fastrand::Rng,
     /// The time of the last entry.
     time_ms: i64,
+    /// True if large arguments stay in their buffers.
+    splices: bool,
 }
 
 /// What the orderer of the log knows about the next entry.
@@ -69,14 +73,40 @@ pub struct Genesis {
 /// A new entry.
 pub(crate) struct BuiltEntry {
     pub(crate) bytes: Bytes,
+    /// Empty unless the builder is [splicing](EntryBuilder::splicing).
+    pub(crate) splices: Splices,
     /// True if it uses the sequence of [`Draft::own`].
     pub(crate) has_housekeeping: bool,
+}
+
+impl BuiltEntry {
+    /// The pieces that make up the entry.
+    pub(crate) fn pieces(&self) -> Cow<'_, [Bytes]> {
+        if self.splices.is_empty() {
+            return std::slice::from_ref(&self.bytes).into();
+        }
+        let parts = self.splices.parts(self.bytes.len());
+        let pieces = parts.flat_map(|(part, value)| [Some(self.bytes.slice(part)), value.cloned()]);
+        pieces.flatten().collect()
+    }
 }
 
 impl EntryBuilder {
     pub(crate) fn new(seed: u64) -> Self {
         let random = fastrand::Rng::with_seed(seed);
-        Self { random, time_ms: 0 }
+        Self {
+            random,
+            time_ms: 0,
+            splices: false,
+        }
+    }
+
+    /// Creates a builder whose entries leave large arguments in their buffers.
+    pub(crate) fn splicing(seed: u64) -> Self {
+        Self {
+            splices: true,
+            ..Self::new(seed)
+        }
     }
 
     /// Builds an entry; `None` if it would do nothing. `add` appends the next proposal of clients, or
@@ -103,7 +133,11 @@ impl EntryBuilder {
         }
         let request_bytes = draft.request_bytes.unwrap_or(0).min(ENTRY_TARGET_BYTES);
         let mut entry = Vec::with_capacity(request_bytes + HEADS_BYTES);
+        let mut splices = Splices::new();
         let mut writer = EntryWriter::new(&mut entry, head);
+        if self.splices {
+            writer.splice_into(&mut splices);
+        }
         let (origin, sequence, floor) = draft.own;
         let mut own = writer.proposal(origin, sequence, floor);
         draft.housekeeping.write(&mut own);
@@ -132,6 +166,7 @@ impl EntryBuilder {
         entry.shrink_to(2 * entry.len() + HEADS_BYTES);
         Some(BuiltEntry {
             bytes: entry.into(),
+            splices,
             has_housekeeping,
         })
     }

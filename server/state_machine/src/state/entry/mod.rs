@@ -69,7 +69,7 @@ pub use heads::{
 pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTransaction};
 pub use write::{EntryWriter, ProposalWriter};
 
-use bailiwick_frame::Args;
+use bailiwick_frame::{Args, Splices};
 use bailiwick_replication::Level;
 
 use bailiwick_keyspace::WatchState;
@@ -102,6 +102,25 @@ const STEP_ANSWERED: u8 = 1;
 /// Bit that marks the node of an origin whose proposals are executed by a group of which it need
 /// not be a member. Node ids are below it.
 pub const PROXIED: u32 = 0x8000_0000;
+
+/// The bytes of an entry. Where it was built, its large arguments may still be in buffers of their
+/// own; the log gets them in their places.
+#[derive(Clone, Copy)]
+pub struct EntryBytes<'a> {
+    pub buffer: &'a [u8],
+    pub splices: &'a Splices,
+}
+
+static NO_SPLICES: Splices = Splices::new();
+
+impl<'a, T: AsRef<[u8]> + ?Sized> From<&'a T> for EntryBytes<'a> {
+    fn from(whole: &'a T) -> Self {
+        Self {
+            buffer: whole.as_ref(),
+            splices: &NO_SPLICES,
+        }
+    }
+}
 
 /// Source of a proposal: a node since one of its starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

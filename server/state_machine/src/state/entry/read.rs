@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use bailiwick_frame::{ArgRange, Args, Protocol};
+use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_keyspace::{WatchState, same_bytes};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
@@ -10,9 +10,9 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
-    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryHead, GENESIS,
-    PROXIED_COMMAND, PROXIED_TRANSACTION, REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND,
-    TRANSACTION, Watched,
+    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, GENESIS,
+    NO_SPLICES, PROXIED_COMMAND, PROXIED_TRANSACTION, REFUSE_GROWTH, SEAL, STEP_ANSWERED,
+    STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::MemoryBudget;
 use crate::configuration::take_members;
@@ -103,14 +103,24 @@ pub(crate) struct ItemReader<'a> {
     /// The position of the last item.
     item_at: usize,
     ranges: Vec<ArgRange>,
+    splices: &'a Splices,
 }
 
 impl<'a> ItemReader<'a> {
     /// Starts before the first proposal of an entry.
-    pub(crate) fn of_entry(entry: &'a [u8]) -> Result<(EntryHead, Self), DecodeError> {
-        let mut reader = Reader::new(entry);
+    pub(crate) fn of_entry(
+        entry: impl Into<EntryBytes<'a>>,
+    ) -> Result<(EntryHead, Self), DecodeError> {
+        let EntryBytes { buffer, splices } = entry.into();
+        let mut reader = Reader::new(buffer);
         let (version, head) = entry_head(&mut reader)?;
-        Ok((head, Self::new(version, reader)?))
+        Ok((
+            head,
+            Self {
+                splices,
+                ..Self::new(version, reader)?
+            },
+        ))
     }
 
     /// Starts before the first item of a single proposal, as sent between nodes.
@@ -132,6 +142,7 @@ impl<'a> ItemReader<'a> {
             items_left: 0,
             item_at: 0,
             ranges: Vec::with_capacity(USUAL_ARGS),
+            splices: &NO_SPLICES,
         })
     }
 
@@ -144,7 +155,8 @@ impl<'a> ItemReader<'a> {
             VERSION_1 => self.head_of_version_1()?,
             _ => proposal_head(&mut self.proposals)?,
         };
-        self.items = self.proposals.limited(head.items_bytes as usize)?;
+        let len = (self.splices).unspliced_len(self.proposals.at(), head.items_bytes as usize);
+        self.items = self.proposals.limited(len)?;
         self.items_left = head.items;
         Ok(Some(head))
     }
@@ -190,6 +202,7 @@ impl<'a> ItemReader<'a> {
     #[inline(never)]
     pub(crate) fn read_repeats(&mut self, call: LoggedCall, max: usize) -> usize {
         let (name, bytes) = (self.ranges[call.first_arg as usize], self.items.bytes());
+        debug_assert!(name.start <= name.end, "a command's name is not large");
         let (beginning, each) = (
             &bytes[self.item_at..name.end as usize],
             (call.end_arg - call.first_arg) as usize,
@@ -233,14 +246,17 @@ impl<'a> ItemReader<'a> {
             &self.ranges[first + calls.start * each..first + calls.end * each],
             self.proposals.bytes(),
         );
-        std::iter::from_fn(move || Some(Args::new(bytes, ranges.split_off(..each)?)))
+        let shared = self.splices.values();
+        std::iter::from_fn(move || {
+            Some(Args::with_shared(bytes, ranges.split_off(..each)?, shared))
+        })
     }
 
     /// Returns the arguments of a call that was read since the last [`ItemReader::forget_args`].
     #[inline]
     pub(crate) fn args(&self, call: LoggedCall) -> Args<'_> {
         let ranges = &self.ranges[call.first_arg as usize..call.end_arg as usize];
-        Args::new(self.proposals.bytes(), ranges)
+        Args::with_shared(self.proposals.bytes(), ranges, self.splices.values())
     }
 
     /// Reuses the memory for the arguments of the items so far.
@@ -314,7 +330,7 @@ impl<'a> ItemReader<'a> {
         let mut items = self.items.clone();
         let (database, first_arg) = (items.length()?, self.ranges.len() as u32);
         for _ in 0..items.length()? {
-            self.ranges.push(argument(&mut items)?);
+            self.ranges.push(argument(&mut items, self.splices)?);
         }
         self.items = items;
         Ok(LoggedCall {
@@ -343,8 +359,13 @@ fn arguments(bytes: &[u8], mut at: usize, ranges: &mut [ArgRange]) -> Option<usi
 }
 
 #[inline(always)]
-fn argument(reader: &mut Reader<'_>) -> Result<ArgRange, DecodeError> {
+fn argument(reader: &mut Reader<'_>, splices: &Splices) -> Result<ArgRange, DecodeError> {
     let len = reader.length()?;
+    if len >= LARGE_BYTES
+        && let Some(index) = splices.index_at(reader.at())
+    {
+        return Ok(ArgRange::shared(index));
+    }
     let range = reader.range(len)?;
     let (start, end) = (range.start as u32, range.end as u32);
     Ok(ArgRange { start, end })

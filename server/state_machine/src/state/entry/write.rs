@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
-use bailiwick_frame::{Args, Protocol};
+use bailiwick_frame::{Args, Protocol, Splices};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
+use bytes::Bytes;
 
 use super::super::Member;
 use super::{
@@ -23,6 +24,7 @@ const PADDED_BYTES: usize = 32;
 /// and holds a complete entry after each proposal.
 pub struct EntryWriter<'a> {
     out: &'a mut Vec<u8>,
+    splices: Option<&'a mut Splices>,
 }
 
 impl<'a> EntryWriter<'a> {
@@ -32,12 +34,22 @@ impl<'a> EntryWriter<'a> {
         out.push(head.level.0);
         out.extend_from_slice(&head.time_ms.to_le_bytes());
         out.extend_from_slice(&head.seed.to_le_bytes());
-        Self { out }
+        Self { out, splices: None }
+    }
+
+    /// Puts arguments that have buffers of their own into `splices`, instead of copying them.
+    pub fn splice_into(&mut self, splices: &'a mut Splices) {
+        self.splices = Some(splices);
     }
 
     /// Begins a proposal in place; its items are added through the returned writer.
     pub fn proposal(&mut self, origin: Origin, sequence: u64, floor: u64) -> ProposalWriter<'_> {
-        ProposalWriter::new(self.out, origin, sequence, floor)
+        let splices = self.splices.as_deref_mut();
+        ProposalWriter {
+            spliced_before: splices.as_ref().map_or(0, |it| it.bytes()),
+            splices,
+            ..ProposalWriter::new(self.out, origin, sequence, floor)
+        }
     }
 
     /// Adds proposals that were encoded elsewhere. Bytes from a peer must have passed
@@ -49,7 +61,7 @@ impl<'a> EntryWriter<'a> {
     /// Returns the size of the entry so far.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.out.len()
+        self.out.len() + self.splices.as_ref().map_or(0, |it| it.bytes())
     }
 }
 
@@ -60,6 +72,9 @@ pub struct ProposalWriter<'a> {
     start: usize,
     items: u32,
     given: Option<(Arc<Answers>, bool)>,
+    splices: Option<&'a mut Splices>,
+    /// Size of the splices of earlier proposals.
+    spliced_before: usize,
 }
 
 impl<'a> ProposalWriter<'a> {
@@ -85,6 +100,8 @@ impl<'a> ProposalWriter<'a> {
             start,
             items: 0,
             given: None,
+            splices: None,
+            spliced_before: 0,
         }
     }
 
@@ -113,9 +130,9 @@ impl<'a> ProposalWriter<'a> {
             (None, Ok(database @ ..0x80), Ok(count @ ..0x80)) => {
                 self.items += 1;
                 self.out.extend_from_slice(&[COMMAND, database, count]);
-                for (arg, padded) in args.iter_padded::<PADDED_BYTES>() {
+                for (index, (arg, padded)) in args.iter_padded::<PADDED_BYTES>().enumerate() {
                     let Some(padded) = padded else {
-                        put_bytes(self.out, arg);
+                        self.argument(arg, args.shared(index));
                         continue;
                     };
                     let (end, mut field) = (self.out.len() + 1 + arg.len(), [0; 1 + PADDED_BYTES]);
@@ -236,7 +253,8 @@ impl<'a> ProposalWriter<'a> {
         let at = self.start + PROPOSAL_HEAD_BYTES;
         // A size above four gigabytes cannot be encoded, and need not be: the log refuses such
         // entries.
-        let bytes = u32::try_from(self.out.len() - at).unwrap_or(u32::MAX);
+        let spliced = self.splices.map_or(0, |it| it.bytes()) - self.spliced_before;
+        let bytes = u32::try_from(self.out.len() - at + spliced).unwrap_or(u32::MAX);
         self.out[at - 8..at - 4].copy_from_slice(&self.items.to_le_bytes());
         self.out[at - 4..at].copy_from_slice(&bytes.to_le_bytes());
     }
@@ -244,6 +262,9 @@ impl<'a> ProposalWriter<'a> {
     /// Discards the proposal and restores the buffer.
     pub fn discard(self) {
         self.out.truncate(self.start);
+        if let Some(splices) = self.splices {
+            splices.truncate(self.start);
+        }
     }
 
     #[inline]
@@ -273,8 +294,17 @@ impl<'a> ProposalWriter<'a> {
                 put_bytes(self.out, &bytes);
             }
         }
-        for arg in args.iter() {
-            put_bytes(self.out, arg);
+        for (index, arg) in args.iter().enumerate() {
+            self.argument(arg, args.shared(index));
+        }
+    }
+
+    #[inline]
+    fn argument(&mut self, arg: &[u8], shared: Option<&Bytes>) {
+        put_varint(self.out, arg.len() as u64);
+        match (shared, &mut self.splices) {
+            (Some(shared), Some(splices)) => splices.push(self.out.len(), shared.clone()),
+            _ => self.out.extend_from_slice(arg),
         }
     }
 }

@@ -40,7 +40,7 @@ pub use single::execute_single;
 pub use sink::{LocalClients, Ran, ReplySink};
 
 use super::applier::EntryProgress;
-use super::{Admission, Applier, EntryName, ItemReader, Origin, State, commands_of};
+use super::{Admission, Applier, EntryBytes, EntryName, ItemReader, Origin, State, commands_of};
 use crate::commands::{Counters, ScriptInput};
 use error::EntryFault;
 use item::Execution;
@@ -139,14 +139,15 @@ impl Executor {
     /// Applies the entry at `index`, which must follow `state.applied`. If the state
     /// [is suspended](State::is_suspended) afterwards, another call with the same entry and counters
     /// applies the rest.
-    pub fn execute(
+    pub fn execute<'a>(
         &mut self,
         state: &mut State,
         index: LogIndex,
-        entry: &[u8],
+        entry: impl Into<EntryBytes<'a>>,
         environment: Environment<'_>,
         clients: &mut impl LocalClients,
     ) -> Result<(), ExecuteError> {
+        let entry = entry.into();
         let mut run = || {
             let (head, reader) = ItemReader::of_entry(entry)?;
             if head.time_ms < state.time_ms {
@@ -157,7 +158,7 @@ impl Executor {
             let is_skipped = self.skipped.contains(&name);
             if is_skipped {
                 self.unconfirmed = Some(index);
-                let commands = commands_of(entry);
+                let commands = commands_of(entry.buffer);
                 tracing::warn!(entry = %name, commands, "this log entry is skipped, as the settings say");
             }
             let clock = AccessClock::new(environment.policy, head.time_ms, head.seed);

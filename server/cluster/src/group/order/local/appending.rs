@@ -46,11 +46,11 @@ impl LocalLog for WalWriter<'_> {
     fn append(
         &mut self,
         index: LogIndex,
-        entry: &Bytes,
+        entry: &[Bytes],
         uses_reserve: bool,
         proposals: &mut Vec<Box<Proposal>>,
     ) -> Appended {
-        let (group, bytes) = (self.group, entry.len());
+        let (group, bytes) = (self.group, entry.iter().map(Bytes::len).sum());
         if bytes > MAX_APPEND_BYTES {
             let error = CommandError::text("ERR the request is too large for the log");
             return Appended::Refused(error);
@@ -60,11 +60,11 @@ impl LocalLog for WalWriter<'_> {
         }
         let sync = self.thread == CommitThread::Group { sync: true };
         let began_ns = self.times.as_ref().map_or(0, |_| boot_ns());
-        let (log, entries) = ((group.id, FIRST_CONFIGURATION), std::slice::from_ref(entry));
+        let log = (group.id, FIRST_CONFIGURATION);
         let append = || {
             group
                 .wal()
-                .append_with(log, index, entries, sync, uses_reserve)
+                .append_pieces(log, index, entry, sync, uses_reserve)
         };
         let write = || group.shared.stall.during(bytes, append);
         let written = match self.thread {

@@ -22,12 +22,14 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{Level, LogIndex};
 use bailiwick_state_machine::commands::{CommandError, Counters};
 use bailiwick_state_machine::state::{
-    Environment, ExecuteError, Executor, LocalClients, Origin, ReplySink, State,
+    EntryBytes, Environment, ExecuteError, Executor, LocalClients, Origin, ReplySink, State,
 };
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
-use crate::group::write::build::{Draft, ENTRY_TARGET_BYTES, EntryBuilder, Genesis, Housekeeping};
+use crate::group::write::build::{
+    BuiltEntry, Draft, ENTRY_TARGET_BYTES, EntryBuilder, Genesis, Housekeeping,
+};
 use crate::group::write::encode::encode_items;
 use crate::group::write::refusal::{Refusals, has_removal};
 use crate::group::write::replies::{ClientReplies, answer_without_log};
@@ -37,12 +39,12 @@ use alone::ONLY_NODE;
 
 /// The log of a node that runs alone.
 pub trait LocalLog {
-    /// Appends an entry. Meanwhile the log may take the proposals, and tell their clients that the
+    /// Appends an entry, which is given in pieces. Meanwhile the log may take the proposals, and tell their clients that the
     /// outcome is unknown.
     fn append(
         &mut self,
         index: LogIndex,
-        entry: &Bytes,
+        entry: &[Bytes],
         uses_reserve: bool,
         proposals: &mut Vec<Box<Proposal>>,
     ) -> Appended;
@@ -82,7 +84,7 @@ pub struct LocalOrder {
 /// An entry that is in the log, and is being applied.
 struct PendingEntry {
     index: LogIndex,
-    bytes: Bytes,
+    built: BuiltEntry,
     counters: Counters,
     refusals: Refusals,
 }
@@ -92,7 +94,7 @@ impl LocalOrder {
     #[must_use]
     pub fn new(genesis: Genesis, origin: Origin, seed: u64) -> Self {
         Self {
-            builder: EntryBuilder::new(seed),
+            builder: EntryBuilder::splicing(seed),
             executor: Executor::default(),
             genesis,
             origin,
@@ -118,7 +120,7 @@ impl LocalOrder {
         let mut bytes = 0;
         let fitting = proposals.iter().take_while(|proposal| {
             let fits = bytes < ENTRY_TARGET_BYTES;
-            bytes += proposal.request.buffer.len();
+            bytes += proposal.request.bytes();
             fits
         });
         fitting.count()
@@ -141,9 +143,9 @@ impl LocalOrder {
         let index = shared.state.read().applied.next();
         let mut refusals = Refusals::default();
         // If the entry is refused, a second one is tried with only its removals.
-        while let Some(bytes) = self.build(shared, (index, now_ms), proposals, &mut refusals) {
+        while let Some(built) = self.build(shared, (index, now_ms), proposals, &mut refusals) {
             let uses_reserve = refusals.spares_removals;
-            let mut appended = log.append(index, &bytes, uses_reserve, proposals);
+            let mut appended = log.append(index, &built.pieces(), uses_reserve, proposals);
             if injected_bug::is_on(InjectedBug::RefusedEntryApplied) && !uses_reserve {
                 appended = Appended::Yes;
             }
@@ -152,7 +154,7 @@ impl LocalOrder {
                     let counters = shared.counters();
                     let entry = PendingEntry {
                         index,
-                        bytes,
+                        built,
                         counters,
                         refusals,
                     };
@@ -198,7 +200,7 @@ impl LocalOrder {
         (index, now_ms): (LogIndex, i64),
         proposals: &[Box<Proposal>],
         refusals: &mut Refusals,
-    ) -> Option<Bytes> {
+    ) -> Option<BuiltEntry> {
         let request_bytes = proposals.iter().map(|it| it.request.buffer.len()).sum();
         let (origin, floor) = (self.origin, self.sequence);
         let draft = Draft {
@@ -227,7 +229,7 @@ impl LocalOrder {
             true
         })?;
         self.sequence += 2;
-        Some(entry.bytes)
+        Some(entry)
     }
 
     fn execute(
@@ -257,7 +259,10 @@ impl LocalOrder {
         (self.executor).execute(
             &mut state,
             entry.index,
-            &entry.bytes,
+            EntryBytes {
+                buffer: &entry.built.bytes,
+                splices: &entry.built.splices,
+            },
             environment,
             &mut clients,
         )?;

@@ -1,0 +1,125 @@
+//! [`Splices`]: large values that belong into a buffer, and are not copied there.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+/// From this size on, a value has a buffer of its own, which is shared on its way. Below it, a copy
+/// is cheaper than the system call that sharing takes.
+pub const LARGE_BYTES: usize = 32 << 10;
+
+/// Values with the positions in a buffer at which they are left out.
+///
+/// Invariant: the positions rise strictly.
+#[derive(Debug, Default)]
+pub struct Splices {
+    positions: Vec<usize>,
+    values: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Splices {
+    /// Creates an empty list.
+    #[must_use]
+    pub const fn new() -> Self {
+        Self {
+            positions: Vec::new(),
+            values: Vec::new(),
+            bytes: 0,
+        }
+    }
+
+    /// Adds a value behind all others.
+    pub fn push(&mut self, position: usize, value: Bytes) {
+        assert!(self.positions.last().is_none_or(|last| *last < position));
+        self.bytes += value.len();
+        self.positions.push(position);
+        self.values.push(value);
+    }
+
+    /// Removes the values behind a position.
+    pub fn truncate(&mut self, position: usize) {
+        while self.positions.pop_if(|last| *last > position).is_some() {
+            self.bytes -= self.values.pop().map_or(0, |value| value.len());
+        }
+    }
+
+    /// Whether there is no value.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    /// The size of all values.
+    #[must_use]
+    #[inline]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The values, in order.
+    #[must_use]
+    #[inline]
+    pub fn values(&self) -> &[Bytes] {
+        &self.values
+    }
+
+    /// The index of the value at a position.
+    #[must_use]
+    pub fn index_at(&self, position: usize) -> Option<usize> {
+        self.positions.binary_search(&position).ok()
+    }
+
+    /// How many of the `len` bytes behind a position are in the buffer. They must not end within a
+    /// value.
+    #[must_use]
+    pub fn unspliced_len(&self, position: usize, mut len: usize) -> usize {
+        let first = self.positions.partition_point(|it| *it <= position);
+        for (at, value) in self.positions.iter().zip(&self.values).skip(first) {
+            if at - position >= len {
+                break;
+            }
+            len -= value.len();
+        }
+        len
+    }
+
+    /// The parts of a buffer of `len` bytes, each with the value that follows it.
+    pub fn parts(&self, len: usize) -> impl Iterator<Item = (Range<usize>, Option<&Bytes>)> {
+        let starts = std::iter::once(0).chain(self.positions.iter().copied());
+        let ends = self.positions.iter().copied().chain([len]);
+        let parts = starts.zip(ends).enumerate();
+        parts.map(|(index, (start, end))| (start..end, self.values.get(index)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn buffer_and_values_make_the_whole() {
+        let (buffer, mut splices) = (b"a=;b=", Splices::new());
+        splices.push(2, Bytes::from_static(b"one"));
+        splices.push(5, Bytes::from_static(b"three"));
+        let whole = |splices: &Splices| {
+            let parts = splices.parts(buffer.len());
+            let parts =
+                parts.map(|(part, value)| [&buffer[part], value.map_or(&[], |it| it)].concat());
+            parts.collect::<Vec<_>>().concat()
+        };
+        assert_eq!(whole(&splices), b"a=one;b=three");
+        assert_eq!((splices.index_at(5), splices.index_at(4)), (Some(1), None));
+        let lens = [(0, 2), (0, 5), (0, 13), (2, 3), (2, 8)];
+        assert_eq!(
+            lens.map(|(at, len)| splices.unspliced_len(at, len)),
+            [2, 2, 5, 3, 3]
+        );
+        splices.truncate(2);
+        assert_eq!(
+            (whole(&splices), splices.bytes()),
+            (b"a=one;b=".to_vec(), 3)
+        );
+    }
+}
