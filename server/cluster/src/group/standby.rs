@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_keyspace::ChangeLog;
-use bailiwick_state_machine::commands::{CommandRef, Supply, would_wait};
+use bailiwick_state_machine::commands::{CommandRef, Supply};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::waiters::AwaitedType;
 use parking_lot::Mutex;
@@ -116,7 +116,7 @@ impl Standby {
         (command, args): (CommandRef, Args<'_>),
         wakeup: &Wakeup,
     ) -> Option<StandbyPlace> {
-        let awaits = would_wait(state, (database, now_ms), &command, args)?;
+        let awaits = state.would_wait((database, now_ms), &command, args)?;
         let words = Arc::new(match &awaits.request {
             Some(pinned) => RequestBuf::of(pinned.iter().map(Vec::as_slice)),
             None => RequestBuf::of(args.iter()),
@@ -308,8 +308,7 @@ impl StandbyTable {
                 let request = self.requests.get_mut(number).expect("it is queued");
                 if request.kind == AwaitedType::Stream {
                     let (command, args) = (request.command, request.words.get(0));
-                    if request.summons.is_none() && would_wait(state, at, &command, args).is_none()
-                    {
+                    if request.summons.is_none() && state.would_wait(at, &command, args).is_none() {
                         request.summon();
                     }
                 } else if left > 0 && kind == Some(request.kind) {

@@ -138,7 +138,8 @@ pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
 pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
-pub use would_wait::{Supply, would_wait};
+pub use would_wait::Supply;
+pub(crate) use would_wait::would_wait;
 pub use write_context::WriteContext;
 
 /// The parsers of arguments that the handlers of open prefixes use too.

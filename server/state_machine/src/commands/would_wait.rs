@@ -2,51 +2,42 @@
 //! With that, a node keeps clients that wait for idle queues out of the log.
 
 use bailiwick_frame::{Args, Encoder, Protocol};
-use bailiwick_keyspace::AccessClock;
 
 use super::block::is_too_long;
-use super::{
-    Command, CommandError, Counters, Group, Handler, ReadContext, block_list, sorted_set, stream,
-};
-use crate::state::State;
-use crate::upstream::FollowMode;
+use super::{Command, CommandError, Group, Handler, ReadContext, block_list, sorted_set, stream};
 use crate::waiters::{AwaitedType, Awaits};
 
-/// Returns what a request with a valid time-out would wait for, if that is all that `_BLOCK` would
-/// do with it. `None` if it would be answered or change something. Counts no access.
-#[must_use]
-pub fn would_wait(
-    state: &State,
-    (database, now_ms): (usize, i64),
+/// Returns what a request with a valid time-out would wait for; `None` if it would be answered or
+/// change something. The context must allow waiting.
+pub(crate) fn would_wait(
+    context: &ReadContext<'_>,
     command: &Command,
     args: Args<'_>,
 ) -> Option<Awaits> {
-    let is_refused = command.is_write() && state.upstream.mode == FollowMode::ReadOnly;
-    if is_refused || is_too_long(args) || state.not_served(command, args).is_some() {
+    if is_too_long(args) {
         return None;
     }
-    let (clock, counters) = (AccessClock::default(), Counters::default());
-    let context = ReadContext {
-        touch: false,
-        may_wait: true,
-        ..state.read_context(database, now_ms, &clock, &counters)
-    };
     let awaits = match (command.handler, command.group) {
         (Handler::Read(handler), _) => {
             let (mut reply, room) = (Vec::new(), 0_usize);
             let out = &mut Encoder::limited(&mut reply, Protocol::Resp2, &room);
-            return match handler(&context, args, out) {
+            return match handler(context, args, out) {
                 Err(CommandError::Blocks(awaits)) => Some(*awaits),
                 _ => None,
             };
         }
-        (_, Group::Stream) => return stream::would_wait_in_group(&context, args),
+        (_, Group::Stream) => return stream::would_wait_in_group(context, args),
         (_, Group::List) => block_list::awaits_of(command, args)?,
         (_, Group::SortedSet) => sorted_set::block::awaits_of(command, args)?,
         _ => return None,
     };
     let mut keys = awaits.keys.iter();
-    let are_absent = keys.all(|key| state.keyspace.get(database, key, now_ms).is_none());
+    let are_absent = keys.all(|key| {
+        context
+            .keyspace
+            .get(context.database, key, context.now_ms)
+            .is_none()
+    });
     are_absent.then_some(awaits)
 }
 

@@ -14,18 +14,46 @@
 //! any number of them. From [`Level::V7`] on, a step makes only so many bytes of replies. Waiters
 //! beyond that are dismissed, too: their requests come again, under the limits of their own nodes.
 
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::AccessClock;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
 
 use super::applier::next_random;
-use super::{Applier, ReplyLimits, end_reply};
+use super::{Applier, ReplyLimits, State, end_reply};
 use crate::authority::NotServed;
-use crate::commands::{CommandError, CommandRef, Outcome, ScriptInput, lookup_logged, run_waiting};
-use crate::waiters::{AwaitedType, QueuePosition, Waiter, WaiterId};
+use crate::commands::{
+    Command, CommandError, CommandRef, Counters, Outcome, ReadContext, ScriptInput, check_writable,
+    lookup_logged, run_waiting, would_wait,
+};
+use crate::waiters::{AwaitedType, Awaits, QueuePosition, Waiter, WaiterId};
 
 /// Bytes of replies after which a step serves no more waiters.
 const STEP_BYTES: usize = if cfg!(test) { 1 << 16 } else { 16 << 20 };
+
+impl State {
+    /// Returns what a request with a valid time-out would wait for, if that is all that `_BLOCK`
+    /// would do with it. Counts no access.
+    #[must_use]
+    pub fn would_wait(
+        &self,
+        (database, now_ms): (usize, i64),
+        command: &Command,
+        args: Args<'_>,
+    ) -> Option<Awaits> {
+        let is_refused = check_writable(self.upstream.mode, command).is_err();
+        if is_refused || self.not_served(command, args).is_some() {
+            return None;
+        }
+        let (clock, counters) = (AccessClock::default(), Counters::default());
+        let context = ReadContext {
+            touch: false,
+            may_wait: true,
+            ..self.read_context(database, now_ms, &clock, &counters)
+        };
+        would_wait(&context, command, args)
+    }
+}
 
 impl Applier<'_> {
     /// Serves the waiters of all touched keys. Must be called after each item of a proposal.
