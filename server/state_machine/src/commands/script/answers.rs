@@ -16,7 +16,7 @@
 //!
 //! **Ordering.** Later requests must not overtake a retried script, so a script that may ask is
 //! submitted alone, without the rest of its pipeline. The node recognizes it by the quoted name of
-//! such a command in its text, or by its arguments ([`names_question`]). Other scripts, and those
+//! such a command in its text, or by its arguments (`mentions.rs`). Other scripts, and those
 //! in transactions, get an error instead of an answer.
 //!
 //! **Not here**: the answers themselves (`connection/questions.rs`).
@@ -72,18 +72,6 @@ const ASKED: &[&str] = &[
 pub fn is_question(word: &[u8]) -> bool {
     let is = |name: &&str| name.as_bytes().eq_ignore_ascii_case(word);
     (4..=10).contains(&word.len()) && ASKED.iter().any(is)
-}
-
-/// Whether a script has the name of such a command in quotation marks, so that it may call it.
-pub(super) fn names_question(text: &[u8]) -> bool {
-    let is_mark = |byte: &u8| matches!(byte, b'\'' | b'"');
-    let mut marks = (0..text.len()).filter(|at| is_mark(&text[*at]));
-    marks.any(|at| {
-        let rest = &text[at + 1..];
-        let word = rest.iter().take_while(|byte| byte.is_ascii_alphabetic());
-        let len = word.count();
-        rest.get(len) == Some(&text[at]) && is_question(&rest[..len])
-    })
 }
 
 /// A command that a script has called and its client's node has to answer: the version of the
@@ -289,6 +277,7 @@ fn run_given(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
 
 #[cfg(test)]
 mod tests {
+    use super::super::mentions::names_question;
     use super::*;
     use bailiwick_frame::RequestBuf;
 

@@ -9,8 +9,8 @@
 //! at any time*, since
 //! * a Rust function gets [`MAX_VALUES`] arguments at most (`raw.rs` refuses more), and what it
 //!   returns and what it unpacks in several levels count with them (`pack.rs`, `structs.rs`);
-//! * a table traversal holds one pair per level, never all of them. The deepest
-//!   walk is that of `cjson`: 1,000 levels of three values, in functions of one argument;
+//! * a table traversal holds one pair per level, never all of them. Deep walks hold
+//!   theirs on Lua's stack (`stack.rs`);
 //! * long-lived values (compiled scripts, callbacks of libraries) are in Lua's registry, which
 //!   takes no slots; an engine itself holds some dozen.
 //!

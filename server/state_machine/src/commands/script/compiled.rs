@@ -1,14 +1,16 @@
-//! The code that a Lua state keeps: compiled texts, and snapshots of the functions of libraries.
+//! The code that a Lua state keeps: compiled texts, and snapshots of libraries.
 //!
-//! A function must find the variables of its library as they are just after loading. Loading sees
-//! no data and has no effect but log lines, so it always gives the same values in the same number of
-//! steps. A [`Snapshot`] restores these values instead (`prelude.lua`), and charges these steps.
+//! A function must find its library as it is just after loading. Loading sees no data and has no
+//! effect but log lines, so it always gives the same values in the same number of steps. A
+//! [`Snapshot`] keeps these values instead.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::ffi::{CStr, c_int};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use mlua::RegistryKey;
+
+use super::snapshot::Snapshot;
 
 /// Compiled texts that a state keeps.
 const MAX_COMPILED: usize = 1000;
@@ -36,11 +38,14 @@ pub(super) struct ScriptSource<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// A function as it is just after its library was loaded.
-pub(super) struct Snapshot {
-    /// The result of the prelude's `snapshot_of`.
-    pub(super) variables: RegistryKey,
-    pub(super) load_steps: u64,
+/// What a Lua state knows of the loading of a library.
+pub(super) enum Loading {
+    NotTried,
+    Kept(Box<Snapshot>),
+    /// It has exceeded the budget of this thread.
+    Slow,
+    /// It logs, or its result cannot be restored, so it is repeated for each call.
+    Repeated,
 }
 
 /// The compiled texts of a Lua state.
@@ -49,8 +54,7 @@ pub(super) struct CodeCache(PrehashedMap<(SourceKind, Digest), CompiledText>);
 
 struct CompiledText {
     chunk: RegistryKey,
-    /// By the names of the functions that were called; `None` if the library must be loaded.
-    snapshots: BTreeMap<String, Option<Snapshot>>,
+    loading: Loading,
 }
 
 impl CodeCache {
@@ -65,34 +69,16 @@ impl CodeCache {
         if self.0.len() >= MAX_COMPILED {
             self.0.clear();
         }
-        let (id, snapshots) = (chunk.id(), BTreeMap::new());
+        let (id, loading) = (chunk.id(), Loading::NotTried);
         let key = (source.kind, source.digest);
-        self.0.insert(key, CompiledText { chunk, snapshots });
+        self.0.insert(key, CompiledText { chunk, loading });
         id
     }
 
-    /// What [`CodeCache::keep_snapshot`] was given for a function.
-    pub(super) fn snapshot(
-        &self,
-        library: ScriptSource<'_>,
-        name: &str,
-    ) -> Option<&Option<Snapshot>> {
-        self.0
-            .get(&(library.kind, library.digest))?
-            .snapshots
-            .get(name)
-    }
-
-    /// Keeps the snapshot of a function, or that it has none, as long as its library is compiled.
-    pub(super) fn keep_snapshot(
-        &mut self,
-        library: ScriptSource<'_>,
-        name: &str,
-        snapshot: Option<Snapshot>,
-    ) {
-        if let Some(held) = self.0.get_mut(&(library.kind, library.digest)) {
-            held.snapshots.insert(name.to_owned(), snapshot);
-        }
+    /// What is known of a library that is compiled.
+    pub(super) fn loading(&mut self, library: ScriptSource<'_>) -> &mut Loading {
+        let held = self.0.get_mut(&(library.kind, library.digest));
+        &mut held.expect("the library is compiled").loading
     }
 }
 

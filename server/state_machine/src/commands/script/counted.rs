@@ -19,6 +19,7 @@ use mlua::ffi::{self, lua_State};
 
 use super::bounds::MAX_BYTES;
 use super::raw::text_at;
+use super::snapshot;
 use super::stock::pass_on;
 use super::{current, hook};
 
@@ -163,6 +164,7 @@ pub(super) unsafe extern "C-unwind" fn tonumber(state: *mut lua_State) -> c_int 
 /// `loadstring`. The collector waits for the parser, which holds strings that nothing else refers
 /// to, and then catches up.
 pub(super) unsafe extern "C-unwind" fn loadstring(state: *mut lua_State) -> c_int {
+    snapshot::note_unforeseen();
     // SAFETY: as Lua's own.
     unsafe {
         if ffi::lua_type(state, 1) == ffi::LUA_TSTRING {
@@ -199,6 +201,7 @@ pub(super) unsafe fn count_inserted(state: *mut lua_State) {
 pub(super) unsafe extern "C-unwind" fn remove(state: *mut lua_State) -> c_int {
     // SAFETY: as Lua's own, which moves nothing for a place that is not there.
     unsafe {
+        snapshot::note_write(state);
         if ffi::lua_gettop(state) >= 2 && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
             let len = ffi::lua_objlen(state, 1);
             let place = ffi::luaL_optinteger(state, 2, len as ffi::lua_Integer) as i32;

@@ -120,6 +120,8 @@ pub(super) struct Running<'a, 'b> {
     pub(super) has_logged: bool,
     /// Its next reply `OK` may be the table that an earlier script got.
     pub(super) has_spare_ok: bool,
+    /// It may have changed its library in ways that its instructions do not show.
+    pub(super) is_unforeseen: bool,
     /// `tostring` has numbered one of its values.
     pub(super) has_names: bool,
     /// The functions that a library registers.
@@ -248,6 +250,11 @@ impl Running<'_, '_> {
     fn swap_request(&mut self) {
         REQUEST.with_borrow_mut(|kept| std::mem::swap(kept, &mut self.request));
     }
+}
+
+/// Whether a script runs on this thread.
+pub(super) fn is_entered() -> bool {
+    !CURRENT.get().is_null()
 }
 
 /// Calls `f` with the script that runs on this thread.

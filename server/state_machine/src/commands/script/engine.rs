@@ -18,6 +18,9 @@
 //! the size is the same in every state, and resuming a coroutine costs one portion. From level 7 on,
 //! only a script's first portion has that size (`operators.rs`).
 //!
+//! **Libraries** are loaded once by a thread's state (`snapshot.rs`). Their steps are charged to each
+//! call below level 7, and to none from then on.
+//!
 //! **Depth.** Scripts run in a coroutine, which is kept for the next one. All that a coroutine
 //! remembers is an overflow of its stack, after which calls may nest deeper. So it is replaced after
 //! a script with enough steps for that ([`SHALLOW_STEPS`]).
@@ -30,12 +33,15 @@ use bailiwick_replication::Level;
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, LuaOptions, MultiValue, RegistryKey, StdLib, Table};
 
-use super::compiled::{CodeCache, LIBRARY_NAME, SCRIPT_NAME, ScriptSource, Snapshot, SourceKind};
+use super::compiled::{CodeCache, LIBRARY_NAME, Loading, SCRIPT_NAME, ScriptSource, SourceKind};
 use super::convert::{SPARE_LISTS, push_list, write_reply};
 use super::current::{self, Running};
 use super::eval::Call;
 use super::finish::{Finish, finish_of, raised};
 use super::hook::{self, PORTION_STEPS};
+use super::observer::LOOK_STEPS;
+use super::pool::BlockPool;
+use super::snapshot::Snapshot;
 use super::{api, bounds, hidden, json, memory, raw, stock};
 
 /// Memory limit of an attempt in the thread's state.
@@ -43,11 +49,16 @@ const QUICK_BYTES: usize = 32 << 20;
 /// Memory limit for checking that a text compiles, below [`Level::V7`]. Such entries may have stored
 /// scripts that are too large to run.
 const MAX_CHECKED_BYTES: usize = 2047 << 20;
-/// Garbage is collected between scripts if there is this much, and a third of the live data.
+/// Garbage is collected between scripts if there is this much, and half of the live data.
 /// More would not fit the processor's cache.
 const GARBAGE_BYTES: usize = 96 << 10;
+/// Maximum size of the blocks of garbage that a thread's state keeps.
+const POOL_BYTES: usize = 1 << 20;
 /// A thread's state is replaced if it holds more than this after a collection.
 const KEPT_BYTES: usize = 16 << 20;
+/// A thread with a step budget may take this many steps, some tens of milliseconds, to load a library
+/// for the first time. Otherwise it could never keep a large one.
+const FIRST_LOAD_STEPS: u64 = 3_000_000;
 /// With fewer steps, a script cannot have overflowed its stack, which takes over 16,000 calls.
 const SHALLOW_STEPS: u64 = 10_000;
 /// Errors that Lua reports for a coroutine while that is not protected. They are kept in memory,
@@ -81,7 +92,8 @@ pub(super) struct Engine {
     enter: RegistryKey,
     /// The place through which an error or a compiled text gets from Lua's stack to Rust.
     result: RegistryKey,
-    snapshot_of: Function,
+    /// Blocks of garbage, for the next scripts.
+    pool: BlockPool,
     /// There is a coroutine that no script can tell from a new one.
     has_coroutine: bool,
     /// Numbers that `tostring` shows instead of addresses.
@@ -143,8 +155,7 @@ impl Engine {
             json::add_base(&lua, &base)?;
         }
         let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
-        let (snapshot_of, upvalues): (Function, MultiValue) =
-            prelude.call((base, libraries, stock, real))?;
+        let upvalues: MultiValue = prelude.call((base, libraries, stock, real))?;
         lua.gc_collect()?;
         lua.gc_stop();
         if !is_own {
@@ -169,7 +180,7 @@ impl Engine {
             level,
             enter,
             result: lua.create_registry_value(false)?,
-            snapshot_of,
+            pool: BlockPool::new(if is_own { 0 } else { POOL_BYTES }),
             has_coroutine: false,
             names,
             has_names: false,
@@ -210,7 +221,7 @@ impl Engine {
         // SAFETY: the state lives as long as `self`.
         let (result, is_exhausted) = unsafe {
             let left_bytes = limit as isize - hook::used_bytes(self.main) as isize;
-            memory::limited(self.main, left_bytes, f)
+            memory::limited(self.main, left_bytes, &mut self.pool, f)
         };
         self.is_spent |= is_exhausted;
         match is_exhausted {
@@ -277,38 +288,78 @@ impl Engine {
                 current::with(|running| running.is_loading = false);
                 finish
             }
-            Job::Call(source, name, _) => {
-                if let Some(Some(snapshot)) = self.code.snapshot(source, name) {
-                    return match current::with(|running| running.charge(snapshot.load_steps)) {
-                        true => self.call(job, snapshot.variables.id(), out),
-                        false => Ok(Finish::Ended),
-                    };
-                }
-                let loaded = self.attempt(&Job::Load(source), None)?;
-                let callback = current::with(|running| running.take_callback(name));
-                let (Finish::Returned, Some(callback)) = (&loaded, callback) else {
-                    return Ok(loaded);
-                };
-                if !self.is_own && self.code.snapshot(source, name).is_none() {
-                    let snapshot = self.take_snapshot(&callback)?;
-                    self.code.keep_snapshot(source, name, snapshot);
-                }
-                self.call(job, callback.id(), out)
-            }
+            Job::Call(source, name, _) => self.call_function(job, (source, name), out),
         }
     }
 
-    /// Records a function whose library has just been loaded, if that can replace the next load.
-    fn take_snapshot(&self, callback: &RegistryKey) -> mlua::Result<Option<Snapshot>> {
-        let (load_steps, has_logged) = current::with(|running| (running.steps, running.has_logged));
-        let variables: Option<RegistryKey> = match has_logged {
-            true => None,
-            false => self.snapshot_of.call(callback)?,
+    /// Calls a function of a library that is kept, or else loads it first.
+    fn call_function(
+        &mut self,
+        job: &Job<'_>,
+        (source, name): (ScriptSource<'_>, &str),
+        out: Option<&mut Encoder<'_>>,
+    ) -> mlua::Result<Finish> {
+        self.code_of(source, self.limit())?;
+        match self.code.loading(source) {
+            Loading::Kept(_) if self.level >= Level::V7 => {}
+            Loading::Kept(snapshot) => {
+                if !current::with(|running| running.charge(snapshot.load_steps)) {
+                    return Ok(Finish::Ended);
+                }
+            }
+            _ => match self.load(source)? {
+                Finish::Returned => {}
+                failed => return Ok(failed),
+            },
+        }
+        let Loading::Kept(snapshot) = self.code.loading(source) else {
+            return match current::with(|running| running.take_callback(name)) {
+                Some(callback) => self.call(job, callback.id(), out),
+                None => Ok(Finish::Returned),
+            };
         };
-        Ok(variables.map(|variables| Snapshot {
-            variables,
-            load_steps,
-        }))
+        let Some(callback) = snapshot.prepare(name) else {
+            return Ok(Finish::Returned);
+        };
+        current::with(|running| running.is_unforeseen = false);
+        let finish = self.call(job, callback, out);
+        // A table that is raised is told where that happened.
+        let is_unforeseen =
+            !matches!(finish, Ok(Finish::Returned)) || current::with(|it| it.is_unforeseen);
+        if let (false, Loading::Kept(snapshot)) = (self.is_spent, self.code.loading(source)) {
+            self.is_spent = snapshot.restore(&self.lua, name, is_unforeseen).is_err();
+        }
+        finish
+    }
+
+    /// Loads a compiled library for a call, and keeps it if that can replace the next load.
+    fn load(&mut self, source: ScriptSource<'_>) -> mlua::Result<Finish> {
+        let is_free = self.level >= Level::V7;
+        let loading = self.code.loading(source);
+        let may_keep = !self.is_own && !matches!(loading, Loading::Repeated);
+        let budget = current::with(|running| running.budget);
+        if is_free && matches!(loading, Loading::NotTried) {
+            current::with(|running| running.budget = budget.max(FIRST_LOAD_STEPS));
+        }
+        let loaded = self.attempt(&Job::Load(source), None);
+        let has_returned = matches!(loaded, Ok(Finish::Returned));
+        let (steps, has_logged) = current::with(|running| {
+            running.budget = budget;
+            let steps = running.steps;
+            if is_free && has_returned {
+                (running.steps, running.look_at) = (0, LOOK_STEPS);
+            }
+            (steps, running.has_logged)
+        });
+        if may_keep {
+            *self.code.loading(source) = match has_returned {
+                _ if has_logged => Loading::Repeated,
+                false => Loading::Slow,
+                true => current::with(|it| Snapshot::take(&self.lua, &mut it.registered, steps))?
+                    .map_or(Loading::Repeated, |it| Loading::Kept(Box::new(it))),
+            };
+        }
+        loaded
     }
 
     /// Runs code out of the registry. mlua's protected calls would create two closures each time.
@@ -361,16 +412,30 @@ impl Engine {
         {
             return false;
         }
-        self.used_bytes = self.lua.used_memory();
-        if self.used_bytes < self.settled_bytes + GARBAGE_BYTES.max(self.settled_bytes / 3) {
+        // SAFETY: the state lives.
+        let used_bytes = |main| unsafe { hook::used_bytes(main) };
+        self.used_bytes = used_bytes(self.main);
+        if self.used_bytes < self.settled_bytes + GARBAGE_BYTES.max(self.settled_bytes / 2) {
             return true;
         }
         self.lua.expire_registry_values();
-        let collected = self.lua.gc_step();
+        // SAFETY: the pool has this state's blocks, and the step is protected. Those that no script
+        // has needed since the last collection make room for the new ones.
+        let (collected, _) = unsafe {
+            self.pool.release(self.main);
+            memory::limited(self.main, isize::MAX, &mut self.pool, || self.lua.gc_step())
+        };
         self.lua.gc_stop();
-        self.settled_bytes = self.lua.used_memory();
+        self.settled_bytes = used_bytes(self.main);
         self.used_bytes = self.settled_bytes;
         matches!(collected, Ok(true)) && self.settled_bytes < KEPT_BYTES
+    }
+}
+
+impl Drop for Engine {
+    fn drop(&mut self) {
+        // SAFETY: the state is closed only afterwards.
+        unsafe { self.pool.release(self.main) };
     }
 }
 

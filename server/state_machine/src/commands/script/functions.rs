@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
 
-use super::answers::names_question;
 use super::compiled::{ScriptSource, SourceKind};
 use super::current::Access;
 use super::engine::Job;
 use super::eval::{CANNOT_WRITE, Call, RUNS};
 use super::flags::{self, NO_WRITES};
+use super::mentions::names_question;
 use super::payload;
 use super::run::{self, Name, RunOptions};
 use super::store::{Library, Scripts, digest_of};

@@ -12,9 +12,9 @@ use std::ffi::c_int;
 use mlua::ffi::{self, lua_State};
 use mlua::{Function, Lua, Result, Table};
 
-use super::current;
 use super::raw::{self, raise};
 use super::stock::pass_on;
+use super::{current, snapshot};
 
 /// Bytes of a dumped function per step.
 const BYTES_PER_STEP: usize = 4;
@@ -76,6 +76,7 @@ unsafe extern "C-unwind" fn getfenv(state: *mut lua_State) -> c_int {
 
 /// Upvalue 1 is Lua's own `getfenv`, 2 the hidden globals, 3 Lua's own `setfenv`.
 unsafe extern "C-unwind" fn setfenv(state: *mut lua_State) -> c_int {
+    snapshot::note_unforeseen();
     // SAFETY: as `getfenv`; what is not hidden is the built-in function's to refuse.
     unsafe {
         ffi::luaL_checktype(state, 2, ffi::LUA_TTABLE);

@@ -13,6 +13,7 @@ mod scan;
 use bailiwick_replication::Level;
 use mlua::{Function, Lua, MultiValue, Table, Value};
 
+use super::stack::on_stack;
 use super::value::{Arguments, Fail, Returns, bad_argument, function, one, type_name};
 use super::{bounds, current};
 
@@ -76,6 +77,11 @@ const NEW_STEPS: u64 = 1000;
 
 /// A function of the library with the number of its settings.
 type JsonFunction = fn(&Lua, &Arguments, usize) -> Returns;
+
+/// The settings of an instance.
+fn config_of(which: usize) -> Config {
+    current::with(|running| running.json.get(which).copied().unwrap_or_default())
+}
 
 fn with_config<R>(which: usize, f: impl FnOnce(&mut Config) -> R) -> R {
     current::with(|running| {
@@ -148,21 +154,6 @@ pub(super) fn add_base(lua: &Lua, base: &Table) -> mlua::Result<()> {
     base.raw_set("mark_arrays", mark_arrays)
 }
 
-/// The metatable of decoded arrays, if this level has it.
-fn array_metatable(lua: &Lua) -> mlua::Result<Option<Table>> {
-    lua.named_registry_value(ARRAY_MARK)
-}
-
-/// Whether the metatable of a table says that it is an array.
-fn is_marked_array(lua: &Lua, table: &Table) -> mlua::Result<bool> {
-    match table.metatable() {
-        Some(metatable) if level() >= Level::V7 => {
-            Ok(metatable.raw_get(ARRAY_MARK)? || Some(metatable) == array_metatable(lua)?)
-        }
-        _ => Ok(false),
-    }
-}
-
 fn level() -> Level {
     current::with(|running| running.level)
 }
@@ -196,9 +187,8 @@ fn encode(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
     let (1, Some(value)) = (arguments.len(), arguments.get(0)) else {
         return Err(bad_argument(0, "encode", "expected 1 argument"));
     };
-    let config = with_config(which, |config| *config);
-    let text = encode::encode(lua, value, &config)?;
-    one(lua, lua.create_string(&text)?)
+    let config = config_of(which);
+    on_stack(lua, value, |stack| encode::encode(stack, &config))
 }
 
 fn decode(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
@@ -207,9 +197,9 @@ fn decode(lua: &Lua, arguments: &Arguments, which: usize) -> Returns {
     }
     let text = arguments.string(lua, 0, "decode")?;
     bounds::reading(text.as_bytes().len())?;
-    let config = with_config(which, |config| *config);
-    let value = decode::decode(lua, &text.as_bytes(), &config)?;
-    Ok(MultiValue::from_vec(vec![value]))
+    let config = config_of(which);
+    let text = text.as_bytes();
+    on_stack(lua, (), |stack| decode::decode(stack, &text, &config))
 }
 
 /// Argument `at` as an integer of a range, if it is there and not nil.

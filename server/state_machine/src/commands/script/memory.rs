@@ -19,6 +19,8 @@ use std::ptr;
 
 use mlua::ffi::{self, lua_State};
 
+use super::pool::BlockPool;
+
 /// Maximum that is lent. No single step of a Rust function takes as much: it doubles a stack or a
 /// table, or copies a string, which fitted the largest limit.
 const MAX_LENT_BYTES: isize = 1 << 30;
@@ -32,8 +34,9 @@ thread_local! {
 }
 
 /// What a Lua state may still allocate, and from whom.
-struct Allowance {
+struct Allowance<'p> {
     left_bytes: isize,
+    pool: &'p mut BlockPool,
     allocate: ffi::lua_Alloc,
     context: *mut c_void,
 }
@@ -42,10 +45,11 @@ struct Allowance {
 /// exhausted.
 ///
 /// # Safety
-/// The state must live, and `f` must return: it may call Lua in protected mode only.
+/// The state must live, the pool must be its own, and `f` must return: it may call Lua in protected mode only.
 pub(super) unsafe fn limited<R>(
     state: *mut lua_State,
     left_bytes: isize,
+    pool: &mut BlockPool,
     f: impl FnOnce() -> R,
 ) -> (R, bool) {
     let mut context = ptr::null_mut();
@@ -54,6 +58,7 @@ pub(super) unsafe fn limited<R>(
         let allocate = ffi::lua_getallocf(state, &raw mut context);
         let mut allowance = Allowance {
             left_bytes,
+            pool,
             allocate,
             context,
         };
@@ -97,7 +102,7 @@ unsafe extern "C" fn allocate_within(
         return ptr::null_mut();
     }
     // SAFETY: `limited` has given Lua this pointer, and does not use the allowance itself.
-    let allowance = unsafe { &mut *allowance.cast::<Allowance>() };
+    let allowance = unsafe { &mut *allowance.cast::<Allowance<'_>>() };
     let growth = new_bytes as isize - old_bytes as isize;
     let left_bytes = allowance.left_bytes.saturating_sub(growth);
     if left_bytes < 0 && growth > 0 {
@@ -108,5 +113,14 @@ unsafe extern "C" fn allocate_within(
     }
     allowance.left_bytes = left_bytes;
     // SAFETY: these are Lua's arguments for its allocator.
-    unsafe { (allowance.allocate)(allowance.context, block, old_bytes, new_bytes) }
+    unsafe {
+        if block.is_null() {
+            if let Some(block) = allowance.pool.take(new_bytes) {
+                return block;
+            }
+        } else if new_bytes == 0 && allowance.pool.keep(block, old_bytes) {
+            return ptr::null_mut();
+        }
+        (allowance.allocate)(allowance.context, block, old_bytes, new_bytes)
+    }
 }

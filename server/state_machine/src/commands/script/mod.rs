@@ -10,7 +10,7 @@
 //! * `eval`, `functions`: the commands. `flags`: shebang lines. `payload`: what FUNCTION DUMP
 //!   writes.
 //! * `limited`: scripts of restricted users. `answers`: what only the client's node
-//!   knows.
+//!   knows; `mentions`: which scripts may ask for it.
 //! * `run`: a run with its undo. `current`: the script that runs. `input`: what its caller
 //!   gives it. `observer`: observers.
 //!   `engine`: Lua. `prelude.lua`: the globals. `raw`, `stock`, `hidden`: functions that stand in
@@ -19,8 +19,10 @@
 //! * `hook`: counts instructions, and ends a script. `memory`: the limit on Lua's memory. `bounds`:
 //!   limits on what is not Lua's.
 //! * `compiled`, `texts`: what a thread keeps of scripts. `finish`: how a run ends.
+//!   `snapshot`, `assignments`: loaded libraries. `pool`: free blocks. `layout`: Lua's structures.
 //! * `call`, `node_calls`, `api`, `convert`, `listing`, `library`: what `redis` offers.
 //! * `json`, `pack`, `bits`, `structs`: the libraries `cjson`, `cmsgpack`, `bit` and `struct`.
+//!   `stack`: how they read and build tables.
 //!
 //! **Keys.** The declared keys decide where a script runs. It may use others, but a key that the
 //! group does not serve aborts and undoes it. The request is then retried in that key's group,
@@ -38,6 +40,7 @@
 
 pub(super) mod answers;
 mod api;
+mod assignments;
 mod bits;
 mod bounds;
 mod call;
@@ -55,24 +58,29 @@ mod hidden;
 mod hook;
 mod input;
 mod json;
+mod layout;
 mod library;
 pub(super) mod limited;
 mod listing;
 mod matching;
 mod memory;
+mod mentions;
 mod node_calls;
 mod observer;
 mod operators;
 mod pack;
 mod patterns;
 mod payload;
+mod pool;
 mod random;
 mod raw;
 mod released;
 mod repeats;
 mod run;
 pub(super) mod sharing;
+mod snapshot;
 mod sorting;
+mod stack;
 mod stock;
 mod store;
 mod structs;

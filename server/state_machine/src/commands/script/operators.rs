@@ -11,13 +11,14 @@
 //! same on all replicas.
 //!
 //! Lua's interface does not show the current instruction, so this reads the beginnings of Lua's own
-//! structures. Lua 5.1.5 is compiled with us, and is final.
+//! structures (`layout.rs`).
 
 use std::ffi::{c_int, c_void};
 
 use mlua::ffi::{self, lua_State};
 
 use super::hook::PORTION_STEPS;
+use super::layout::{ClosureHeader, Instruction, RawValue};
 use crate::commands::context::next_random;
 
 /// Shorter strings cost nothing extra.
@@ -31,14 +32,6 @@ const ZERO_BYTES: usize = 32;
 /// never takes much longer than the operations do.
 const STEPS_PER_LOOK: u64 = 8;
 
-// Of `lopcodes.h`.
-const OP_ADD: u32 = 12;
-const OP_POW: u32 = 17;
-const OP_UNM: u32 = 18;
-const OP_CONCAT: u32 = 21;
-const OP_LT: u32 = 24;
-const OP_LE: u32 = 25;
-const OP_FORPREP: u32 = 32;
 /// Operands from this number on are constants.
 const FIRST_CONSTANT: usize = 256;
 
@@ -108,36 +101,18 @@ impl Sampler {
 struct CoroutineHeader {
     _next: *const c_void,
     _type_and_status: [u8; 3],
-    _top: *const Value,
-    registers: *const Value,
+    _top: *const RawValue,
+    registers: *const RawValue,
     _global: *const c_void,
     call: *const CallHeader,
-    next_instruction: *const u32,
+    next_instruction: *const Instruction,
 }
 
 /// The beginning of `CallInfo`.
 #[repr(C)]
 struct CallHeader {
-    _base: *const Value,
-    function: *const Value,
-}
-
-/// The beginning of `LClosure`.
-#[repr(C)]
-struct ClosureHeader {
-    _next: *const c_void,
-    _type_and_kind: [u8; 4],
-    _gray: *const c_void,
-    _environment: *const c_void,
-    prototype: *const PrototypeHeader,
-}
-
-/// The beginning of `Proto`.
-#[repr(C)]
-struct PrototypeHeader {
-    _next: *const c_void,
-    _type: [u8; 2],
-    constants: *const Value,
+    _base: *const RawValue,
+    function: *const RawValue,
 }
 
 /// The beginning of `TString`.
@@ -147,19 +122,6 @@ struct StringHeader {
     _type_and_flags: [u8; 3],
     _hash: u32,
     len: usize,
-}
-
-/// `TValue`.
-#[repr(C)]
-struct Value {
-    content: Content,
-    kind: c_int,
-}
-
-#[repr(C)]
-union Content {
-    object: *const c_void,
-    _number: f64,
 }
 
 /// The steps that the instruction which is about to run takes beyond its own.
@@ -172,37 +134,36 @@ unsafe fn extra_steps(state: *mut lua_State) -> usize {
     unsafe {
         let coroutine = state.cast::<CoroutineHeader>();
         let instruction = *(*coroutine).next_instruction.sub(1);
-        let field = |shift: u32, bits: u32| (instruction >> shift & ((1 << bits) - 1)) as usize;
-        let (a, c, b) = (field(6, 8), field(14, 9), field(23, 9));
+        let (a, b, c) = instruction.operands();
         let text = |operand: usize| -> &[u8] {
             let value = match operand.checked_sub(FIRST_CONSTANT) {
                 None => (*coroutine).registers.add(operand),
                 Some(constant) => {
-                    let closure = (*(*(*coroutine).call).function).content.object;
-                    let prototype = (*closure.cast::<ClosureHeader>()).prototype;
+                    let closure = (*(*(*coroutine).call).function).object::<ClosureHeader>();
+                    let prototype = (*closure).prototype;
                     (*prototype).constants.add(constant)
                 }
             };
             match (*value).kind {
                 ffi::LUA_TSTRING => {
                     // Its bytes follow the header.
-                    let header = (*value).content.object.cast::<StringHeader>();
+                    let header = (*value).object::<StringHeader>();
                     std::slice::from_raw_parts(header.add(1).cast(), (*header).len)
                 }
                 _ => &[],
             }
         };
         let len = |operand: usize| text(operand).len();
-        let (bytes, per_step) = match instruction & 0x3f {
-            OP_CONCAT => ((b..=c).map(len).sum(), JOINED_PER_STEP),
-            OP_LT | OP_LE => {
+        let (bytes, per_step) = match instruction.operation() {
+            Instruction::CONCAT => ((b..=c).map(len).sum(), JOINED_PER_STEP),
+            Instruction::LT | Instruction::LE => {
                 let common = &text(b)[..len(b).min(len(c))];
                 let zeros = memchr::memchr_iter(0, common).count();
                 (common.len() + zeros * ZERO_BYTES, READ_PER_STEP)
             }
-            OP_ADD..=OP_POW => (len(b) + len(c), READ_PER_STEP),
-            OP_UNM => (len(b), READ_PER_STEP),
-            OP_FORPREP => ((a..a + 3).map(len).sum(), READ_PER_STEP),
+            Instruction::ADD..=Instruction::POW => (len(b) + len(c), READ_PER_STEP),
+            Instruction::UNM => (len(b), READ_PER_STEP),
+            Instruction::FORPREP => ((a..a + 3).map(len).sum(), READ_PER_STEP),
             _ => (0, 1),
         };
         if bytes < LONG_BYTES {

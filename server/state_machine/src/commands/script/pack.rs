@@ -1,8 +1,9 @@
 //! The library `cmsgpack`: MessagePack as Redis's scripts know it.
 
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use super::bounds::MAX_VALUES;
+use super::stack::{Seen, Stack, on_stack};
 use super::value::{Arguments, Fail, NO_ORDER, Returns, bad_argument, one, ordered_len};
 use super::{api, bounds};
 
@@ -220,19 +221,21 @@ fn unpack_from(
         )));
     }
     bounds::reading(len - offset)?;
-    let mut unpacker = Unpacker {
-        lua,
-        rest: &text[offset..],
-        held: arguments.len() + 1,
-    };
-    let mut values = MultiValue::new();
-    while !unpacker.rest.is_empty() && (all == 0 || values.len() < all as usize) {
-        values.push_back(unpacker.value(0)?);
-        unpacker.held += 1;
-        unpacker.check_held(0)?;
-    }
+    let mut rest = &text[offset..];
+    let mut values = on_stack(lua, (), |stack| {
+        let held = arguments.len() + 1;
+        let mut unpacker = Unpacker { stack, rest, held };
+        while !unpacker.rest.is_empty() && (all == 0 || unpacker.stack.len() < all as usize) {
+            unpacker.stack.make_room();
+            unpacker.value(0)?;
+            unpacker.held += 1;
+            unpacker.check_held(0)?;
+        }
+        rest = unpacker.rest;
+        Ok(())
+    })?;
     if limit.is_some() {
-        let next = match unpacker.rest.len() {
+        let next = match rest.len() {
             0 => -1,
             left => (len - left) as i64,
         };
@@ -241,8 +244,9 @@ fn unpack_from(
     Ok(values)
 }
 
+/// Pushes the values that it reads.
 struct Unpacker<'l, 't> {
-    lua: &'l Lua,
+    stack: &'l mut Stack,
     rest: &'t [u8],
     /// Number of values held in addition to the one being read.
     held: usize,
@@ -270,81 +274,88 @@ impl<'t> Unpacker<'_, 't> {
             .fold(0, |len, byte| len << 8 | usize::from(*byte)))
     }
 
-    fn value(&mut self, depth: usize) -> Result<Value, Fail> {
+    fn value(&mut self, depth: usize) -> Result<(), Fail> {
         bounds::check_memory()?;
         let [head] = self.array()?;
-        Ok(match head {
-            0x00..=0x7f => Value::Number(head.into()),
-            0x80..=0x8f => self.map(usize::from(head & 15), depth)?,
-            0x90..=0x9f => self.list(usize::from(head & 15), depth)?,
-            0xa0..=0xbf => self.string(usize::from(head & 31))?,
-            0xc0 => Value::Nil,
-            0xc2 => Value::Boolean(false),
-            0xc3 => Value::Boolean(true),
-            0xca => Value::Number(f32::from_be_bytes(self.array()?).into()),
-            0xcb => Value::Number(f64::from_be_bytes(self.array()?)),
-            0xcc => Value::Number(u8::from_be_bytes(self.array()?).into()),
-            0xcd => Value::Number(u16::from_be_bytes(self.array()?).into()),
-            0xce => Value::Number(u32::from_be_bytes(self.array()?).into()),
-            0xcf => Value::Number(u64::from_be_bytes(self.array()?) as f64),
-            0xd0 => Value::Number(i8::from_be_bytes(self.array()?).into()),
-            0xd1 => Value::Number(i16::from_be_bytes(self.array()?).into()),
-            0xd2 => Value::Number(i32::from_be_bytes(self.array()?).into()),
-            0xd3 => Value::Number(i64::from_be_bytes(self.array()?) as f64),
-            0xc4 | 0xd9 => self.sized_string(1)?,
-            0xc5 | 0xda => self.sized_string(2)?,
-            0xc6 | 0xdb => self.sized_string(4)?,
-            0xdc => self.sized_list(2, depth)?,
-            0xdd => self.sized_list(4, depth)?,
-            0xde => self.sized_map(2, depth)?,
-            0xdf => self.sized_map(4, depth)?,
-            0xe0..=0xff => Value::Number((head as i8).into()),
+        let value = match head {
+            0x00..=0x7f => Seen::Number(head.into()),
+            0x80..=0x8f => return self.map(usize::from(head & 15), depth),
+            0x90..=0x9f => return self.list(usize::from(head & 15), depth),
+            0xa0..=0xbf => return self.string(usize::from(head & 31)),
+            0xc0 => Seen::Nil,
+            0xc2 => Seen::Boolean(false),
+            0xc3 => Seen::Boolean(true),
+            0xca => Seen::Number(f32::from_be_bytes(self.array()?).into()),
+            0xcb => Seen::Number(f64::from_be_bytes(self.array()?)),
+            0xcc => Seen::Number(u8::from_be_bytes(self.array()?).into()),
+            0xcd => Seen::Number(u16::from_be_bytes(self.array()?).into()),
+            0xce => Seen::Number(u32::from_be_bytes(self.array()?).into()),
+            0xcf => Seen::Number(u64::from_be_bytes(self.array()?) as f64),
+            0xd0 => Seen::Number(i8::from_be_bytes(self.array()?).into()),
+            0xd1 => Seen::Number(i16::from_be_bytes(self.array()?).into()),
+            0xd2 => Seen::Number(i32::from_be_bytes(self.array()?).into()),
+            0xd3 => Seen::Number(i64::from_be_bytes(self.array()?) as f64),
+            0xc4 | 0xd9 => return self.sized_string(1),
+            0xc5 | 0xda => return self.sized_string(2),
+            0xc6 | 0xdb => return self.sized_string(4),
+            0xdc => return self.sized_list(2, depth),
+            0xdd => return self.sized_list(4, depth),
+            0xde => return self.sized_map(2, depth),
+            0xdf => return self.sized_map(4, depth),
+            0xe0..=0xff => Seen::Number((head as i8).into()),
             _ => return Err(Fail::from("Bad data format in input.")),
-        })
+        };
+        self.stack.push(value);
+        Ok(())
     }
 
-    fn string(&mut self, len: usize) -> Result<Value, Fail> {
+    fn string(&mut self, len: usize) -> Result<(), Fail> {
         let bytes = self.bytes(len)?;
-        Ok(Value::String(self.lua.create_string(bytes)?))
+        self.stack.push(Seen::Text(bytes));
+        Ok(())
     }
 
-    fn sized_string(&mut self, bytes: usize) -> Result<Value, Fail> {
+    fn sized_string(&mut self, bytes: usize) -> Result<(), Fail> {
         let len = self.len(bytes)?;
         self.string(len)
     }
 
-    fn sized_list(&mut self, bytes: usize, depth: usize) -> Result<Value, Fail> {
+    fn sized_list(&mut self, bytes: usize, depth: usize) -> Result<(), Fail> {
         let len = self.len(bytes)?;
         self.list(len, depth)
     }
 
-    fn sized_map(&mut self, bytes: usize, depth: usize) -> Result<Value, Fail> {
+    fn sized_map(&mut self, bytes: usize, depth: usize) -> Result<(), Fail> {
         let len = self.len(bytes)?;
         self.map(len, depth)
     }
 
-    fn list(&mut self, len: usize, depth: usize) -> Result<Value, Fail> {
+    fn list(&mut self, len: usize, depth: usize) -> Result<(), Fail> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
+        self.stack.make_room();
+        self.stack.push(Seen::Table);
         for at in 1..=len {
-            let value = self.value(depth + 1)?;
-            table.raw_set(at, value)?;
+            self.stack.push(Seen::Number(at as f64));
+            self.value(depth + 1)?;
+            self.stack.set_pair();
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
-    fn map(&mut self, len: usize, depth: usize) -> Result<Value, Fail> {
+    fn map(&mut self, len: usize, depth: usize) -> Result<(), Fail> {
         self.check_depth(depth)?;
-        let table = self.lua.create_table()?;
+        self.stack.make_room();
+        self.stack.push(Seen::Table);
         for _ in 0..len {
-            let key = self.value(depth + 1)?;
-            let value = self.value(depth + 1)?;
-            if matches!(&key, Value::Nil) || matches!(&key, Value::Number(key) if key.is_nan()) {
+            self.value(depth + 1)?;
+            self.value(depth + 1)?;
+            let key = self.stack.key();
+            if matches!(key, Seen::Nil) || matches!(key, Seen::Number(key) if key.is_nan()) {
                 return Err(Fail::from("Bad data format in input."));
             }
-            table.raw_set(key, value)?;
+            self.stack.set_pair();
         }
-        Ok(Value::Table(table))
+        Ok(())
     }
 
     fn check_depth(&self, depth: usize) -> Result<(), Fail> {

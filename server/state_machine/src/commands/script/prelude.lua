@@ -162,50 +162,24 @@ local function new_coroutine()
   return outermost
 end
 
--- Gives a function of a library, and all that it can reach, the variables of its snapshot.
-local function restore(snapshot)
-  for at = 1, #snapshot do
-    local saved = snapshot[at]
-    local closure = setfenv(saved.closure, library_environment)
-    for upvalue = 1, saved.upvalues do
-      debug.setupvalue(closure, upvalue, saved[upvalue])
-    end
-  end
-  return snapshot[1].closure
+-- Adds what scripts see since level 7: Valkey's name for `redis`, and the metatable of arrays that
+-- `cjson` decodes.
+local function add_level_7()
+  globals.server = globals.redis
+  calling.server = calling.redis
+  loading.server = loading.redis
+  base.mark_arrays(protect)
 end
 
--- Makes a function of a library, or its snapshot, ready to be run.
-local function bind(target, keys, arguments)
-  local callback = type(target) == 'table' and restore(target) or target
+-- Makes a function of a library ready to be run. The library has just been loaded, or is kept as it
+-- was then (`snapshot.rs`).
+--
+-- All libraries share their environment, so it must be told each time that none is being loaded.
+local function bind(callback, keys, arguments)
   library_index.__index = calling
   return function()
     return callback(keys, arguments)
   end
-end
-
--- Records the variables that a function of a library can reach, just after the library was loaded.
--- Returns nothing if one of them holds what cannot be restored: a table, or a C function.
-local function snapshot_of(callback)
-  local snapshot, seen = { { closure = callback } }, { [callback] = true }
-  for _, saved in ipairs(snapshot) do
-    local about = debug.getinfo(saved.closure, 'Su')
-    if about.what ~= 'Lua' then
-      return nil
-    end
-    saved.upvalues = about.nups
-    for upvalue = 1, about.nups do
-      local _, value = debug.getupvalue(saved.closure, upvalue)
-      local kind = type(value)
-      if kind == 'table' or kind == 'userdata' or kind == 'thread' then
-        return nil
-      elseif kind == 'function' and not seen[value] then
-        seen[value] = true
-        snapshot[#snapshot + 1] = { closure = value }
-      end
-      saved[upvalue] = value
-    end
-  end
-  return snapshot
 end
 
 -- Functions that scripts see since level 6.
@@ -240,10 +214,8 @@ if base.environments then
   calling.getmetatable, calling.newproxy = globals.getmetatable, globals.newproxy
 end
 
--- Since level 7: Valkey's name for `redis`, and the metatable of arrays that `cjson` decodes.
 if base.has_server then
-  globals.server, calling.server, loading.server = globals.redis, calling.redis, loading.redis
-  base.mark_arrays(protect)
+  add_level_7()
 end
 
-return snapshot_of, globals, 'KEYS', 'ARGV', environment, explained, new_coroutine, prepare_library, bind
+return globals, 'KEYS', 'ARGV', environment, explained, new_coroutine, prepare_library, bind

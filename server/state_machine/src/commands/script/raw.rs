@@ -20,7 +20,7 @@
 //!   comes to.
 //! * `tostring` shows serial numbers instead of addresses.
 
-use std::ffi::{CStr, c_int, c_void};
+use std::ffi::{CStr, c_int};
 use std::io::Write;
 
 use mlua::ffi::{self, lua_State};
@@ -28,7 +28,8 @@ use mlua::{Function, Lua, Result, Table};
 
 use super::bounds::MAX_VALUES;
 use super::hook::{leave, leave_if_over};
-use super::{current, memory};
+use super::layout::TableHeader;
+use super::{current, memory, snapshot};
 
 const OUT_OF_MEMORY: &[u8] = b"not enough memory";
 
@@ -209,22 +210,6 @@ pub(super) unsafe fn text_at<'t>(state: *mut lua_State, index: c_int) -> &'t [u8
     }
 }
 
-/// Lua 5.1's `Table`. Its API does not tell whether a table has ever been resized, which scripts can
-/// see in the order of keys and in the length of a list with holes.
-#[repr(C)]
-pub(super) struct TableHeader {
-    _next: *const c_void,
-    _type_and_flags: [u8; 3],
-    pub(super) log_nodes: u8,
-    pub(super) metatable: *const c_void,
-    _array: *const c_void,
-    /// The same address for all tables without a hash part.
-    pub(super) nodes: *const c_void,
-    _last_free: *const c_void,
-    _gray: std::mem::MaybeUninit<*const c_void>,
-    pub(super) array_len: c_int,
-}
-
 /// The header of the value at `index`, if that is a table.
 ///
 /// # Safety
@@ -366,6 +351,7 @@ unsafe extern "C-unwind" fn rawset(state: *mut lua_State) -> c_int {
         ffi::luaL_checkany(state, 3);
         ffi::lua_settop(state, 3);
         refuse_stand_in(state);
+        snapshot::note_write(state);
         ffi::lua_rawset(state, 1);
         1
     }

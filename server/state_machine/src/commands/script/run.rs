@@ -120,6 +120,7 @@ pub(super) fn run(
         Access::Read(context) => (context.random(), context.script),
         Access::Nothing => (0, &ScriptInput::NONE),
     };
+    prefetch(&access, job);
     match attempt(&mut access, job, terms, seed, false, out) {
         Attempt::Done(outcome) => return outcome,
         Attempt::Ended(ended) => return Err(error_of(ended, terms.name)),
@@ -133,6 +134,21 @@ pub(super) fn run(
         Attempt::Done(outcome) => outcome,
         Attempt::Ended(ended) => Err(error_of(ended, terms.name)),
         Attempt::OutOfMemory => Err(CommandError::text(NO_MEMORY)),
+    }
+}
+
+/// Fetches the declared keys into the cache together. The first one is fetched with those of the
+/// neighbouring requests.
+fn prefetch(access: &Access<'_, '_>, job: &Job<'_>) {
+    let (keyspace, database) = match access {
+        Access::Write(context) => (&*context.keyspace, context.database),
+        Access::Read(context) => (context.keyspace, context.database),
+        Access::Nothing => return,
+    };
+    if let Job::Script(_, call) | Job::Call(.., call) = job
+        && call.keys.len() > 1
+    {
+        keyspace.prefetch(call.keys.iter().skip(1).map(|key| (database, key)));
     }
 }
 
@@ -361,6 +377,7 @@ impl<'a, 'b> Running<'a, 'b> {
             is_loading: false,
             has_logged: false,
             has_names: false,
+            is_unforeseen: false,
             has_spare_ok: false,
             registered: Vec::new(),
             json: Vec::new(),

@@ -18,6 +18,7 @@ use mlua::ffi::{self, lua_Integer, lua_State};
 use super::counted::{VALUE_STEPS, count, is_counted};
 use super::patterns::SKIPPED_PER_STEP;
 use super::raw::text_at;
+use super::snapshot::note_write;
 use super::stock::pass_on;
 
 /// Tables up to this length are sorted by Lua, since even its worst case is cheap.
@@ -29,6 +30,7 @@ pub(super) unsafe extern "C-unwind" fn sort(state: *mut lua_State) -> c_int {
         if ffi::lua_type(state, 1) != ffi::LUA_TTABLE {
             return pass_on(state, 1);
         }
+        note_write(state);
         let len = ffi::lua_objlen(state, 1);
         if len <= SHORT || !is_counted() {
             return pass_on(state, 1);

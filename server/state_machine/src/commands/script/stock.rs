@@ -6,6 +6,7 @@
 //!   place, which could do with more but refuse what was refused.
 //! * Functions whose work grows with their arguments charge steps (`counted.rs`).
 //! * `insert` refuses read-only tables.
+//! * Those that change tables tell the snapshot of the library (`snapshot.rs`).
 //! * `rep` does not repeat the empty string, which takes time but never hits the memory limit.
 //! * `foreach` refuses tables that have no order which replicas agree on, as `pairs` does.
 //! * `resume` and `wrap` do not catch errors that abort a script, and count. They make room for their
@@ -28,7 +29,7 @@ use mlua::{Function, Lua, Result, Table};
 
 use super::hook::leave_if_over;
 use super::raw::{check_order, is_ours, look_through, raise, refuse_stand_in, text_at};
-use super::{counted, current, matching, memory, sorting};
+use super::{counted, current, matching, memory, snapshot, sorting};
 
 /// Maximum number of `*`, `+`, `-` and `?` in a pattern.
 const MAX_QUANTIFIERS: usize = 1000;
@@ -81,6 +82,7 @@ const TABLE: &[Named] = &[
 ];
 const GLOBALS: &[Named] = &[
     ("loadstring", counted::loadstring),
+    ("setmetatable", setmetatable),
     ("tonumber", counted::tonumber),
     ("unpack", unpack),
 ];
@@ -184,6 +186,19 @@ unsafe extern "C-unwind" fn rep(state: *mut lua_State) -> c_int {
     }
 }
 
+/// With `__newindex`, an assignment to a new table can go to any other.
+unsafe extern "C-unwind" fn setmetatable(state: *mut lua_State) -> c_int {
+    // SAFETY: as Lua's own.
+    unsafe {
+        // The prelude calls it, too, before any script runs in this state.
+        if current::is_entered() {
+            snapshot::note_unforeseen();
+            snapshot::note_write(state);
+        }
+        pass_on(state, 1)
+    }
+}
+
 unsafe extern "C-unwind" fn unpack(state: *mut lua_State) -> c_int {
     // SAFETY: room is made for the values.
     unsafe {
@@ -271,6 +286,7 @@ unsafe extern "C-unwind" fn insert(state: *mut lua_State) -> c_int {
         }
         if is_call && ffi::lua_type(state, 1) == ffi::LUA_TTABLE {
             counted::count_inserted(state);
+            snapshot::note_write(state);
         }
         pass_on(state, 2)
     }

@@ -15,9 +15,9 @@ use bailiwick_replication::Level;
 use sha1::{Digest as _, Sha1};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::answers::names_question;
 use super::compiled::Digest;
 use super::eval::parse_digest;
+use super::mentions::names_question;
 use super::{flags, limited};
 use crate::commands::{Command, lookup_logged};
 

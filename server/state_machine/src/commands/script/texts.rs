@@ -8,8 +8,8 @@ use std::cell::RefCell;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::answers::names_question;
 use super::compiled::{Digest, PrehashedMap};
+use super::mentions::names_question;
 use super::store::digest_of;
 
 /// Maximum number of texts that a thread keeps.

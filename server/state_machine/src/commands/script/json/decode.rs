@@ -1,14 +1,13 @@
 //! JSON to values of Lua.
 
-use mlua::{Lua, Table, Value};
-
 use super::scan::{Scanner, Token, TokenKind};
-use super::{Config, MAX_DEPTH, array_metatable};
+use super::{ARRAY_MARK, Config, MAX_DEPTH};
 use crate::commands::script::bounds;
+use crate::commands::script::stack::{Seen, Stack};
 use crate::commands::script::value::Fail;
 
-/// Decodes a JSON text.
-pub(super) fn decode(lua: &Lua, text: &[u8], config: &Config) -> Result<Value, Fail> {
+/// Pushes the value of a JSON text.
+pub(super) fn decode(stack: &mut Stack, text: &[u8], config: &Config) -> Result<(), Fail> {
     if text.len() >= 2 && (text[0] == 0 || text[1] == 0) {
         return Err(Fail::from("JSON parser does not support UTF-16 or UTF-32"));
     }
@@ -18,29 +17,23 @@ pub(super) fn decode(lua: &Lua, text: &[u8], config: &Config) -> Result<Value, F
         config,
     };
     let mut decoder = Decoder {
-        lua,
+        stack,
         scanner,
         depth: 0,
-        array_metatable: match config.marks_arrays {
-            true => array_metatable(lua)?,
-            false => None,
-        },
     };
     let first = decoder.scanner.next();
-    let value = decoder.value(first)?;
+    decoder.value(first)?;
     let last = decoder.scanner.next();
     if last.kind != TokenKind::End {
         return Err(expected("the end", &last));
     }
-    Ok(value)
+    Ok(())
 }
 
 struct Decoder<'l, 't> {
-    lua: &'l Lua,
+    stack: &'l mut Stack,
     scanner: Scanner<'t>,
     depth: i32,
-    /// The metatable that arrays get, if any.
-    array_metatable: Option<Table>,
 }
 
 fn expected(what: &str, found: &Token) -> Fail {
@@ -51,19 +44,21 @@ fn expected(what: &str, found: &Token) -> Fail {
 }
 
 impl Decoder<'_, '_> {
-    fn value(&mut self, token: Token) -> Result<Value, Fail> {
+    fn value(&mut self, token: Token) -> Result<(), Fail> {
         bounds::check_memory()?;
-        Ok(match token.kind {
-            TokenKind::String(bytes) => Value::String(self.lua.create_string(&bytes)?),
-            TokenKind::Number(number) => Value::Number(number),
-            TokenKind::Boolean(value) => Value::Boolean(value),
-            TokenKind::Null => Value::NULL,
-            TokenKind::ObjectBegin => Value::Table(self.object()?),
-            TokenKind::ArrayBegin => Value::Table(self.array()?),
+        match token.kind {
+            TokenKind::String(bytes) => self.stack.push(Seen::Text(&bytes)),
+            TokenKind::Number(number) => self.stack.push(Seen::Number(number)),
+            TokenKind::Boolean(value) => self.stack.push(Seen::Boolean(value)),
+            TokenKind::Null => self.stack.push(Seen::Null),
+            TokenKind::ObjectBegin => self.object()?,
+            TokenKind::ArrayBegin => self.array()?,
             _ => return Err(expected("value", &token)),
-        })
+        }
+        Ok(())
     }
 
+    /// Pushes the table of an object or array.
     fn descend(&mut self) -> Result<(), Fail> {
         self.depth += 1;
         if self.depth > self.scanner.config.decode_depth.min(MAX_DEPTH) {
@@ -72,16 +67,17 @@ impl Decoder<'_, '_> {
                 "Found too many nested data structures ({depth}) at character {at}"
             )));
         }
+        self.stack.make_room();
+        self.stack.push(Seen::Table);
         Ok(())
     }
 
-    fn object(&mut self) -> Result<Table, Fail> {
+    fn object(&mut self) -> Result<(), Fail> {
         self.descend()?;
-        let table = self.lua.create_table()?;
         let mut token = self.scanner.next();
         if token.kind == TokenKind::ObjectEnd {
             self.depth -= 1;
-            return Ok(table);
+            return Ok(());
         }
         loop {
             let TokenKind::String(key) = token.kind else {
@@ -92,13 +88,14 @@ impl Decoder<'_, '_> {
                 return Err(expected("colon", &colon));
             }
             let first = self.scanner.next();
-            let value = self.value(first)?;
-            table.raw_set(self.lua.create_string(&key)?, value)?;
+            self.stack.push(Seen::Text(&key));
+            self.value(first)?;
+            self.stack.set_pair();
             token = self.scanner.next();
             match token.kind {
                 TokenKind::ObjectEnd => {
                     self.depth -= 1;
-                    return Ok(table);
+                    return Ok(());
                 }
                 TokenKind::Comma => token = self.scanner.next(),
                 _ => return Err(expected("comma or object end", &token)),
@@ -106,20 +103,20 @@ impl Decoder<'_, '_> {
         }
     }
 
-    fn array(&mut self) -> Result<Table, Fail> {
+    fn array(&mut self) -> Result<(), Fail> {
         self.descend()?;
-        let table = self.lua.create_table()?;
-        if self.array_metatable.is_some() {
-            table.set_metatable(self.array_metatable.clone())?;
+        if self.scanner.config.marks_arrays {
+            self.stack.set_metatable(ARRAY_MARK);
         }
         let mut token = self.scanner.next();
         if token.kind == TokenKind::ArrayEnd {
             self.depth -= 1;
-            return Ok(table);
+            return Ok(());
         }
-        for at in 1.. {
-            let value = self.value(token)?;
-            table.raw_set(at, value)?;
+        for at in 1_u32.. {
+            self.stack.push(Seen::Number(at.into()));
+            self.value(token)?;
+            self.stack.set_pair();
             token = self.scanner.next();
             match token.kind {
                 TokenKind::ArrayEnd => break,
@@ -128,6 +125,6 @@ impl Decoder<'_, '_> {
             }
         }
         self.depth -= 1;
-        Ok(table)
+        Ok(())
     }
 }

@@ -1,153 +1,145 @@
 //! Values of Lua to JSON.
 
-use mlua::{Lua, Table, Value};
+use bailiwick_replication::Level;
 
-use super::{Config, Invalid, MAX_DEPTH, is_marked_array};
+use super::{ARRAY_MARK, Config, Invalid, MAX_DEPTH, level};
 use crate::commands::script::bounds;
-use crate::commands::script::value::{Fail, ordered_len, type_name};
+use crate::commands::script::stack::{Seen, Stack};
+use crate::commands::script::value::Fail;
 
 const BAD_KEY: &str = "table key must be a number or string";
 /// Bytes of a string that are written between two checks of the output's length.
 const PIECE_BYTES: usize = 1 << 16;
 
-/// Encodes a value as JSON.
-pub(super) fn encode(lua: &Lua, value: &Value, config: &Config) -> Result<Vec<u8>, Fail> {
+/// Room for the text at first.
+const FIRST_BYTES: usize = 256;
+
+/// Replaces the value on top of the stack with its JSON.
+pub(super) fn encode(stack: &mut Stack, config: &Config) -> Result<(), Fail> {
     let mut encoder = Encoder {
-        lua,
         config,
-        out: Vec::new(),
+        out: Vec::with_capacity(FIRST_BYTES),
     };
-    encoder.put(value, 0)?;
-    Ok(encoder.out)
+    encoder.put(stack, 0)?;
+    stack.pop(1);
+    stack.push(Seen::Text(&encoder.out));
+    Ok(())
 }
 
+/// Writes JSON. Each function finds its value on top of the stack and leaves it there.
 struct Encoder<'c> {
-    lua: &'c Lua,
     config: &'c Config,
     out: Vec<u8>,
 }
 
-fn cannot(value: &Value, why: &str) -> Fail {
-    let kind = type_name(value);
+fn cannot(kind: &str, why: &str) -> Fail {
     Fail::from(format!("Cannot serialise {kind}: {why}"))
 }
 
 /// Rejects keys that JSON cannot represent and that are ordered by address. The error must not
 /// depend on that order.
-fn check_keys(table: &Table) -> Result<(), Fail> {
-    if ordered_len(table)?.is_some() {
-        return Ok(());
-    }
-    let mut first: Option<Value> = None;
-    for pair in table.pairs::<Value, Value>() {
-        let key = pair?.0;
-        let is_address = matches!(key, Value::Table(_) | Value::Function(_) | Value::Thread(_));
-        let is_first = |first: &Value| type_name(&key) < type_name(first);
-        if is_address && first.as_ref().is_none_or(is_first) {
-            first = Some(key);
+fn check_keys(stack: &mut Stack) -> Result<(), Fail> {
+    let (mut is_ordered, mut first) = (true, None::<&str>);
+    stack.pairs(|stack| {
+        if let key @ (Seen::Table | Seen::Other(_)) = stack.key() {
+            is_ordered = false;
+            let kind = Some(key.type_name()).filter(|kind| *kind != "userdata");
+            first = first.into_iter().chain(kind).min();
         }
+        Ok(true)
+    })?;
+    match is_ordered {
+        true => Ok(()),
+        false => Err(cannot(first.unwrap_or("nil"), BAD_KEY)),
     }
-    let key = first.unwrap_or(Value::Nil);
-    Err(cannot(&key, BAD_KEY))
 }
 
 impl Encoder<'_> {
-    fn put(&mut self, value: &Value, depth: i32) -> Result<(), Fail> {
+    fn put(&mut self, stack: &mut Stack, depth: i32) -> Result<(), Fail> {
         bounds::element(self.out.len(), 0)?;
-        match value {
-            Value::String(text) => self.put_string(&text.as_bytes())?,
-            Value::Integer(number) => self.put_number(*number as f64)?,
-            Value::Number(number) => self.put_number(*number)?,
-            Value::Boolean(true) => self.out.extend_from_slice(b"true"),
-            Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::Nil => self.out.extend_from_slice(b"null"),
-            Value::LightUserData(pointer) if pointer.0.is_null() => {
-                self.out.extend_from_slice(b"null");
-            }
-            Value::Table(table) => self.put_table(table, depth + 1)?,
-            other => return Err(cannot(other, "type not supported")),
+        match stack.top() {
+            Seen::Text(text) => self.put_string(text)?,
+            Seen::Number(number) => self.put_number(number)?,
+            Seen::Boolean(true) => self.out.extend_from_slice(b"true"),
+            Seen::Boolean(false) => self.out.extend_from_slice(b"false"),
+            Seen::Nil | Seen::Null => self.out.extend_from_slice(b"null"),
+            Seen::Table => self.put_table(stack, depth + 1)?,
+            Seen::Other(kind) => return Err(cannot(kind, "type not supported")),
         }
         Ok(())
     }
 
-    fn put_table(&mut self, table: &Table, depth: i32) -> Result<(), Fail> {
+    fn put_table(&mut self, stack: &mut Stack, depth: i32) -> Result<(), Fail> {
         bounds::table()?;
         if depth > self.config.encode_depth.min(MAX_DEPTH) {
             let text = format!("Cannot serialise, excessive nesting ({depth})");
             return Err(Fail::from(text));
         }
-        if is_marked_array(self.lua, table)? {
-            return self.put_array(table, table.raw_len() as i64, depth);
+        stack.make_room();
+        if stack.has_marked_metatable(ARRAY_MARK) && level() >= Level::V7 {
+            return self.put_array(stack, stack.table_len() as i64, depth);
         }
-        match self.array_len(table)? {
-            Some(len) if len > 0 => self.put_array(table, len, depth),
-            _ => self.put_object(table, depth),
+        match self.array_len(stack)? {
+            Some(len) if len > 0 => self.put_array(stack, len, depth),
+            _ => self.put_object(stack, depth),
         }
     }
 
     /// The last index of a table that is an array.
-    fn array_len(&self, table: &Table) -> Result<Option<i64>, Fail> {
-        let (mut max, mut items) = (0, 0);
-        for pair in table.pairs::<Value, Value>() {
-            let index = match pair?.0 {
-                Value::Integer(index) => index,
-                Value::Number(index) if index.trunc() == index => index as i64,
-                _ => return Ok(None),
-            };
-            if index < 1 {
-                return Ok(None);
+    fn array_len(&self, stack: &mut Stack) -> Result<Option<i64>, Fail> {
+        let (mut max, mut items, mut is_array) = (0, 0, true);
+        stack.pairs(|stack| {
+            match stack.key() {
+                Seen::Number(index) if index.trunc() == index && index >= 1.0 => {
+                    (max, items) = (max.max(index as i64), items + 1);
+                }
+                _ => is_array = false,
             }
-            max = max.max(index);
-            items += 1;
-        }
+            Ok(is_array)
+        })?;
         let config = self.config;
         let ratio = i64::from(config.sparse_ratio);
         let is_sparse = ratio > 0
             && max > i64::saturating_mul(items, ratio)
             && max > i64::from(config.sparse_safe);
         match (is_sparse, config.sparse_convert) {
+            _ if !is_array => Ok(None),
             (false, _) => Ok(Some(max)),
             (true, true) => Ok(None),
-            (true, false) => {
-                let table = Value::Table(table.clone());
-                Err(cannot(&table, "excessively sparse array"))
-            }
+            (true, false) => Err(cannot("table", "excessively sparse array")),
         }
     }
 
-    fn put_array(&mut self, table: &Table, len: i64, depth: i32) -> Result<(), Fail> {
+    fn put_array(&mut self, stack: &mut Stack, len: i64, depth: i32) -> Result<(), Fail> {
         self.out.push(b'[');
         for at in 1..=len {
             if at > 1 {
                 self.out.push(b',');
             }
-            let value: Value = table.raw_get(at)?;
-            self.put(&value, depth)?;
+            stack.push_element(at);
+            self.put(stack, depth)?;
+            stack.pop(1);
         }
         self.out.push(b']');
         Ok(())
     }
 
-    fn put_object(&mut self, table: &Table, depth: i32) -> Result<(), Fail> {
-        check_keys(table)?;
+    fn put_object(&mut self, stack: &mut Stack, depth: i32) -> Result<(), Fail> {
+        check_keys(stack)?;
         self.out.push(b'{');
         let mut is_first = true;
-        for pair in table.pairs::<Value, Value>() {
-            let (key, value) = pair?;
+        stack.pairs(|stack| {
             if !std::mem::take(&mut is_first) {
                 self.out.push(b',');
             }
-            match &key {
-                Value::String(text) => self.put_string(&text.as_bytes())?,
-                Value::Integer(number) => self.put_key(*number as f64)?,
-                Value::Number(number) => self.put_key(*number)?,
-                other => {
-                    return Err(cannot(other, BAD_KEY));
-                }
+            match stack.key() {
+                Seen::Text(text) => self.put_string(text)?,
+                Seen::Number(number) => self.put_key(number)?,
+                other => return Err(cannot(other.type_name(), BAD_KEY)),
             }
             self.out.push(b':');
-            self.put(&value, depth)?;
-        }
+            self.put(stack, depth).map(|()| true)
+        })?;
         self.out.push(b'}');
         Ok(())
     }
@@ -162,10 +154,7 @@ impl Encoder<'_> {
     fn put_number(&mut self, number: f64) -> Result<(), Fail> {
         if number.is_nan() || number.is_infinite() {
             match self.config.encode_invalid {
-                Invalid::Refused => {
-                    let number = Value::Number(number);
-                    return Err(cannot(&number, "must not be NaN or Inf"));
-                }
+                Invalid::Refused => return Err(cannot("number", "must not be NaN or Inf")),
                 Invalid::Null => self.out.extend_from_slice(b"null"),
                 Invalid::Kept if number.is_nan() => self.out.extend_from_slice(b"nan"),
                 Invalid::Kept if number > 0.0 => self.out.extend_from_slice(b"inf"),
@@ -175,7 +164,7 @@ impl Encoder<'_> {
         }
         // Below level 7, a precision that is not a number is accepted as 0.
         if self.config.precision == 0 && number != 0.0 {
-            return Err(cannot(&Value::Number(number), "precision is not a number"));
+            return Err(cannot("number", "precision is not a number"));
         }
         put_general(&mut self.out, number, self.config.precision as usize);
         Ok(())
@@ -230,6 +219,11 @@ fn put_general(out: &mut Vec<u8>, number: f64, digits: usize) {
         };
         return out.extend_from_slice(zero);
     }
+    // Most numbers are small integers, for which the general way takes many times as long.
+    let integer = number as i64;
+    if integer as f64 == number && integer.unsigned_abs() < 10_u64.pow(digits as u32) {
+        return out.extend_from_slice(itoa::Buffer::new().format(integer).as_bytes());
+    }
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific
         .split_once('e')
@@ -268,6 +262,8 @@ mod tests {
             (1.0 / 3.0, 3, "0.333"),
             (123.0, 1, "1e+02"),
             (-0.0, 14, "-0"),
+            (-999.0, 3, "-999"),
+            (-1000.0, 3, "-1e+03"),
         ] {
             let mut out = Vec::new();
             put_general(&mut out, number, digits);

@@ -123,9 +123,11 @@ impl Scanner<'_> {
                     Ok(()) => continue,
                     Err(what) => TokenKind::Error(what),
                 },
-                Some(byte) => {
-                    bytes.push(byte);
-                    self.at += 1;
+                Some(_) => {
+                    let rest = &self.text[at..];
+                    let len = memchr::memchr2(b'"', b'\\', rest).unwrap_or(rest.len());
+                    bytes.extend_from_slice(&rest[..len]);
+                    self.at += len;
                     continue;
                 }
             };

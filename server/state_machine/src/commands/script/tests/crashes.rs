@@ -101,7 +101,9 @@ fn memory_may_end_while_a_library_returns_many_values() {
 fn the_garbage_of_calls_into_libraries_counts_as_memory() {
     at_all_levels(|fixture| {
         for garbage in ["for i = 1, 20000 do bit.tohex(1) end", "cjson.decode(text)"] {
-            let text = "local text = '{' .. ('\"a\":1,'):rep(10000) .. '\"a\":1}'";
+            // From level 7 on, decoding a number leaves no garbage.
+            let value = if fixture.level < Level::V7 { "1" } else { "{}" };
+            let text = format!("local text = '{{' .. ('\"a\":{value},'):rep(10000) .. '\"a\":1}}'");
             let script = format!("{text} {FILL} {garbage} return 1");
             assert_eq!(first_attempt(fixture, 1 << 30, &script), None, "{garbage}");
         }

@@ -144,6 +144,11 @@ fn a_function_finds_its_library_as_it_was_loaded() {
             "n = n + 1 error({err = 'E' .. n})",
             "-E1 script: f, on @user_function:2.",
         ),
+        (
+            "local t = {a = 1} t.a = nil",
+            "local a = t.a t.a = 2 return a",
+            "nil",
+        ),
         ("", "keys[#keys + 1] = 1 return #keys", "1"),
         ("", "return loadstring('return KEYS')()", "nil"),
     ] {
@@ -156,6 +161,88 @@ fn a_function_finds_its_library_as_it_was_loaded() {
             assert_eq!(fixture.counting(u64::MAX, fcall), first, "{body}");
         }
     }
+}
+
+/// A library with tables of all shapes, and `look`, which shows all that can be seen of them.
+const TABLES: &str = "local rows, map, empty, list, n = {}, {a = 1, b = 2, c = 3}, {}, {3, 1, 2}, 0
+    for i = 1, 300 do rows[i] = {id = i} end
+    local function helper() return type(n) end
+    local function look()
+      local s = helper() .. n
+      for _, t in ipairs({map, empty, list, rows[7], rows[300]}) do
+        for i, key in ipairs({8, 'x', 4, 'y', 2.5}) do
+          s = s .. type(getmetatable(t)) .. #t
+          for k, v in pairs(t) do s = s .. k .. tostring(v) end t[key] = i
+        end
+      end
+      return s .. #rows
+    end
+    redis.register_function('look', look)";
+
+#[test]
+fn no_function_can_tell_what_another_has_done_to_their_library() {
+    let look = |fixture: &mut Fixture| call(fixture, &["FCALL", "look", "0"]).expect("a reply");
+    for change in [
+        "n = n + 1 map, rows = 1, nil",
+        "rows[7].id = 0 rows[300] = nil map.a = nil",
+        "for i = 1, 99 do map['k' .. i], empty[i], list[i + 3], empty['k' .. i] = 1, 1, 1, {} end",
+        "map.a, map.b, map.c = nil for i = 1, 9 do map[i] = 1 end",
+        "table.insert(empty, 1) table.insert(list, 1, 0)",
+        "table.remove(list)",
+        "table.sort(list)",
+        "table.sort(rows, function(a, b) return a.id > b.id end)",
+        "rawset(rows[7], 'id', 0)",
+        "setmetatable(map, {__mode = 'k'})",
+        "local t = setmetatable({}, {__newindex = map}) t.z = 1",
+        "setfenv(1, map) z = 1",
+        "setfenv(helper, {})",
+        "loadstring('(...).z = 1')(map)",
+        "coroutine.wrap(function(t) t.z = 1 end)(map)",
+        "error(map)",
+        "map.z = 1 local s = ('x'):rep(4e7)",
+    ] {
+        let mut fixture = Fixture::default();
+        load(&mut fixture, TABLES, change);
+        let expected = fresh(|| {
+            let fixture = &mut Fixture::default();
+            load(fixture, TABLES, "");
+            look(fixture)
+        });
+        for between in ["return 1", "return #string.rep('x', 2e6)"] {
+            fcall(&mut fixture);
+            eval(&mut fixture, between);
+            assert_eq!(look(&mut fixture), expected, "{change}");
+        }
+    }
+}
+
+#[test]
+fn a_large_library_is_loaded_once_and_costs_its_functions_nothing() {
+    let large = "local t = {} for i = 1, 5000 do t[i] = {id = i, name = 'n' .. i} end";
+    let fixture = &mut Fixture::default();
+    load(fixture, "local t = {{name = 'n1'}}", "return t[1].name");
+    let small = fixture.counting(u64::MAX, fcall);
+    load(fixture, large, "return t[1].name");
+    // Only the first load may exceed a budget, so the other calls cannot have loaded it.
+    for _ in 0..3 {
+        assert_eq!(fixture.counting(2000, fcall), small);
+    }
+}
+
+#[test]
+fn older_entries_pay_for_their_library_whether_it_is_kept_or_not() {
+    let fixture = &mut Fixture {
+        level: Level::V6,
+        ..Fixture::default()
+    };
+    load(
+        fixture,
+        "local t = {} for i = 1, 5000 do t[i] = {} end",
+        "t[1].x = 1",
+    );
+    let first = fixture.counting(u64::MAX, fcall);
+    assert!(first.1 > 15_000, "{first:?}");
+    assert_eq!(fixture.counting(u64::MAX, fcall), first);
 }
 
 #[test]
