@@ -52,6 +52,8 @@ fn faults_break_no_promise_to_clients() {
         && total.wipes > 0
         && total.stalls > 0
         && total.overruns > 0
+        && total.heartbeats > 0
+        && total.alarms > 0
         && total.overlapping_entries > 0
         && total.scripts > 0;
     assert!(

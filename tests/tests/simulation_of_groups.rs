@@ -25,6 +25,7 @@ fn prefixes_that_move_under_faults_break_no_promise() {
     let has_all = total.handoffs > 0
         && total.not_served > 0
         && total.swaps > 0
+        && total.heartbeats > 0
         && total.overlapping_entries > 0
         && total.complete_listings > 0
         && total.forgeries > 0

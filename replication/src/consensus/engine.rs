@@ -145,6 +145,7 @@ impl Replica {
             .build_for_server(server, self.log.clone())
             .expect("two members at least, and all numbers above zero");
         self.engine = Engine::Paxos(Box::new(instance));
+        self.engine_ticks = 0;
         for node in self.others() {
             self.open_session(node);
         }
@@ -152,6 +153,7 @@ impl Replica {
 
     /// Drops the instance, which looks like a crash to the other members.
     pub(super) fn stop_engine(&mut self) {
+        self.stir();
         self.engine = Engine::Idle;
         self.epoch = None;
         self.sealing = None;

@@ -41,7 +41,7 @@ impl Replica {
                         && (self.applied >= epoch.barrier
                             || injected_bug::is_on(InjectedBug::NoBarrier)) =>
                 {
-                    self.lease.until(self.majority())
+                    self.granted_until()
                 }
                 _ => 0,
             },
@@ -51,7 +51,9 @@ impl Replica {
     /// Sets whether reads use the lease; otherwise a majority confirms each of them. Members grant
     /// the lease in either case, so nodes may differ in this setting.
     pub fn set_reads_under_lease(&mut self, reads_under_lease: bool) {
-        self.reads_under_lease = reads_under_lease;
+        if std::mem::replace(&mut self.reads_under_lease, reads_under_lease) != reads_under_lease {
+            self.stir();
+        }
     }
 
     /// Hands leadership to another member: gives up the lease and asks that member to take over. If
@@ -61,6 +63,7 @@ impl Replica {
         let Some(epoch) = self.epoch else {
             return;
         };
+        self.stir();
         let election_ns = self.options.timing.election_ns();
         let given_up_at = self.lease.given_up_at;
         if given_up_at.is_some_and(|at| now < at + 2 * election_ns) {
@@ -222,9 +225,7 @@ impl Replica {
     /// Counts a grant, unless the lease was given up or the request lies in the future.
     pub(super) fn take_grant(&mut self, number: u64, sent_at: u64, now: u64) {
         if self.lease.given_up_at.is_none() && sent_at <= now {
-            let timing = &self.options.timing;
-            let drift = timing.lease_ns / 1000 * timing.drift_permille;
-            let until = sent_at + timing.lease_ns - drift;
+            let until = self.options.timing.lease_end(sent_at);
             self.lease.receive(number, until);
         }
     }

@@ -22,6 +22,7 @@
 //! * **Slow and stalled disks** cost a bounded amount of memory, here and on the leader (`flow`).
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Round trips** are timed, so that the caller knows when to overlap entries (`distance`).
+//! * **Idle groups** stop their ticks (`quiet`), and share the heartbeats of their nodes (`heartbeats`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone
@@ -43,6 +44,7 @@ mod engine;
 mod entry;
 mod flow;
 mod healing;
+mod heartbeats;
 mod injected_bug;
 mod leadership;
 mod lease;
@@ -53,6 +55,7 @@ mod message;
 mod meta;
 mod options;
 mod outbox;
+mod quiet;
 mod reads;
 mod receive;
 mod sessions;
@@ -67,6 +70,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 pub use flow::QueueLimits;
+pub use heartbeats::{Beats, LeaseObserver, SharedHeartbeats};
 pub use lineage::Contradiction;
 pub use log::{LogSource, LogWrite};
 pub use mark::Mark;
@@ -87,6 +91,7 @@ use lease::Lease;
 use lineage::Votes;
 use log::{Log, SharedLog};
 use message::Message;
+use quiet::Quiet;
 use reads::Reads;
 use sessions::PeerSession;
 use thrift::Thrift;
@@ -173,6 +178,8 @@ pub struct Replica {
     applied: u64,
     ticks: u64,
     last_tick: u64,
+    /// Number of ticks of the crate's instance.
+    engine_ticks: u64,
     /// Time of the crate's last tick.
     engine_ticked_at: u64,
     /// Minimum time between two of the crate's ticks; 0 unless elections are stretched.
@@ -185,6 +192,7 @@ pub struct Replica {
     out: Vec<Outgoing>,
     thrift: Thrift,
     distance: Distance,
+    quiet: Quiet,
     /// Messages that wait for a write that has not been handed out yet.
     late: Vec<(NodeId, Message)>,
     /// Messages that wait for the write that is under way.
@@ -240,6 +248,7 @@ impl Replica {
             applied: applied.0,
             ticks: 0,
             last_tick: now,
+            engine_ticks: 0,
             engine_ticked_at: now,
             engine_tick_ns: 0,
             status: Status::default(),
@@ -249,6 +258,7 @@ impl Replica {
             out: Vec::new(),
             thrift: Thrift::default(),
             distance: Distance::default(),
+            quiet: Quiet::default(),
             late: Vec::new(),
             in_write: Vec::new(),
             held_prepares: Vec::new(),
@@ -278,7 +288,9 @@ impl Replica {
     /// Updates this node's status; the indexes of the log are filled in here. A change of `is_full`
     /// is reported at once: a leader has to know before it proposes.
     pub fn set_status(&mut self, checkpoint: LogIndex, is_full: bool) {
-        self.status.checkpoint = checkpoint;
+        if std::mem::replace(&mut self.status.checkpoint, checkpoint) != checkpoint {
+            self.stir();
+        }
         let was_full = std::mem::replace(&mut self.status.is_full, is_full);
         if was_full != is_full {
             self.tell_status();
@@ -291,6 +303,7 @@ impl Replica {
         if !self.is_leader() || !self.has_room() {
             return None;
         }
+        self.stir();
         match &mut self.engine {
             Engine::Idle => None,
             Engine::Solo => Some(LogIndex(self.log.lock().append(entry))),
@@ -335,10 +348,12 @@ impl Replica {
         self.engine_tick_ns = period_ns.unwrap_or(0) / self.options.timing.election_ticks;
     }
 
-    /// Advances time; to be called often, at least once per tick.
+    /// Advances time; to be called often, at least once per tick unless the replica is quiet.
     pub fn tick(&mut self, now: u64) {
         let tick_ns = self.options.timing.tick_ns;
-        if now < self.last_tick + tick_ns {
+        let is_quiet = self.stays_quiet();
+        self.make_up_for_quiet(now);
+        if is_quiet || now < self.last_tick + tick_ns {
             return;
         }
         // One tick is enough after a stall: messages show what the others did meanwhile.
@@ -350,6 +365,7 @@ impl Replica {
             && let Engine::Paxos(instance) = &mut self.engine
         {
             self.engine_ticked_at = now;
+            self.engine_ticks += 1;
             instance.tick();
         }
         self.note_epoch(now);
@@ -377,6 +393,7 @@ impl Replica {
             self.tell_status();
         }
         self.shed_confirmed();
+        self.tick_calm(now);
     }
 
     /// Takes the next decided entries that no earlier call returned, with the index of the first:

@@ -11,6 +11,8 @@ pub struct Timing {
     pub election_ticks: u64,
     /// Ticks after which the crate repeats unanswered messages: a few round trips.
     pub resend_ticks: u64,
+    /// Ticks without work after which a group falls quiet.
+    pub quiet_ticks: u64,
     /// Time for which a follower keeps still for its leader, in nanoseconds.
     pub lease_ns: u64,
     /// Maximum difference in clock speed, in thousandths. Time services slew the clock that
@@ -19,6 +21,11 @@ pub struct Timing {
 }
 
 impl Timing {
+    /// The end of a lease that was requested at this time, on the leader's clock.
+    pub(super) fn lease_end(&self, sent_at: u64) -> u64 {
+        sent_at + self.lease_ns - self.lease_ns / 1000 * self.drift_permille
+    }
+
     pub(super) fn election_ns(&self) -> u64 {
         self.tick_ns * self.election_ticks
     }
@@ -30,6 +37,7 @@ impl Default for Timing {
             tick_ns: 25_000_000,
             election_ticks: 5,
             resend_ticks: 20,
+            quiet_ticks: 40,
             lease_ns: 200_000_000,
             drift_permille: 200,
         }

@@ -31,6 +31,7 @@ impl Replica {
     /// Returns the messages to send and the write to do now. If there is a write,
     /// [`Replica::persisted`] must be called before the next one is returned.
     pub fn ready(&mut self, now: u64) -> Ready {
+        self.stays_quiet();
         self.plan_entry(now);
         self.drain_engine(now);
         self.limit_backlogs();

@@ -42,6 +42,11 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
+    /// Whether no read waits for an answer.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.asked.is_empty() && self.queued.is_empty() && self.round.is_none()
+    }
+
     /// Adds a read of this node, to be sent to the leader.
     pub(crate) fn ask(&mut self, token: u64) {
         self.asked.insert(token, 0);
@@ -139,6 +144,7 @@ impl Replica {
     /// Asks which index must be applied before a read may be answered; [`Replica::take_reads`]
     /// returns the answer. The token must be new.
     pub fn read(&mut self, token: u64, now: u64) {
+        self.stir();
         self.reads.ask(token);
         self.ask_reads(now);
     }

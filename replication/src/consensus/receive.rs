@@ -30,6 +30,9 @@ impl Replica {
         let own = self.options.member.node;
         let members = [from, own].map(|node| self.number_of(node).unwrap_or(0));
         let message = Message::decode(payload, members)?;
+        if message.stirs() {
+            self.stir();
+        }
         match message {
             Message::Fetch { behind } => self.serve(from, behind),
             Message::Entries {
@@ -132,6 +135,9 @@ impl Replica {
             }
             Message::LeaseGrant { ballot, sent_at } if self.leads_in(ballot) => {
                 self.take_grant(number, sent_at, now);
+            }
+            Message::Quiet { ballot, token, end } => {
+                self.follow_into_quiet(from, (ballot, token, end), now)
             }
             Message::LeaseRelease { ballot } => {
                 self.lease.release(ballot);

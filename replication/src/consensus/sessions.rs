@@ -86,6 +86,10 @@ impl PeerSession {
 impl Replica {
     /// Notes that the connection to a node has ended.
     pub fn link_down(&mut self, node: NodeId) {
+        if self.number_of(node).is_some() {
+            self.stir();
+        }
+        self.quiet.linked.remove(&node);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.round_trips = RecentMinimum::default();
         }
@@ -95,6 +99,10 @@ impl Replica {
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
         self.levels.insert(node, level.min(self.level));
+        if self.number_of(node).is_some() {
+            self.stir();
+        }
+        self.quiet.linked.insert(node);
         self.large_answers.remove(&node);
         self.remind(node);
         if matches!(self.engine, Engine::Paxos(_)) && self.number_of(node).is_some() {

@@ -18,7 +18,7 @@ use crate::attention::{Attention, Condition};
 use crate::group::clock::boot_ns;
 use crate::group::wakeups::Wakeups;
 use crate::group::{
-    Group, GroupHooks, LoadProgress, NodeMemory, Observer, ProposalForwarder, Tuning,
+    Group, GroupHooks, GroupThreads, LoadProgress, NodeMemory, Observer, ProposalForwarder, Tuning,
 };
 use crate::proposal::Target;
 use crate::trace::Tracer;
@@ -94,6 +94,7 @@ impl GroupReplicas {
                 tracer: Some(tracer.clone()),
                 disk_space: Arc::default(),
                 memory: Arc::default(),
+                threads: GroupThreads::default(),
                 observer: Some(observer.clone()),
                 wakeups: Some(wakeups.clone()),
                 on_authority: Some(on_authority),
@@ -214,13 +215,22 @@ impl GroupReplicas {
         loop {
             // Release the lock at once: one of these threads may be about to add a group.
             let threads = std::mem::take(&mut *self.threads.lock());
-            if threads.is_empty() {
-                return;
-            }
             for group in self.all().values() {
                 group.close();
             }
+            if threads.is_empty() {
+                break;
+            }
             threads.into_iter().for_each(|thread| join(thread, until));
+        }
+        if !self
+            .hooks
+            .threads
+            .pools()
+            .iter()
+            .all(|pool| pool.drain(until))
+        {
+            tracing::warn!("a thread of a group does not stop; continuing without it");
         }
     }
 }

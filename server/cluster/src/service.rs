@@ -30,6 +30,8 @@ pub enum Service {
     Neighbour = 12,
     /// Tells a node that a run of it with a higher incarnation is known.
     Incarnation = 16,
+    /// The heartbeats that quiet groups share.
+    Heartbeat = 17,
 }
 
 impl Service {
@@ -50,6 +52,7 @@ impl Service {
             11 => Self::Ring,
             12 => Self::Neighbour,
             16 => Self::Incarnation,
+            17 => Self::Heartbeat,
             _ => return None,
         })
     }
@@ -64,7 +67,10 @@ impl Service {
     #[must_use]
     pub fn frame(self, payload: Bytes) -> Frame {
         Frame {
-            class: Class::Ordered,
+            class: match self {
+                Self::Heartbeat => Class::Urgent,
+                _ => Class::Ordered,
+            },
             group: NODE_SERVICES,
             configuration: self.id(),
             payload,
@@ -82,7 +88,7 @@ mod tests {
         for number in 0..32 {
             frame.configuration = ConfigurationId(number);
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
-            let is_known = matches!(number, 1..=12 | 16);
+            let is_known = matches!(number, 1..=12 | 16 | 17);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));
         }
     }

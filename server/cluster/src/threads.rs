@@ -1,9 +1,13 @@
 //! Threads of the process, with stacks large enough for scripts.
 
+mod pool;
+
 use std::io;
 use std::thread::{self, JoinHandle};
 
 use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
+
+pub use pool::ThreadPool;
 
 /// Starts a thread on which scripts may run.
 ///

@@ -129,10 +129,9 @@ impl Entrance {
                 &settings,
             );
         });
-        let replica = converted.inspect_err(|_| host.links().close());
-        node.core
-            .group_replicas
-            .keep(vec![replica.map_err(JoinError::Refused)?]);
+        converted
+            .inspect_err(|_| host.links().close())
+            .map_err(JoinError::Refused)?;
         if let Err(error) = started {
             tracing::error!(%error, "the node has entered the cluster, but cannot run in it");
             node.order_shutdown(Shutdown::NoSave);

@@ -39,6 +39,8 @@ pub(super) enum Event<E> {
     },
     /// Expired keys are to be removed.
     Expire(u64),
+    /// A node sends the heartbeats of its quiet groups.
+    Heartbeats(u64),
     /// The next fault.
     Fault,
     /// All machines lose power.

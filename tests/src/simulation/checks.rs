@@ -66,6 +66,7 @@ impl<C: Case> Simulation<C> {
             Entry::Occupied(_) => {}
         }
         self.compare_entries(id, group);
+        self.check_leases(group, applied);
         C::check_applied(self, id, group);
     }
 

@@ -45,6 +45,7 @@ impl<C: Case> Simulation<C> {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.clocks.wall_offset_ms = offset_ms;
         }
+        self.wake_all(id);
     }
 
     pub(super) fn crash_for_a_while(&mut self, node: u64) {
@@ -95,6 +96,7 @@ impl<C: Case> Simulation<C> {
         if let Some(node) = self.nodes.get_mut(&id) {
             node.set_full(is_full);
         }
+        self.wake_all(id);
     }
 
     /// The numbers of all groups.

@@ -137,9 +137,12 @@ impl<C: Case> Simulation<C> {
                 if self.now >= until {
                     self.demand(&format!("group {group} stays at an old level"), |_| false);
                 }
-                let leader = self.leader_of(group).and_then(|id| self.nodes.get_mut(&id));
-                if let Some(replica) = leader.and_then(|node| node.group_replica_mut(group)) {
+                if let Some(id) = self.leader_of(group)
+                    && let Some(node) = self.nodes.get_mut(&id)
+                    && let Some(replica) = node.group_replica_mut(group)
+                {
                     replica.proposals.push(requests::expiry());
+                    self.wake(id, group, 100);
                 }
                 self.run_until(100 * MS, |_| false);
             }

@@ -45,6 +45,7 @@ mod orders;
 mod plan;
 mod power;
 mod queues;
+mod quiet;
 mod replica;
 mod requests;
 mod scripts;
@@ -221,6 +222,7 @@ impl<C: Case> Simulation<C> {
             simulation.nodes.insert(id, node);
             simulation.agenda.at(MS, Event::Start(id));
             simulation.agenda.at(MS, Event::Expire(id));
+            simulation.agenda.at(MS, Event::Heartbeats(id));
             for b in id + 1..=simulation.plan.nodes {
                 simulation.plan_link(2 * MS, network::LinkEvent::Connect { a: id, b });
             }
@@ -290,6 +292,7 @@ impl<C: Case> Simulation<C> {
                 starts,
             } => self.end_checkpoint(node, group, starts),
             Event::Expire(node) => self.expire(node),
+            Event::Heartbeats(node) => self.send_heartbeats(node),
             Event::Fault => self.cause_fault(),
             Event::PowerCut => self.cut_power(),
             Event::Own(event) => C::happen(self, event),

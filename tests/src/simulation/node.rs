@@ -4,12 +4,13 @@
 //! here, so the writes of one group replica survive independently, as they do in the shared log.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bailiwick_cluster::cluster_node::publisher::first_members;
 use bailiwick_cluster::directory::ROOT_GROUP;
 use bailiwick_cluster::directory::record::GroupRecord;
 use bailiwick_cluster::group::MemberOptions;
-use bailiwick_replication::consensus::Member as MemberId;
+use bailiwick_replication::consensus::{Member as MemberId, SharedHeartbeats};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::state::Origin;
@@ -64,6 +65,7 @@ pub(super) struct Process<S> {
     /// The links that are up.
     pub(super) sessions: BTreeMap<u64, Peer>,
     pub(super) group_replicas: BTreeMap<GroupId, Running>,
+    pub(super) heartbeats: Arc<SharedHeartbeats>,
     /// Messages of the present sessions for groups without a group replica.
     pub(super) held: Vec<(u64, Frame)>,
     /// Its parts other than the group replicas.
@@ -152,6 +154,7 @@ impl<S: Services> Node<S> {
         self.running = Some(Process {
             sessions: BTreeMap::new(),
             group_replicas: BTreeMap::new(),
+            heartbeats: Arc::new(SharedHeartbeats::new(timing(), self.clocks.clock(now))),
             held: Vec::new(),
             services: S::new(self, plan, now),
         });
@@ -231,6 +234,7 @@ impl<S: Services> Node<S> {
             clock,
             plan,
         );
+        replica.member.share_heartbeats(process.heartbeats.clone());
         // The links come first, then the messages that arrived over them: a session loses nothing.
         for (&peer, &of) in &process.sessions {
             replica.push(up(peer, of));

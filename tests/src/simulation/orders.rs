@@ -35,6 +35,7 @@ impl<C: Case> Simulation<C> {
         };
         let (reply, outcome) = mpsc::channel();
         replica.member.order(change, reply, clock);
+        self.wake(by, group, 100);
         self.tell(|| format!("node {by} is to {change:?} in {group:?}"));
         self.orders.push(Order {
             node: by,

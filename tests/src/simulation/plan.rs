@@ -26,6 +26,8 @@ pub(super) struct Plan {
     pub(super) duration_ns: u64,
     /// Maximum pause of a client between two requests, in nanoseconds.
     pub(super) think_ns: u64,
+    /// Clients act for this long, and then hardly at all for twice as long; 0 if they always act.
+    pub(super) lull_ns: u64,
     /// Maximum delay of a message, in nanoseconds.
     pub(super) delay_ns: u64,
     /// Further delay of every message, in nanoseconds, which makes entries overlap.
@@ -76,6 +78,11 @@ pub(super) struct Plan {
 /// Draws [`Plan::distance_ns`], without using up numbers of the stream.
 pub(super) fn draw_distance(rng: &Rng) -> u64 {
     [0, 2, 6][rng.clone().fork().usize(..3)] * super::MS
+}
+
+/// Draws [`Plan::lull_ns`], without using up numbers of the stream.
+pub(super) fn draw_lull(rng: &Rng) -> u64 {
+    [0, 0, 0, 500][rng.clone().fork().fork().usize(..4)] * super::MS
 }
 
 /// Relative frequency of each kind of fault.

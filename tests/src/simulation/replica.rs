@@ -282,7 +282,8 @@ impl Running {
                 .lingers()
                 .map(|(until, _)| until.saturating_sub(clock).max(1));
             return if waits {
-                lingers.unwrap_or(TICK_NS)
+                let rest = self.member.rest(clock).map(|rest| rest.until - clock);
+                lingers.or(rest).unwrap_or(TICK_NS)
             } else {
                 MS / 20
             };
@@ -343,6 +344,7 @@ impl Running {
 pub(super) fn timing() -> Timing {
     Timing {
         tick_ns: TICK_NS,
+        quiet_ticks: 10,
         ..Timing::default()
     }
 }

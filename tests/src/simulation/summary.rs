@@ -72,6 +72,10 @@ summary! {
     overlapping_entries: "overlapping",
     /// Messages that arrived.
     messages: "messages",
+    /// Beats and echoes of quiet groups.
+    heartbeats: "shared heartbeats",
+    /// Calls for a quiet group to wake, because a member was missed.
+    alarms: "alarms",
     /// Orders of operators that were accepted.
     orders: "orders",
     /// Prefixes that left a group.

@@ -134,7 +134,7 @@ impl<C: Case> Simulation<C> {
 
     pub(super) fn expire(&mut self, id: u64) {
         self.agenda.at(self.now + 100 * MS, Event::Expire(id));
-        if !self.is_awake(id) || !self.faults {
+        if !self.is_awake(id) || !self.faults || self.is_lull() {
             return;
         }
         for group in self.nodes[&id].groups() {

@@ -1,6 +1,7 @@
 //! The connection of nodes to the network: links and their messages are passed to the group
 //! replicas, and to what a node has beside them.
 
+use bailiwick_cluster::service::{NODE_SERVICES, Service};
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::Frame;
 use fastrand::Rng;
@@ -89,6 +90,9 @@ impl<C: Case> Site for Simulation<C> {
     fn hear(&mut self, from: u64, to: u64, frame: Frame) {
         self.counts.messages += 1;
         self.check_message(from, to, &frame);
+        if frame.group == NODE_SERVICES && Service::of(&frame) == Some(Service::Heartbeat) {
+            return self.take_heartbeat(from, to, &frame);
+        }
         let node = self.nodes.get_mut(&to);
         let Some(process) = node.and_then(|node| node.running.as_mut()) else {
             return;
@@ -107,7 +111,7 @@ impl<C: Case> Site for Simulation<C> {
 impl<C: Case> Links for Simulation<C> {}
 
 impl<C: Case> Simulation<C> {
-    fn wake_all(&mut self, id: u64) {
+    pub(super) fn wake_all(&mut self, id: u64) {
         let groups: Vec<GroupId> = self.nodes[&id].groups();
         for group in groups {
             self.wake(id, group, 100);

@@ -92,6 +92,12 @@ impl Message {
             CHECKPOINT_NEEDED => Message::CheckpointNeeded {
                 index: LogIndex(reader.u64()?),
             },
+            QUIET => Message::Quiet {
+                ballot: reader.ballot()?,
+                token: reader.u64()?,
+                end: LogIndex(reader.u64()?),
+            },
+            WAKE => Message::Wake,
             SEALED => Message::Sealed,
             STATUS => Message::Status(Status {
                 applied: LogIndex(reader.u64()?),

@@ -68,6 +68,11 @@ impl Message {
             Message::CheckpointNeeded { index } => {
                 put_indexes(&mut out, CHECKPOINT_NEEDED, &[index.0]);
             }
+            Message::Quiet { ballot, token, end } => {
+                put_numbered(&mut out, QUIET, ballot, *token);
+                out.put_u64_le(end.0);
+            }
+            Message::Wake => out.put_u8(WAKE),
             Message::Sealed => out.put_u8(SEALED),
             Message::Status(status) => {
                 let numbers = [

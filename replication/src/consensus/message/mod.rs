@@ -81,6 +81,14 @@ pub(crate) enum Message {
     AskTail { behind: LogIndex },
     /// The answer to [`Message::AskTail`]. The released level does not know these four messages.
     Tail(Tail),
+    /// The leader lets the group fall quiet, with its log at this end. From level 7.
+    Quiet {
+        ballot: Ballot,
+        token: u64,
+        end: LogIndex,
+    },
+    /// The sender is not quiet. From level 7.
+    Wake,
     /// A message of the layer above.
     Application(Bytes),
 }
@@ -128,6 +136,8 @@ const CONTRADICTED: u8 = 18;
 const ASK_TAIL: u8 = 19;
 const TAIL: u8 = 20;
 const ENTRIES_OF: u8 = 21;
+const QUIET: u8 = 22;
+const WAKE: u8 = 23;
 const HEARTBEAT_REQUEST: u8 = 32;
 const HEARTBEAT_REPLY: u8 = 33;
 const PREPARE_REQUEST: u8 = 34;
@@ -150,8 +160,19 @@ impl Message {
             | Message::LeaseGrant { .. }
             | Message::ConfirmRequest { .. }
             | Message::Confirm { .. }
+            | Message::Quiet { .. }
+            | Message::Wake
             | Message::Status(_) => true,
             _ => false,
+        }
+    }
+
+    /// Whether it is a sign of work, which a quiet replica wakes for.
+    pub(crate) fn stirs(&self) -> bool {
+        match self {
+            Message::Consensus { message, .. } => !matches!(**message, Crate::BLE(_)),
+            Message::LeaseGrant { .. } | Message::Status(_) | Message::Application(_) => false,
+            _ => true,
         }
     }
 

@@ -189,6 +189,8 @@ impl NodeServices for ClusterNode {
                     Some(notice) => self.host.trace_writes(from, notice),
                     None => {}
                 },
+                // The host has taken these.
+                Service::Heartbeat => {}
                 Service::PubSub
                 | Service::Users
                 | Service::Status

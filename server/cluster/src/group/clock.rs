@@ -26,6 +26,8 @@ const SLOWER: i64 = 100;
 const GRAIN_NS: i64 = MS;
 /// A clock that is off by this many milliseconds is reported.
 pub(super) const FAR_MS: i64 = 1000;
+/// A wall clock that has moved by this many microseconds against the monotonic clock was set.
+pub(super) const SET_US: i64 = 100_000;
 /// Time for which a clock must be far off before that is reported, in nanoseconds. After a pause,
 /// a node first reads old reports of the leader, by which any clock is ahead.
 const ALARM_DELAY_NS: u64 = 2_000_000_000;
@@ -120,6 +122,11 @@ impl GroupClock {
         let is_far = is_far && now >= alarm_at;
         self.is_far.store(is_far, Ordering::Relaxed);
         (is_far != was_far).then_some(if is_far { ahead_ms } else { 0 })
+    }
+
+    /// Whether the wall clock seemed far off at the last [`judge`](Self::judge).
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.alarm_at.load(Ordering::Relaxed) != 0
     }
 
     /// Makes the time follow a clock that shows `guide_us`; returns by how many milliseconds it

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::wakeups::Wakeups;
 use super::{DiskSpace, NodeMemory, Observer, ProposalForwarder};
+use crate::threads::ThreadPool;
 use crate::trace::Tracer;
 
 /// Callback that gets true when a script has been running for a moment, and false when it is over.
@@ -28,4 +29,27 @@ pub struct GroupHooks {
     pub disk_space: Arc<DiskSpace>,
     /// The memory of all the node's data, which shares one limit.
     pub memory: Arc<NodeMemory>,
+    pub threads: GroupThreads,
+}
+
+/// The threads that a node's groups share. A group has one only while it has work for it.
+#[derive(Clone)]
+pub struct GroupThreads {
+    pub(crate) replicas: Arc<ThreadPool>,
+    pub(crate) checkpoints: Arc<ThreadPool>,
+}
+
+impl GroupThreads {
+    pub(crate) fn pools(&self) -> [&Arc<ThreadPool>; 2] {
+        [&self.replicas, &self.checkpoints]
+    }
+}
+
+impl Default for GroupThreads {
+    fn default() -> Self {
+        Self {
+            replicas: ThreadPool::new("replica"),
+            checkpoints: ThreadPool::new("checkpoint"),
+        }
+    }
 }

@@ -8,16 +8,20 @@
 //! created.
 
 mod incarnation;
+mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use bailiwick_replication::consensus::{LogWrite, Member as MemberId, Meta, Timing};
+use bailiwick_replication::consensus::{
+    LogWrite, Member as MemberId, Meta, SharedHeartbeats, Timing,
+};
 use bailiwick_replication::link::{
     Certificates, Frame, Gate, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
@@ -26,7 +30,9 @@ use bailiwick_replication::{DataDir, Error, GroupId, Level, NodeId, Wal, WalOpti
 use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::recovery::report_cuts;
+use super::clock::boot_ns;
 use super::order::replica::inbox::{Event, Inbox};
+use super::order::replica::scheduler::Scheduler;
 use super::{Group, RecoverError};
 use crate::cluster_file::Cluster;
 use crate::node_key::{KeyError, NodeKey, PublicKey};
@@ -101,6 +107,8 @@ pub struct Host {
     pub(super) wal: Arc<Wal>,
     pub(super) links: Links,
     pub(super) router: Arc<FrameRouter>,
+    pub(super) scheduler: Arc<Scheduler>,
+    is_closed: AtomicBool,
     cluster: ArcSwap<Cluster>,
     me: MemberId,
     incarnation: u64,
@@ -178,6 +186,8 @@ impl Host {
         }
         let router = Arc::new(FrameRouter {
             keys,
+            heartbeats: Arc::new(SharedHeartbeats::new(config.timing, boot_ns())),
+            host: OnceLock::new(),
             table: RwLock::default(),
             services: OnceLock::new(),
             early: Mutex::new(Some(HeldFrames::default())),
@@ -186,7 +196,9 @@ impl Host {
         });
         let links = start_links(&config, (me, incarnation), &key, router.clone(), listener)?;
         keep_place(&data);
-        Ok(Arc::new(Self {
+        let host = Arc::new(Self {
+            scheduler: Arc::default(),
+            is_closed: AtomicBool::new(false),
             cluster: ArcSwap::from_pointee(config.cluster.clone()),
             config,
             data,
@@ -197,7 +209,9 @@ impl Host {
             incarnation,
             is_copied,
             key: Arc::new(key),
-        }))
+        });
+        host.start_upkeep();
+        Ok(host)
     }
 
     /// The key with which this node signs, and by which others know it.
@@ -337,6 +351,7 @@ impl Host {
     /// Ends the links and releases the data directory, which a process with several nodes may
     /// reuse. Afterwards nothing of this node writes any more.
     pub fn close(&self) {
+        self.is_closed.store(true, Ordering::Relaxed);
         self.links.close();
         self.data.release();
     }
@@ -369,6 +384,9 @@ const HELD_BYTES_MAX: usize = 4 << 20;
 /// Routes what the links bring to its receivers.
 pub(super) struct FrameRouter {
     keys: PeerKeys,
+    pub(super) heartbeats: Arc<SharedHeartbeats>,
+    /// Answers the heartbeats of other nodes.
+    host: OnceLock<Weak<Host>>,
     table: RwLock<RouterTable>,
     services: OnceLock<Arc<dyn NodeServices>>,
     /// Frames for the services until these have started. A peer says some things only once in a
@@ -466,6 +484,14 @@ impl FrameRouter {
 
     fn give(&self, from: NodeId, group: GroupId, mut frames: Vec<Frame>) {
         if group == NODE_SERVICES {
+            for frame in frames.extract_if(.., |it| it.configuration == Service::Heartbeat.id()) {
+                if let Some(host) = self.host.get().and_then(Weak::upgrade) {
+                    host.take_heartbeat(from, &frame);
+                }
+            }
+            if frames.is_empty() {
+                return;
+            }
             if let Some(early) = &mut *self.early.lock() {
                 // Requests are sent again, to a member that is ready.
                 frames.retain(|frame| frame.configuration != Service::Proxy.id());

@@ -26,6 +26,8 @@ const HEADROOM: u64 = 50;
 const OVERDRAFT: u64 = 8;
 /// A group leaves eviction to colder ones while it has less than one part in this many.
 const SMALL_GROUP: u64 = 64;
+/// A member reports again when other groups have changed by one part in this many of its limit.
+const CHANGE: u64 = 512;
 
 /// The memory of a node's data.
 #[derive(Debug, Default)]
@@ -67,6 +69,18 @@ pub(crate) struct MemoryPressure {
     pub(crate) is_coldest: bool,
     /// True if the others may make room for this group.
     pub(crate) others_can_evict: bool,
+}
+
+impl MemoryPressure {
+    /// Whether the difference is not worth a report.
+    pub(super) fn is_like(self, other: Self) -> bool {
+        let others_bytes = other.others_bytes;
+        self.others_bytes.abs_diff(others_bytes) <= other.limit_bytes / CHANGE
+            && Self {
+                others_bytes,
+                ..self
+            } == other
+    }
 }
 
 /// The memory that a group may take. Invariant: `target_bytes <= ceiling_bytes`.

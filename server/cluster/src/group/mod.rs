@@ -5,7 +5,7 @@
 //! `write` has the way of a write. Only who orders the entries differs (`order`):
 //!
 //! * a node without a cluster does so by itself (`local`);
-//! * on a node of a cluster, a dedicated thread (`replica`) drives a member (`member`), which agrees
+//! * on a node of a cluster, a thread (`replica`) drives a member (`member`), which agrees
 //!   with the others on the log.
 //!
 //! `local::conversion` replaces the first with the second.
@@ -56,14 +56,15 @@ use checkpoint::restart::restart_process;
 pub use checkpoint::rests::Rests;
 pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
 pub use disk::space::{DiskSpace, SpaceClaim};
-pub use hooks::{GroupHooks, ScriptNotice};
+pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings, open_data};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
 pub use order::local::commit::is_suspendable;
 pub use order::local::{Appended, Committed, LocalLog, LocalOrder};
 pub use order::member::{
-    Change, Description, DownloadProgress, Member, MemberDescription, MemberOptions, Survey, Work,
+    Change, Description, DownloadProgress, Member, MemberDescription, MemberOptions, Rest, Survey,
+    Work,
 };
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;
@@ -302,7 +303,7 @@ impl Group {
             files.wal.set_reserve(tuning.disk_reserve_bytes);
         }
         self.shared.tuning.store(Arc::new(tuning));
-        self.checkpoints.wake();
+        self.ask_for_turn();
     }
 
     /// Statistics.
@@ -401,11 +402,8 @@ impl Group {
     ) -> Vec<thread::JoinHandle<()>> {
         self.look_after_scripts();
         let is_first = self.has_files() && self.disk_space().add(self);
-        let group = self.clone();
-        let mut threads = vec![spawn(
-            "checkpoint",
-            Box::new(move || group.run_checkpoints()),
-        )];
+        self.start_checkpoints();
+        let mut threads = Vec::new();
         match self.engine() {
             Engine::Alone(_) => {
                 let group = self.clone();
@@ -415,12 +413,13 @@ impl Group {
                 on_ready();
             }
             Engine::Member(group_replica) => {
-                let runtime = group_replica.take_runtime(Box::new(on_ready));
-                threads.push(spawn("replica", Box::new(move || runtime.run())));
+                group_replica.start(group_replica.take_runtime(Box::new(on_ready)));
             }
         }
-        let group = self.clone();
-        threads.push(spawn("sync", Box::new(move || group.run_syncs())));
+        if is_first || !self.has_files() {
+            let group = self.clone();
+            threads.push(spawn("sync", Box::new(move || group.run_syncs())));
+        }
         if is_first {
             let group = self.clone();
             let run = move || group.disk_space().run(&group);
@@ -465,22 +464,38 @@ impl Group {
         }
     }
 
+    /// Gives the member a turn even if the group is quiet, so that it notices a change.
+    fn ask_for_turn(&self) {
+        if let Some(group_replica) = self.group_replica() {
+            group_replica.inbox.push(Event::Look);
+        }
+    }
+
+    /// Syncs the log for all groups of the node, until this one is closed.
     fn run_syncs(&self) {
-        let synced = &self.shared.totals.synced_log_bytes;
         while !self.checkpoints.wait_closed(SYNC_INTERVAL) {
             if matches!(self.engine(), Engine::Alone(_)) {
                 // Reads follow the clock even without writes.
                 self.shared.own_time_ms();
             }
-            let appended = self.shared.totals.log_bytes.load(Ordering::Acquire);
-            if self.tuning().fsync != Fsync::Interval || appended == synced.load(Ordering::Relaxed)
-            {
+            self.shared.hooks.threads.checkpoints.retry();
+            if self.tuning().fsync != Fsync::Interval {
                 continue;
             }
-            if let Err(error) = self.wal().sync() {
+            let groups = self.disk_space().groups();
+            let unsynced: Vec<_> = groups
+                .iter()
+                .map(|group| (&group.totals().synced_log_bytes, group.written_bytes()))
+                .filter(|(synced, written)| synced.load(Ordering::Relaxed) != *written)
+                .collect();
+            if !unsynced.is_empty()
+                && let Err(error) = self.wal().sync()
+            {
                 stop_process(&error.to_string());
             }
-            synced.store(appended, Ordering::Release);
+            for (synced, written) in unsynced {
+                synced.store(written, Ordering::Release);
+            }
         }
     }
 }

@@ -3,7 +3,7 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -276,6 +276,7 @@ impl ScriptObserver for Shared {
 pub struct Standing {
     lease_until_ns: AtomicU64,
     decided: AtomicU64,
+    configuration: AtomicU32,
     leader: AtomicU64,
     leader_changes: AtomicU64,
     leads: AtomicBool,
@@ -303,6 +304,21 @@ impl Standing {
     pub(super) fn publish(&self, decided: LogIndex, lease_until_ns: u64) {
         self.decided.store(decided.0, Ordering::SeqCst);
         self.lease_until_ns.store(lease_until_ns, Ordering::SeqCst);
+    }
+
+    /// Moves the end of the lease of a quiet group, in which nothing is decided.
+    pub(super) fn renew_lease(&self, until_ns: u64) {
+        self.lease_until_ns.store(until_ns, Ordering::SeqCst);
+    }
+
+    pub(super) fn set_configuration(&self, configuration: ConfigurationId) {
+        self.configuration.store(configuration.0, Ordering::Relaxed);
+    }
+
+    /// The number of the configuration that this node is in; 0 if it knows none.
+    #[must_use]
+    pub fn configuration(&self) -> ConfigurationId {
+        ConfigurationId(self.configuration.load(Ordering::Relaxed))
     }
 
     pub(super) fn set_leader(

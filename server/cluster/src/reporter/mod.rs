@@ -76,6 +76,16 @@ fn report_members(node: &NodeCore, group: &Group) {
     else {
         return;
     };
+    // Asking the replica would cost a quiet group a turn.
+    let number = u64::from(group.standing().configuration().0);
+    if cluster_node
+        .directory
+        .view()
+        .group(group.id())
+        .is_some_and(|it| it.configuration >= number)
+    {
+        return;
+    }
     let Some(present) = group_replica.configuration() else {
         return;
     };

@@ -311,6 +311,7 @@ fn consensus(overview: &Overview<'_>, lines: &mut Lines) {
     let lease_left_ms = description.lease_left_ms.map_or(-1, |ms| ms as i64);
     lines.field("lease_left_ms", lease_left_ms);
     lines.field("is_stranger", u8::from(description.is_stranger));
+    lines.field("is_quiet", u8::from(description.is_quiet));
     lines.field("overlapping_entries", description.overlapping_entries);
     lines.field("held_entries", description.held_entries);
     if let Some(download) = &description.download {
@@ -365,7 +366,7 @@ mod tests {
         let cluster = Cluster::parse(FILE).expect("a file");
         let expected = "group:orders|configuration:4|this_node:1|is_member:1|leader:2|decided:98|\
             applied:98|waiters:0|end:103|trimmed:30|durable:98|checkpoint:40|ballot:7|lease_left_ms:250|\
-            is_stranger:0|overlapping_entries:0|held_entries:0|members:3|\
+            is_stranger:0|is_quiet:0|overlapping_entries:0|held_entries:0|members:3|\
             member1:role=follower,connected=1,decided=98,applied=98,durable=98,checkpoint=40,\
             lag=2,last_contact_ms=12,full=0,host=10.0.0.1,port=7101,version=0.2.0,level=7|\
             member2:role=leader,connected=1,decided=100,applied=100,durable=100,checkpoint=40,\

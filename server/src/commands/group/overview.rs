@@ -153,6 +153,7 @@ fn unknown(node: NodeId, leader: Option<NodeId>) -> Description {
         trimmed: LogIndex::ZERO,
         download: None,
         is_stranger: false,
+        is_quiet: false,
         held_entries: 0,
         overlapping_entries: 0,
     }

@@ -4,7 +4,7 @@ use bailiwick_cluster::group::Fsync;
 use fastrand::Rng;
 
 use crate::simulation::injected_bug::InjectedBug;
-use crate::simulation::plan::{Plan, Weights, draw_distance};
+use crate::simulation::plan::{Plan, Weights, draw_distance, draw_lull};
 use crate::simulation::{MS, SECOND};
 
 /// Draws the plan of a seed.
@@ -53,6 +53,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, injected: Option<InjectedBug>) 
         think_ns: rng.u64(5..80) * MS,
         delay_ns: [1, 2, 5, 12][rng.usize(..4)] * MS,
         distance_ns: draw_distance(rng),
+        lull_ns: draw_lull(rng),
         write_ns: rng.u64(1..5) * MS,
         fault_ns: rng.u64(60..500) * MS,
         checkpoint_ns: [150, 500, 2000][rng.usize(..3)] * MS,

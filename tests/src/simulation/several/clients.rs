@@ -147,7 +147,11 @@ impl World {
         let think_ns = rush.map_or(self.plan.think_ns, |_| HASTE_NS);
         let pause = MS / 10 + self.rng.u64(..think_ns);
         self.agenda.at(self.now + pause, Event::Client(client));
-        if !self.faults || !self.is_awake(node) || self.clients[client].asked.is_some() {
+        if !self.faults
+            || !self.is_awake(node)
+            || self.clients[client].asked.is_some()
+            || self.skips_request()
+        {
             return;
         }
         if self.clients[client].wait.is_some() {

@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 
-use crate::simulation::plan::{Plan, Weights, draw_distance};
+use crate::simulation::plan::{Plan, Weights, draw_distance, draw_lull};
 use crate::simulation::{MS, SECOND};
 
 /// Maximum number of nodes in a cluster.
@@ -68,6 +68,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         think_ns: rng.u64(10..80) * MS,
         delay_ns: [1, 2, 5, 12][rng.usize(..4)] * MS,
         distance_ns: draw_distance(rng),
+        lull_ns: draw_lull(rng),
         write_ns: rng.u64(1..4) * MS,
         fault_ns: rng.u64(100..600) * MS,
         operate_ns: [60, 150, 400][rng.usize(..3)] * MS,

@@ -1,6 +1,6 @@
 //! Checkpoints: the whole state in a file, so that the log before it can be removed.
 //!
-//! A checkpoint is taken on the group's checkpoint thread, from segments shared with the live
+//! A checkpoint is taken on a checkpoint thread of the node, from segments shared with the live
 //! tables: commands go on, and a writer copies a segment when it first modifies it. Before the file
 //! gets its name, everything it includes is synced in the log, so a checkpoint never holds entries
 //! that a crash could still undo.
@@ -9,8 +9,8 @@
 //! (`disk::space`). A failure is logged, shown by `INFO`, and changes nothing: the log still holds
 //! everything.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
@@ -42,6 +42,8 @@ pub struct Checkpoints {
     /// Held while a checkpoint is written and the log is trimmed behind it.
     pub(crate) writing: Mutex<()>,
     changed: Condvar,
+    /// Gets the group a checkpoint thread; set when the group starts.
+    get_thread: OnceLock<Box<dyn Fn() + Send + Sync>>,
     in_progress: AtomicBool,
     last_time_ms: AtomicI64,
     last_failed: AtomicBool,
@@ -65,6 +67,8 @@ struct CheckpointsState {
     ordered: u64,
     finished: u64,
     closed: bool,
+    /// True while the group has a checkpoint thread, which it keeps until nothing is left to do.
+    has_thread: bool,
     last_error: Option<String>,
     garbage: Vec<Garbage>,
     /// True if files of the log can be removed.
@@ -127,7 +131,7 @@ impl Checkpoints {
         inner.requested += 1;
         inner.ordered = inner.requested;
         let idle = !self.in_progress.swap(true, Ordering::AcqRel);
-        self.changed.notify_all();
+        self.call_thread(&mut inner);
         (inner.requested, idle)
     }
 
@@ -141,7 +145,7 @@ impl Checkpoints {
         inner.requested += 1;
         inner.ordered = inner.requested;
         self.in_progress.store(true, Ordering::Release);
-        self.changed.notify_all();
+        self.call_thread(&mut inner);
         Some(inner.requested)
     }
 
@@ -154,7 +158,7 @@ impl Checkpoints {
         }
         if !self.in_progress.swap(true, Ordering::AcqRel) {
             inner.requested += 1;
-            self.changed.notify_all();
+            self.call_thread(&mut inner);
         }
         Some(inner.requested)
     }
@@ -190,8 +194,9 @@ impl Checkpoints {
 
     /// Removes files of the log on the checkpoint thread, after the log was trimmed.
     pub(crate) fn request_purge(&self) {
-        self.inner.lock().purge = true;
-        self.changed.notify_all();
+        let mut inner = self.inner.lock();
+        inner.purge = true;
+        self.call_thread(&mut inner);
     }
 
     /// Repeats a request that came while room was made.
@@ -203,8 +208,9 @@ impl Checkpoints {
 
     /// Drops data removed from the keyspace on the checkpoint thread.
     pub(crate) fn release(&self, garbage: Vec<Garbage>) {
-        self.inner.lock().garbage.extend(garbage);
-        self.changed.notify_all();
+        let mut inner = self.inner.lock();
+        inner.garbage.extend(garbage);
+        self.call_thread(&mut inner);
     }
 
     /// Counts what was appended to the log, and starts a checkpoint if the log has grown enough.
@@ -241,8 +247,12 @@ impl Checkpoints {
         self.inner.lock().closed
     }
 
-    pub(crate) fn wake(&self) {
-        self.changed.notify_all();
+    fn call_thread(&self, inner: &mut CheckpointsState) {
+        if let Some(get_thread) = self.get_thread.get()
+            && !mem::replace(&mut inner.has_thread, true)
+        {
+            get_thread();
+        }
     }
 
     pub(crate) fn close(&self) {
@@ -264,17 +274,32 @@ impl Checkpoints {
 }
 
 impl Group {
-    /// The checkpoint thread.
-    pub(crate) fn run_checkpoints(&self) {
+    /// Has the group's checkpoints taken from now on.
+    pub(crate) fn start_checkpoints(self: &Arc<Self>) {
         let checkpoints = &self.checkpoints;
         checkpoints.sizes.lock().file_bytes = self.newest_checkpoint_bytes();
+        let (group, pool) = (
+            Arc::downgrade(self),
+            self.shared.hooks.threads.checkpoints.clone(),
+        );
+        checkpoints.get_thread.get_or_init(|| {
+            Box::new(move || {
+                if let Some(group) = group.upgrade() {
+                    pool.run(move || group.run_checkpoints());
+                }
+            })
+        });
+        checkpoints.call_thread(&mut checkpoints.inner.lock());
+    }
+
+    /// The work of a checkpoint thread for this group.
+    fn run_checkpoints(&self) {
+        let checkpoints = &self.checkpoints;
         loop {
             let mut inner = checkpoints.inner.lock();
-            while inner.requested == inner.finished && inner.garbage.is_empty() && !inner.purge {
-                if inner.closed {
-                    return;
-                }
-                checkpoints.changed.wait(&mut inner);
+            if inner.requested == inner.finished && inner.garbage.is_empty() && !inner.purge {
+                inner.has_thread = false;
+                return;
             }
             let garbage = mem::take(&mut inner.garbage);
             let mut purge = mem::take(&mut inner.purge);
@@ -291,6 +316,7 @@ impl Group {
             if wanted {
                 let result = self.take_checkpoint();
                 self.finish_checkpoint(requested, result);
+                self.ask_for_turn();
             }
         }
     }

@@ -141,6 +141,7 @@ impl DiskSpace {
         }
     }
 
+    /// All groups of the node.
     pub(crate) fn groups(&self) -> Vec<Arc<Group>> {
         let inner = self.inner.lock();
         inner.groups.iter().filter_map(Weak::upgrade).collect()

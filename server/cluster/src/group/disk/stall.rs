@@ -1,9 +1,11 @@
 //! Notices a write to the log that does not end.
 //!
 //! The thread that writes cannot tell, so another one watches, and looks after the clients until the
-//! disk responds: for a member, it takes the turns of the replica's thread (`runtime`); for a node
-//! alone, it answers with errors (`commit`). Handing every write to a second thread would do the
-//! same, but would cost each commit two wake-ups.
+//! disk responds: for a member, a stand-in takes the turns of the replica's thread (`runtime`); for
+//! a node alone, it answers with errors (`commit`).
+//!
+//! Handing every write to a second thread would do the same, but would cost each commit two
+//! wake-ups.
 //!
 //! Invariant: a stalled write keeps no client waiting for much longer than the request timeout.
 
@@ -33,6 +35,14 @@ pub(crate) struct StallWatch {
     woken: Condvar,
 }
 
+/// What a watching thread has seen so far.
+#[derive(Default)]
+pub(crate) struct StallLooks {
+    edge: u64,
+    /// Number of looks since the edge was first seen.
+    count: u32,
+}
+
 impl StallWatch {
     /// Runs a write of this size under watch.
     #[inline]
@@ -55,22 +65,33 @@ impl StallWatch {
         edge % 2 == 1 && edge == self.stalled.load(Ordering::Acquire)
     }
 
-    /// Blocks until a write has taken `patience` more than its size explains, and declares it
-    /// stalled; false once closed. Looks are counted, not time: a process that was paused has no
-    /// stalled disk.
+    /// To be called every [`LOOK`]. Declares a write stalled that has taken `patience` more than its
+    /// size explains; true if it has just done so. Looks are counted, not time: a process that was
+    /// paused has no stalled disk.
+    pub(crate) fn look(&self, looks: &mut StallLooks, patience: Duration) -> bool {
+        let edge = self.edges.load(Ordering::Acquire);
+        looks.count = if edge == looks.edge {
+            looks.count.saturating_add(1)
+        } else {
+            0
+        };
+        looks.edge = edge;
+        let work = Duration::from_nanos(self.bytes.load(Ordering::Relaxed) * NS_PER_BYTE);
+        edge % 2 == 1
+            && LOOK * looks.count >= patience + work
+            && self.stalled.swap(edge, Ordering::AcqRel) != edge
+    }
+
+    /// Blocks until a write is stalled; false once closed.
     pub(crate) fn await_stall(&self, patience: Duration) -> bool {
-        let (mut seen, mut looks) = (0, 0);
+        let mut looks = StallLooks::default();
         let mut is_closed = self.is_closed.lock();
         while !*is_closed {
-            let edge = self.edges.load(Ordering::Acquire);
-            looks = if edge == seen { looks + 1 } else { 0 };
-            seen = edge;
-            let work = Duration::from_nanos(self.bytes.load(Ordering::Relaxed) * NS_PER_BYTE);
-            if edge % 2 == 1 && LOOK * looks >= patience + work {
-                self.stalled.store(edge, Ordering::Release);
+            if self.look(&mut looks, patience) || self.is_stalled() {
                 return true;
             }
-            if edge.is_multiple_of(2) && looks >= IDLE_LOOKS {
+            let edge = looks.edge;
+            if edge.is_multiple_of(2) && looks.count >= IDLE_LOOKS {
                 self.sleepers.fetch_add(1, Ordering::SeqCst);
                 if self.edges.load(Ordering::SeqCst) == edge {
                     self.woken.wait(&mut is_closed);

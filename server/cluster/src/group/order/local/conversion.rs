@@ -10,13 +10,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 
 use bailiwick_replication::consensus::{Configuration, LogWrite, Meta};
 use bailiwick_replication::{LogIndex, Membership};
 use bailiwick_state_machine::state::State;
 
-use crate::group::{Engine, Group, GroupConfig, GroupReplica, Host, spawn, stop_process};
+use crate::group::{Engine, Group, GroupConfig, GroupReplica, Host, stop_process};
 
 impl Group {
     /// Checks that the node would lose nothing by joining a cluster.
@@ -38,16 +37,12 @@ impl Group {
         ))
     }
 
-    /// Makes this the root group's replica on `host`, and returns the replica's thread. `connect`
-    /// is called once nothing can fail any more, before the first request reaches the replica.
+    /// Makes this the root group's replica on `host`. `connect` is called once nothing can fail
+    /// any more, before the first request reaches the replica.
     ///
     /// # Errors
     /// The disk is full, or a node that joins is not empty. It goes on alone.
-    pub fn convert(
-        &self,
-        host: &Arc<Host>,
-        connect: &mut dyn FnMut(),
-    ) -> Result<JoinHandle<()>, String> {
+    pub fn convert(&self, host: &Arc<Host>, connect: &mut dyn FnMut()) -> Result<(), String> {
         let Engine::Alone(alone) = self.engine() else {
             return Err("this node is part of a cluster already".to_owned());
         };
@@ -74,8 +69,9 @@ impl Group {
         let replica = GroupReplica::new(host, &config, meta, shared, checkpoints);
         let mut runtime = replica.take_runtime(Box::new(|| {}));
         runtime.member.continue_after(committer.order.sequence);
-        assert!(self.replica.set(replica).is_ok(), "converted twice");
-        Ok(spawn("replica", Box::new(move || runtime.run())))
+        assert!(self.replica.get().is_none(), "converted twice");
+        self.replica.get_or_init(|| replica).start(runtime);
+        Ok(())
     }
 
     fn keep_log(&self, host: &Host) -> Result<Meta, String> {

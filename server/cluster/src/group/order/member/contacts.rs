@@ -93,6 +93,15 @@ impl Member {
         self.contacts.nodes.insert(node, Contact::Down(None));
     }
 
+    /// Whether clients wait on a node whose link is down.
+    pub(super) fn misses_waiting_node(&self) -> bool {
+        let incarnations = self.shared.state.read().waiters.incarnations();
+        let mut nodes = incarnations
+            .into_iter()
+            .map(|(node, _)| NodeId(node.into()));
+        nodes.any(|node| node != self.replica.member().node && !self.peers.contains_key(&node))
+    }
+
     /// The incarnations whose clients are no longer to be waited for.
     pub(super) fn expired(&mut self, now: u64) -> Vec<ExpiredNode> {
         let incarnations = {

@@ -29,6 +29,8 @@ pub struct Description {
     /// True if this node has another data directory than the group knows, or one from before the
     /// group went on without it.
     pub is_stranger: bool,
+    /// True if the group has nothing to do, and shares the heartbeats of its nodes.
+    pub is_quiet: bool,
     /// Number of times that this node, as leader, held an entry for a spare member.
     pub held_entries: u64,
     /// Number of entries that this node, as leader, proposed while others were in flight.
@@ -78,6 +80,7 @@ impl Member {
             trimmed: replica.trimmed(),
             download: self.shipping.progress(),
             is_stranger: self.bootstrap.is_stranger || replica.is_shut_out(),
+            is_quiet: replica.is_quiet(),
             held_entries: replica.held_entries(),
             overlapping_entries: self.overlapping_entries(),
         }
@@ -101,9 +104,16 @@ impl Member {
             };
         }
         let (status, heard_at) = replica.status_of(node).unwrap_or_default();
+        let is_connected = self.peers.contains_key(&node);
+        // A quiet group would wake if a member fell silent.
+        let heard_at = if is_connected && replica.is_quiet() {
+            now
+        } else {
+            heard_at
+        };
         MemberDescription {
             node,
-            is_connected: self.peers.contains_key(&node),
+            is_connected,
             leads,
             is_catching_up: status.is_idle,
             is_full: status.is_full,

@@ -33,6 +33,12 @@ pub(super) struct HeavyWrites {
     promised: u64,
 }
 
+impl HeavyWrites {
+    pub(super) fn is_announced(&self, now: u64) -> bool {
+        now < self.until
+    }
+}
+
 impl Member {
     /// Prepares for input of this size; returns the messages to send before it is passed in.
     pub fn announce(&mut self, input_bytes: u64, now: u64) -> Vec<Outgoing> {
@@ -76,7 +82,8 @@ impl Member {
     /// would not take over.
     pub(super) fn pace_elections(&mut self, now: u64) {
         let is_linked = |node| node == self.replica.member().node || self.peers.contains_key(&node);
-        let is_slow = now < self.heavy_writes.until && self.replica.leader().is_some_and(is_linked);
+        let is_slow =
+            self.heavy_writes.is_announced(now) && self.replica.leader().is_some_and(is_linked);
         let period_ns = (is_slow && self.sees_majority()).then_some(self.heavy_writes.length_ns);
         self.replica.stretch_elections(period_ns);
     }

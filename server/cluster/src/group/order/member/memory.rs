@@ -15,8 +15,6 @@ use super::message::Message;
 use crate::group::memory::{Allowance, MemoryPressure};
 use crate::group::{Eviction, Tuning};
 
-/// A member reports again when other groups have changed by one part in this many of its limit.
-const CHANGE: u64 = 512;
 /// Longest time between two reports of pressure, in nanoseconds.
 const REPORT_NS: u64 = 1_000_000_000;
 /// A report of this age no longer counts, in nanoseconds: a member that hangs must not block writes.
@@ -31,6 +29,13 @@ pub(super) struct MemoryReports {
     of: BTreeMap<NodeId, (MemoryPressure, u64)>,
     told: Option<(MemoryPressure, u64)>,
     reads_told_at: u64,
+}
+
+impl MemoryReports {
+    /// The pressure in this member's last report.
+    pub(super) fn told_pressure(&self) -> Option<MemoryPressure> {
+        self.told.map(|(pressure, _)| pressure)
+    }
 }
 
 impl Member {
@@ -70,15 +75,10 @@ impl Member {
 
     fn report_pressure(&mut self, tuning: &Tuning, now: u64) {
         let pressure = self.shared.memory.pressure(tuning);
-        let is_known = self.memory.told.is_some_and(|(told, at)| {
-            let change = told.others_bytes.abs_diff(pressure.others_bytes);
-            let others_bytes = pressure.others_bytes;
-            let is_alike = MemoryPressure {
-                others_bytes,
-                ..told
-            } == pressure;
-            is_alike && change <= pressure.limit_bytes / CHANGE && now < at + REPORT_NS
-        });
+        let is_known = self
+            .memory
+            .told
+            .is_some_and(|(told, at)| told.is_like(pressure) && now < at + REPORT_NS);
         let has_limit = pressure.limit_bytes > 0;
         if !is_known && (has_limit || self.memory.told.is_some()) {
             self.memory.told = has_limit.then_some((pressure, now));

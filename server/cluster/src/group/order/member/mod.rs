@@ -13,8 +13,9 @@
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
 //! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
-//! (`changes`), full disks (`room`), the limit of memory (`memory`), and clients' requests when there is no answer (`giving_up`), no
-//! link to the leader (`cut_off`), or when this node is no longer a member (`leaving`).
+//! (`changes`), full disks (`room`), the limit of memory (`memory`), idleness (`quiet`), and
+//! clients' requests when there is no answer (`giving_up`), no link to the leader (`cut_off`), or
+//! when this node is no longer a member (`leaving`).
 //!
 //! The thread around it (`runtime`), or the simulator, first passes in the input
 //! ([`submit`](Member::submit), [`receive`](Member::receive), links) and calls
@@ -48,6 +49,7 @@ mod message;
 mod parked;
 mod proposal_batches;
 mod proxied;
+mod quiet;
 mod reads;
 mod room;
 mod shipping;
@@ -70,6 +72,7 @@ use bytes::Bytes;
 
 pub use changes::Change;
 pub use describe::{Description, MemberDescription};
+pub use quiet::Rest;
 pub use shipping::DownloadProgress;
 pub use survivor::Survey;
 
@@ -328,6 +331,7 @@ impl Member {
         self.gap_ends_at = None;
         self.watch_healing(now);
         self.pace_elections(now);
+        self.note_work(now);
         self.tick(now);
         self.note_leadership();
         self.leave_if_shut_out();
@@ -463,6 +467,7 @@ impl Member {
         self.shared.copies.note(replica.durable_copies());
         let configuration = || replica.configuration();
         (self.shared.copies).note_members(replica.configuration_id(), configuration);
+        standing.set_configuration(replica.configuration_id());
         standing.set_leader(replica.leader(), replica.leadership(), replica.is_member());
     }
 

@@ -73,6 +73,7 @@ impl Member {
             }
             return Ok(());
         };
+        self.replica.stir();
         self.proxied.expected.insert((from, sequence), origin);
         if leader == own {
             let present = self.replica.configuration_id();

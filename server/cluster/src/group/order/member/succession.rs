@@ -117,6 +117,15 @@ impl Member {
         })
     }
 
+    /// Whether [`Member::give_way`] may find a reason as time passes.
+    pub(super) fn may_give_way(&self, now: u64) -> bool {
+        let members = self.replica.configuration().members;
+        let mut others = members.iter().filter_map(|it| self.fitness(it.node, now));
+        !self.reports.is_chosen
+            && others
+                .any(|it| it.priority > self.replica.priority() || self.serves_ms(now) < NEW_MS)
+    }
+
     /// As leader, hands over to a preferred member.
     pub(super) fn give_way(&mut self, now: u64) {
         let is_new = self.serves_ms(now) < NEW_MS;

@@ -6,8 +6,9 @@
 //! changes nothing, not even the leader's own. The others take over the leader's time and never use
 //! their own clocks for it; their time is late by as long as a message takes.
 //!
-//! For this, members send each other their clock readings ([`Report`]): once a second, when a link
-//! comes up, and when a member begins to lead. Links preserve the order, so a leader knows the
+//! For this, members send each other their clock readings ([`Report`]): once a second (less often
+//! in a quiet group), when a link comes up or a clock is set, and when a member begins to lead.
+//! Links preserve the order, so a leader knows the
 //! clocks of all members that voted for it before it logs anything.
 //!
 //! Members of older builds send no reports, and are not counted; if one of them leads, this node
@@ -23,12 +24,10 @@ use bailiwick_replication::{ConfigurationId, Level, NodeId};
 
 use super::Member;
 use super::message::{Message, Report};
-use crate::group::clock::FAR_MS;
+use crate::group::clock::{FAR_MS, SET_US};
 
 /// Interval between a member's reports, in nanoseconds.
 const REPORT_NS: u64 = 1_000_000_000;
-/// A wall clock that has moved by this many microseconds against the monotonic clock was set.
-const SET_US: i64 = 100_000;
 
 /// The members' reports.
 #[derive(Default)]
@@ -101,6 +100,10 @@ impl Member {
                 clock.raise(self.shared.state.read().time_ms, now);
             }
             let leap_ms = clock.steer(self.median_us(now, clock_ms), now);
+            if leap_ms * 1000 > SET_US {
+                // The others learn of it from the next report.
+                self.reports.told = None;
+            }
             if leap_ms >= FAR_MS && is_used_to_it {
                 tracing::warn!(
                     group = self.shared.name(),

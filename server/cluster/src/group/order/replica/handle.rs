@@ -252,6 +252,13 @@ impl GroupReplica {
         runtime
     }
 
+    /// Lets the member take its turns from now on.
+    pub(crate) fn start(&self, runtime: Runtime) {
+        self.host
+            .scheduler
+            .add(self.id, runtime, self.inbox.clone(), self.shared.clone());
+    }
+
     fn call(&self, call: impl FnOnce(&mut Member, u64) + Send + 'static) {
         self.inbox.push(Event::Call(Box::new(call)));
     }
@@ -344,6 +351,7 @@ impl GroupReplica {
         let options = member_options(host, group_config);
         let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
         member.record_replay(record);
+        member.share_heartbeats(host.router.heartbeats.clone());
         let runtime = Runtime::new(
             (id, timing.tick_ns),
             member,

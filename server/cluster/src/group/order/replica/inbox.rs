@@ -68,6 +68,8 @@ struct InboxState {
     closed: bool,
     /// While the reader sleeps, the number of proposals at which to wake it; an event always does.
     sleeps_for: Option<usize>,
+    /// While the reader has no thread, the call that gets it one.
+    resume: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Inbox {
@@ -75,7 +77,7 @@ impl Inbox {
         let mut inner = self.inner.lock();
         inner.proposals.append(proposals);
         let count = inner.proposals.len();
-        if inner.sleeps_for.is_some_and(|enough| count >= enough) {
+        if inner.resume.is_some() || inner.sleeps_for.is_some_and(|enough| count >= enough) {
             self.wake(inner);
         }
     }
@@ -156,11 +158,21 @@ impl Inbox {
         inner.closed
     }
 
+    /// Lets the reader give up its thread until something arrives; false if something has.
+    pub(crate) fn suspend(&self, resume: Box<dyn FnOnce() + Send>) -> bool {
+        let mut inner = self.inner.lock();
+        let is_empty = inner.proposals.is_empty() && inner.events.is_empty() && !inner.closed;
+        inner.resume = is_empty.then_some(resume);
+        is_empty
+    }
+
     /// Releases the lock first: the reader may get this thread's processor at once.
-    fn wake(&self, inner: MutexGuard<'_, InboxState>) {
-        let sleeps = inner.sleeps_for.is_some();
+    fn wake(&self, mut inner: MutexGuard<'_, InboxState>) {
+        let (sleeps, resume) = (inner.sleeps_for.is_some(), inner.resume.take());
         drop(inner);
-        if sleeps {
+        if let Some(resume) = resume {
+            resume();
+        } else if sleeps {
             self.filled.notify_one();
         }
     }

@@ -6,3 +6,4 @@ pub(crate) mod inbox_quota;
 pub(crate) mod pace;
 pub(crate) mod parked;
 pub(crate) mod runtime;
+pub(crate) mod scheduler;

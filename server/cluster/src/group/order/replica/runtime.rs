@@ -9,19 +9,18 @@
 //!
 //! The thread holds the lock of the runtime except while it writes. If a write is stalled (`stall`),
 //! a second thread takes the lock and the turns, without writing, until the first is back.
+//! A quiet group gives its thread up (`scheduler`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::consensus::{Contradiction, LogWrite, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
-use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 use bailiwick_state_machine::state::{is_seal, may_bind_groups};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::MutexGuard;
 
 use super::inbox::{Event, Inbox};
 use super::pace::Pace;
@@ -29,7 +28,7 @@ use crate::group::checkpoint::checkpointer::Checkpoints;
 use crate::group::clock::{boot_ns, both_clocks, clock_ms};
 use crate::group::disk::space::RoomWait;
 use crate::group::disk::stall;
-use crate::group::order::member::Member;
+use crate::group::order::member::{Member, Rest};
 use crate::group::shared::Shared;
 use crate::group::tuning::Fsync;
 use crate::group::write::refusal::hindrance;
@@ -70,7 +69,7 @@ pub(crate) struct Runtime {
     trimmed: LogIndex,
     request_timeout: Duration,
     /// Time after which a write is stalled.
-    patience: Duration,
+    pub(super) patience: Duration,
     /// Senders to notify when nothing is left to be written.
     unsynced: Vec<Sender<()>>,
     pace: Pace,
@@ -113,33 +112,9 @@ impl Runtime {
         }
     }
 
-    /// Runs until the inbox is closed; work in progress is not finished then.
-    pub(crate) fn run(self) {
-        let (shared, patience) = (self.shared.clone(), self.patience);
-        let runtime = Mutex::new(self);
-        thread::scope(|scope| {
-            let stand_in = || {
-                while shared.stall.await_stall(patience) {
-                    let mut is_closed = false;
-                    if let Some(mut runtime) = runtime.try_lock() {
-                        stall::report(&shared.name(), || is_closed = runtime.stand_in());
-                    }
-                    if is_closed {
-                        return;
-                    }
-                }
-            };
-            thread::Builder::new()
-                .name("stand-in".to_owned())
-                .stack_size(SCRIPT_STACK_BYTES)
-                .spawn_scoped(scope, stand_in)
-                .expect("the system has room for a few threads at the start");
-            Self::take_turns(runtime.lock());
-            shared.stall.close();
-        });
-    }
-
-    fn take_turns(mut this: MutexGuard<'_, Self>) {
+    /// Takes turns until the member may rest. `None` if the inbox is closed; work in progress is not
+    /// finished then.
+    pub(super) fn take_turns(this: &mut MutexGuard<'_, Self>) -> Option<Rest> {
         let (shared, wal, inbox) = (this.shared.clone(), this.wal.clone(), this.inbox.clone());
         let (mut proposals, mut events) = (Vec::new(), Vec::new());
         let mut wait = (Duration::ZERO, 1);
@@ -147,8 +122,7 @@ impl Runtime {
             let began = Instant::now();
             let write = this.turn(&mut proposals, &mut events);
             let write = write.or_else(|| this.take_stuck());
-            let has_written =
-                write.is_some_and(|write| Self::write(&mut this, &shared, &wal, write));
+            let has_written = write.is_some_and(|write| Self::write(this, &shared, &wal, write));
             if this.stuck.is_none()
                 && !this.unsynced.is_empty()
                 && !this.member.replica().has_unwritten()
@@ -162,6 +136,9 @@ impl Runtime {
                 Some(there) => this.pace.rest(began.elapsed(), there),
                 None => this.pace = Pace::default(),
             }
+            if !has_written && let Some(rest) = this.member.rest(boot_ns()) {
+                return Some(rest);
+            }
             // The write may have unblocked further work, so do not wait.
             wait = if has_written {
                 (Duration::ZERO, 1)
@@ -169,24 +146,27 @@ impl Runtime {
                 this.wait()
             };
         }
+        None
     }
 
-    /// Takes the turns of the thread whose write is stalled, as long as it is. True if the inbox was
-    /// closed.
-    fn stand_in(&mut self) -> bool {
+    /// Takes the turns of the thread whose write is stalled, as long as it is.
+    pub(super) fn stand_in(&mut self) {
+        stall::report(&self.shared.name(), || self.take_turns_without_writing());
+    }
+
+    fn take_turns_without_writing(&mut self) {
         let (mut proposals, mut events) = (Vec::new(), Vec::new());
         let mut wait = Duration::ZERO;
         self.member.set_stalled(true);
         while self.shared.stall.is_stalled() {
             if self.inbox.take(&mut proposals, &mut events, (wait, 1)) {
-                return true;
+                return;
             }
             let write = self.turn(&mut proposals, &mut events);
             assert!(write.is_none(), "a second write while one is under way");
             wait = Duration::from_nanos(self.tick_ns);
         }
         self.member.set_stalled(false);
-        false
     }
 
     /// The maximum wait, and the number of proposals that ends it early.

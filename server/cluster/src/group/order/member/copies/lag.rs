@@ -21,6 +21,8 @@ const STALL_NS: u64 = 2_000_000_000;
 #[derive(Default)]
 pub(super) struct Lag {
     looks_at: u64,
+    /// True if the group was quiet at the last turn, so that nothing was decided until this one.
+    was_quiet: bool,
     /// The applied index at the last look, and when it last rose; `None` before the first look.
     progress: Option<(LogIndex, u64)>,
     /// True from a start with a log until everything that was decided by then is applied.
@@ -38,6 +40,10 @@ pub(super) struct Lag {
 impl Member {
     /// Publishes this member's [`Health`].
     pub(super) fn watch_lag(&mut self, now: u64) {
+        let lag = &mut self.copies.lag;
+        if std::mem::replace(&mut lag.was_quiet, self.replica.is_quiet()) {
+            lag.current_at = lag.current_at.and(Some(now));
+        }
         if now < self.copies.lag.looks_at {
             return;
         }

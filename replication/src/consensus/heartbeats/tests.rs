@@ -1,0 +1,128 @@
+use proptest::prelude::*;
+
+use super::*;
+
+const LEADER: NodeId = NodeId(1);
+const FOLLOWER: NodeId = NodeId(2);
+const TOKEN: u64 = 7;
+
+/// Two nodes whose clocks agree.
+struct Pair {
+    leader: SharedHeartbeats,
+    follower: SharedHeartbeats,
+}
+
+impl Pair {
+    fn with_groups(count: u32) -> Pair {
+        let [leader, follower] = [(); 2].map(|()| SharedHeartbeats::new(Timing::default(), 0));
+        let pair = Pair { leader, follower };
+        for id in 0..count {
+            pair.lead(id, TOKEN);
+            pair.follow(id, TOKEN);
+        }
+        pair
+    }
+
+    fn lead(&self, id: u32, token: u64) {
+        let role = Role::Leader {
+            followers: vec![Partner::new(FOLLOWER, 2)],
+            majority: 2,
+            observer: None,
+        };
+        self.leader
+            .enter(GroupId(id), token, role, Lease::default());
+    }
+
+    fn follow(&self, id: u32, token: u64) {
+        let role = Role::Follower {
+            leader: Partner::new(LEADER, 1),
+            ballot: Ballot::with(1, 1, 0, 1),
+            differing_beats: 0,
+        };
+        self.follower
+            .enter(GroupId(id), token, role, Lease::default());
+    }
+
+    /// Sends a beat; returns it and its echo, which is not delivered.
+    fn beat(&self, now: u64) -> (Bytes, Bytes) {
+        let [(FOLLOWER, beat)] = &self.leader.tick(now).messages[..] else {
+            panic!("one beat is enough");
+        };
+        let echo = self.follower.receive(LEADER, beat, now).unwrap().unwrap();
+        (beat.clone(), echo)
+    }
+
+    fn deliver(&self, echo: &[u8]) {
+        assert_eq!(self.leader.receive(FOLLOWER, echo, u64::MAX), Ok(None));
+    }
+
+    fn lease(&self, id: u32) -> u64 {
+        self.leader.lease_until(GroupId(id), 2)
+    }
+}
+
+#[test]
+fn a_few_bytes_renew_the_leases_of_all_groups() {
+    let (pair, timing) = (Pair::with_groups(200), Timing::default());
+    let (beat, echo) = pair.beat(50);
+    assert_eq!((beat.len(), echo.len()), (17, 9));
+    pair.deliver(&echo);
+    for id in 0..200 {
+        assert_eq!(pair.lease(id), timing.lease_end(50));
+        let granted = pair.follower.leave(GroupId(id)).unwrap();
+        assert!(granted.holds_back_own(2, 49 + timing.lease_ns));
+    }
+}
+
+#[test]
+fn an_echo_does_not_cover_a_group_whose_follower_has_woken() {
+    let pair = Pair::with_groups(3);
+    pair.follower.leave(GroupId(0));
+    pair.follower.leave(GroupId(1));
+    pair.follow(1, TOKEN + 1);
+    pair.deliver(&pair.beat(50).1);
+    assert_eq!([0, 1, 2].map(|id| pair.lease(id) > 0), [false, false, true]);
+}
+
+#[test]
+fn an_echo_does_not_cover_a_group_that_fell_quiet_after_the_beat() {
+    let pair = Pair::with_groups(2);
+    let (_, echo) = pair.beat(50);
+    pair.leader.leave(GroupId(0));
+    pair.lead(0, TOKEN + 1);
+    pair.deliver(&echo);
+    assert_eq!([0, 1].map(|id| pair.lease(id) > 0), [false, true]);
+}
+
+#[test]
+fn silence_alarms_both_sides() {
+    let (pair, period) = (Pair::with_groups(1), Timing::default().election_ticks);
+    let first_alarm =
+        |node: &SharedHeartbeats| (1..99).find(|now| !node.tick(*now).alarmed.is_empty());
+    assert_eq!(first_alarm(&pair.follower), Some(period + 2));
+    assert_eq!(first_alarm(&pair.leader), Some(2 * period + 1));
+}
+
+#[test]
+fn a_follower_is_not_kept_quiet_by_the_beats_for_other_groups() {
+    let pair = Pair::with_groups(2);
+    pair.leader.leave(GroupId(0));
+    for now in 1..=DIFFERING_PERIODS * Timing::default().election_ticks + 1 {
+        assert!(pair.follower.tick(now).alarmed.is_empty());
+        pair.deliver(&pair.beat(now).1);
+    }
+    assert!(pair.follower.is_alarmed(GroupId(0)));
+}
+
+proptest! {
+    #[test]
+    fn bytes_are_refused_or_are_the_encoding_of_a_message(
+        kind in 0..5u8,
+        rest in proptest::collection::vec(any::<u8>(), 0..40),
+    ) {
+        let bytes = [vec![kind], rest].concat();
+        if let Ok(message) = Message::decode(&bytes) {
+            prop_assert_eq!(message.encode(), bytes);
+        }
+    }
+}

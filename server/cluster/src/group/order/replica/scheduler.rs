@@ -1,0 +1,187 @@
+//! Gives the replicas of a node their threads.
+//!
+//! A replica that is awake has a thread to itself, so that a long script or a stalled write in one
+//! group holds up no other. A quiet one has none. It borrows one for a turn when something arrives
+//! in its inbox, and keeps it if that has woken the group.
+//!
+//! One thread, `replica-watch`, looks after all of them: it ends rests, keeps the links of quiet
+//! groups open, and finds a stand-in for a thread whose write is stalled. It waits neither for a
+//! replica nor for the disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bailiwick_replication::link::Links;
+use bailiwick_replication::{GroupId, NodeId, Wal};
+use parking_lot::Mutex;
+
+use super::inbox::{Event, Inbox};
+use super::runtime::Runtime;
+use crate::group::clock::{SET_US, both_clocks};
+use crate::group::disk::stall::StallLooks;
+use crate::group::order::member::Rest;
+use crate::group::shared::Shared;
+
+/// Number of looks from one check of the disk's free space to the next.
+const LOOKS_PER_DISK_CHECK: u64 = 2;
+
+/// The replicas of a node that have started, and are not closed.
+#[derive(Default)]
+pub(crate) struct Scheduler {
+    inner: Mutex<SchedulerState>,
+    is_checking_disk: AtomicBool,
+}
+
+#[derive(Default)]
+struct SchedulerState {
+    replicas: BTreeMap<GroupId, Watched>,
+    looks: u64,
+    /// Difference between the wall clock and the monotonic clock, in microseconds.
+    ahead_us: i64,
+}
+
+/// A replica, as its threads see it.
+struct Task {
+    id: GroupId,
+    runtime: Mutex<Runtime>,
+    inbox: Arc<Inbox>,
+    shared: Arc<Shared>,
+}
+
+/// A replica, as the watching thread sees it.
+struct Watched {
+    task: Arc<Task>,
+    patience: Duration,
+    stall_looks: StallLooks,
+    /// Its last rest, unless that was ended from here, and the nodes whose links it needs.
+    rest: Option<(Rest, Vec<NodeId>)>,
+}
+
+impl Watched {
+    fn end_rest(&mut self) {
+        if self.rest.take().is_some() {
+            self.task.inbox.push(Event::Look);
+        }
+    }
+}
+
+impl Scheduler {
+    /// Runs a replica until its inbox is closed.
+    pub(crate) fn add(
+        self: &Arc<Self>,
+        id: GroupId,
+        runtime: Runtime,
+        inbox: Arc<Inbox>,
+        shared: Arc<Shared>,
+    ) {
+        let (patience, runtime) = (runtime.patience, Mutex::new(runtime));
+        let task = Arc::new(Task {
+            id,
+            runtime,
+            inbox,
+            shared,
+        });
+        let watched = Watched {
+            task: task.clone(),
+            patience,
+            stall_looks: StallLooks::default(),
+            rest: None,
+        };
+        self.inner.lock().replicas.insert(id, watched);
+        self.clone().resume(task);
+    }
+
+    /// Whether this node is a member of any group.
+    pub(crate) fn has_member(&self) -> bool {
+        self.inner
+            .lock()
+            .replicas
+            .values()
+            .any(|it| it.task.shared.standing.takes_part())
+    }
+
+    /// Looks at all replicas; to be called every [`LOOK`](crate::group::disk::stall::LOOK).
+    pub(crate) fn look(self: &Arc<Self>, links: &Links, wal: &Arc<Wal>) {
+        let (now, clock_ms) = both_clocks();
+        let ahead_us = clock_ms * 1000 - (now / 1000) as i64;
+        let mut inner = self.inner.lock();
+        let is_clock_set =
+            (std::mem::replace(&mut inner.ahead_us, ahead_us) - ahead_us).abs() > SET_US;
+        let (mut needed, mut has_rests) = (BTreeSet::new(), false);
+        for watched in inner.replicas.values_mut() {
+            let shared = &watched.task.shared;
+            if shared
+                .stall
+                .look(&mut watched.stall_looks, watched.patience)
+            {
+                let task = watched.task.clone();
+                // The lock is taken if the write has ended in between.
+                let stand_in = move || {
+                    task.runtime
+                        .try_lock()
+                        .iter_mut()
+                        .for_each(|it| it.stand_in())
+                };
+                shared.hooks.threads.replicas.run(stand_in);
+            }
+            if let Some((rest, nodes)) = &watched.rest {
+                has_rests = true;
+                needed.extend(nodes.iter().filter(|_| !links.is_mesh()));
+                if is_clock_set || rest.is_over(shared, now) {
+                    watched.end_rest();
+                }
+            }
+        }
+        inner.looks += 1;
+        let checks_disk = has_rests && inner.looks.is_multiple_of(LOOKS_PER_DISK_CHECK);
+        let any = inner.replicas.values().next();
+        let pool = any.map(|it| it.task.shared.hooks.threads.replicas.clone());
+        drop(inner);
+        for node in needed {
+            links.need(node);
+        }
+        let Some(pool) = pool else { return };
+        pool.retry();
+        if checks_disk && !self.is_checking_disk.swap(true, Ordering::Acquire) {
+            let (scheduler, wal) = (self.clone(), wal.clone());
+            pool.run(move || scheduler.check_disk(&wal));
+        }
+    }
+
+    /// Ends all rests if the disk is full: leaders have to know before they propose.
+    fn check_disk(&self, wal: &Wal) {
+        if wal.has_margin().is_err() {
+            self.inner
+                .lock()
+                .replicas
+                .values_mut()
+                .for_each(Watched::end_rest);
+        }
+        self.is_checking_disk.store(false, Ordering::Release);
+    }
+
+    fn resume(self: Arc<Self>, task: Arc<Task>) {
+        let pool = task.shared.hooks.threads.replicas.clone();
+        pool.run(move || self.run(&task));
+    }
+
+    fn run(self: &Arc<Self>, task: &Arc<Task>) {
+        let mut runtime = task.runtime.lock();
+        while let Some(rest) = Runtime::take_turns(&mut runtime) {
+            let needed = runtime.member.needed_nodes();
+            if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
+                watched.rest = Some((rest, needed));
+            }
+            let (scheduler, resumed) = (self.clone(), task.clone());
+            if task
+                .inbox
+                .suspend(Box::new(move || scheduler.resume(resumed)))
+            {
+                return;
+            }
+        }
+        self.inner.lock().replicas.remove(&task.id);
+    }
+}
