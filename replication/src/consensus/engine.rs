@@ -146,6 +146,7 @@ impl Replica {
             .expect("two members at least, and all numbers above zero");
         self.engine = Engine::Paxos(Box::new(instance));
         self.engine_ticks = 0;
+        self.early_candidate = None;
         for node in self.others() {
             self.open_session(node);
         }

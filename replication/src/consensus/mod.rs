@@ -68,6 +68,7 @@ mod view;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use omnipaxos::ballot_leader_election::Ballot;
 
 pub use flow::QueueLimits;
 pub use heartbeats::{Beats, LeaseObserver, SharedHeartbeats};
@@ -167,6 +168,8 @@ pub struct Replica {
     sealing: Option<u64>,
     /// The crate's present heartbeat round.
     heartbeat_round: u32,
+    /// A candidate of the first rounds, and the last round in which it is trusted.
+    early_candidate: Option<(Ballot, u32)>,
     /// This node's role in the previous configuration; see `engine`.
     seniority: u32,
     /// The tick at which the present configuration began.
@@ -241,6 +244,7 @@ impl Replica {
             doubted_at: None,
             sealing: None,
             heartbeat_round: 0,
+            early_candidate: None,
             seniority: 0,
             began_at: 0,
             last_leader: None,

@@ -114,6 +114,7 @@ impl Replica {
         };
         let mut messages = Vec::new();
         instance.take_outgoing_messages(&mut messages);
+        let round = self.heartbeat_round;
         for mut message in messages {
             if let CrateMessage::BLE(message) = &mut message {
                 match &mut message.msg {
@@ -124,6 +125,9 @@ impl Replica {
                 }
             }
             self.route(message, now);
+        }
+        if self.heartbeat_round != round {
+            self.trust_early_candidate();
         }
     }
 

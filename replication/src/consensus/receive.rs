@@ -14,7 +14,26 @@ use super::{FAR_BEHIND_BYTES, RETRY_TICKS, Replica};
 use crate::link::Class;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
+/// The rounds of heartbeats in which an instance counts as just started.
+const EARLY_ROUNDS: u32 = 8;
+/// Further rounds for which such an instance takes a candidate to have a majority.
+const TRUSTED_ROUNDS: u32 = 2;
+
 impl Replica {
+    /// Keeps trusting a candidate in a new round of heartbeats. The first rounds of a group are lost,
+    /// as its sessions are not open yet. So its first leaders report for a while that they lack a
+    /// majority, and their own voters would depose them.
+    pub(super) fn trust_early_candidate(&mut self) {
+        let round = self.heartbeat_round;
+        self.early_candidate.take_if(|(_, until)| round > *until);
+        if let (Some((ballot, _)), Engine::Paxos(instance)) =
+            (self.early_candidate, &mut self.engine)
+            && ballot == instance.get_promise()
+        {
+            note_candidate(instance, round, ballot);
+        }
+    }
+
     /// Handles a message that a node sent in this configuration. An error means that the link
     /// carries malformed data and is to be cut.
     pub fn receive(
@@ -204,6 +223,8 @@ impl Replica {
                 PaxosMsg::Prepare(prepare) => {
                     if prepare.n > own {
                         note_candidate(instance, self.heartbeat_round, prepare.n);
+                        self.early_candidate = (self.heartbeat_round <= EARLY_ROUNDS)
+                            .then_some((prepare.n, self.heartbeat_round + TRUSTED_ROUNDS));
                     }
                     if now < self.quarantined_until || self.lease.holds_back(prepare.n, now) {
                         peer.held_prepare = Some((prepare.n, message));
