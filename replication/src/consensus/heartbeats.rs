@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use super::lease::Lease;
 use super::{MessageError, Timing};
 use crate::{GroupId, NodeId};
-use message::Message;
+use message::HeartbeatMessage;
 
 /// Election periods after which a follower whose digest keeps differing wakes its groups. It may
 /// follow in a group that the other node no longer leads.
@@ -149,7 +149,7 @@ impl SharedHeartbeats {
         let beat = |(node, digest)| {
             (
                 node,
-                Message::Beat {
+                HeartbeatMessage::Beat {
                     sent_at: now,
                     digest,
                 }
@@ -169,12 +169,12 @@ impl SharedHeartbeats {
         payload: &[u8],
         now: u64,
     ) -> Result<Option<Bytes>, MessageError> {
-        Ok(match Message::decode(payload)? {
-            Message::Beat { sent_at, digest } => {
+        Ok(match HeartbeatMessage::decode(payload)? {
+            HeartbeatMessage::Beat { sent_at, digest } => {
                 let groups = self.grant(from, digest, now);
-                Some(Message::Echo { sent_at, groups }.encode())
+                Some(HeartbeatMessage::Echo { sent_at, groups }.encode())
             }
-            Message::Echo { sent_at, groups } => {
+            HeartbeatMessage::Echo { sent_at, groups } => {
                 self.take_grants(from, sent_at, groups.as_deref());
                 None
             }

@@ -22,7 +22,7 @@
 //! * **Slow and stalled disks** cost a bounded amount of memory, here and on the leader (`flow`).
 //! * **Fewer messages and syncs** for members that a majority does not need (`thrift`).
 //! * **Round trips** are timed, so that the caller knows when to overlap entries (`distance`).
-//! * **Idle groups** stop their ticks (`quiet`), and share the heartbeats of their nodes (`heartbeats`).
+//! * **Idle groups** stop their ticks (`quiet`), and share their heartbeats (`heartbeats`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone

@@ -38,7 +38,7 @@ pub(super) struct Quiet {
     /// True while the layer above has work that needs ticks.
     is_busy: bool,
     /// The nodes whose links are up.
-    pub(super) linked: BTreeSet<NodeId>,
+    linked: BTreeSet<NodeId>,
 }
 
 impl Replica {
@@ -84,6 +84,19 @@ impl Replica {
             }
         }
         self.quiet.woken = Some((since, linked));
+    }
+
+    /// Notes that a link has come up or gone down, which wakes the group if it leads to a member.
+    pub(super) fn note_link(&mut self, node: NodeId, is_up: bool) {
+        // It is not told: its next session may be that of an older build.
+        let was_heard = self.quiet.linked.remove(&node) && self.is_quiet();
+        if self.number_of(node).is_some() {
+            self.stir();
+        }
+        if let Some((_, heard)) = &mut self.quiet.woken {
+            heard.extend(was_heard.then_some(node));
+        }
+        self.quiet.linked.extend(is_up.then_some(node));
     }
 
     /// Wakes a quiet replica that has a reason to; true if it stays quiet.

@@ -86,10 +86,7 @@ impl PeerSession {
 impl Replica {
     /// Notes that the connection to a node has ended.
     pub fn link_down(&mut self, node: NodeId) {
-        if self.number_of(node).is_some() {
-            self.stir();
-        }
-        self.quiet.linked.remove(&node);
+        self.note_link(node, false);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.round_trips = RecentMinimum::default();
         }
@@ -99,10 +96,7 @@ impl Replica {
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
         self.levels.insert(node, level.min(self.level));
-        if self.number_of(node).is_some() {
-            self.stir();
-        }
-        self.quiet.linked.insert(node);
+        self.note_link(node, true);
         self.large_answers.remove(&node);
         self.remind(node);
         if matches!(self.engine, Engine::Paxos(_)) && self.number_of(node).is_some() {

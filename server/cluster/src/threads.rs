@@ -4,10 +4,14 @@ mod pool;
 
 use std::io;
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
 
 use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 pub use pool::ThreadPool;
+
+/// Time without work after which a thread that was started on demand ends.
+pub(crate) const IDLE_FOR: Duration = Duration::from_secs(5);
 
 /// Starts a thread on which scripts may run.
 ///

@@ -13,7 +13,7 @@ const SAME: u8 = 2;
 const LIST: u8 = 3;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Message {
+pub(super) enum HeartbeatMessage {
     /// `sent_at` is on the sender's clock.
     Beat { sent_at: u64, digest: u64 },
     /// The groups whose leases were renewed; `None` for those of the beat.
@@ -23,16 +23,16 @@ pub(super) enum Message {
     },
 }
 
-impl Message {
+impl HeartbeatMessage {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(17);
         match self {
-            Message::Beat { sent_at, digest } => {
+            HeartbeatMessage::Beat { sent_at, digest } => {
                 out.put_u8(BEAT);
                 out.put_u64_le(*sent_at);
                 out.put_u64_le(*digest);
             }
-            Message::Echo { sent_at, groups } => {
+            HeartbeatMessage::Echo { sent_at, groups } => {
                 out.put_u8(if groups.is_some() { LIST } else { SAME });
                 out.put_u64_le(*sent_at);
                 for (id, token) in groups.iter().flatten() {
@@ -44,7 +44,7 @@ impl Message {
         out.freeze()
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Message, MessageError> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<HeartbeatMessage, MessageError> {
         let (kind, rest) = bytes.split_first().ok_or(MessageError(0))?;
         let (sent_at, rest) = rest.split_first_chunk().ok_or(MessageError(1))?;
         let sent_at = u64::from_le_bytes(*sent_at);
@@ -52,13 +52,13 @@ impl Message {
         let groups = match (*kind, rest.as_chunks::<12>()) {
             (BEAT, _) => {
                 let digest = u64::from_le_bytes(rest.try_into().map_err(|_| malformed)?);
-                return Ok(Message::Beat { sent_at, digest });
+                return Ok(HeartbeatMessage::Beat { sent_at, digest });
             }
             (SAME, ([], [])) => None,
             (LIST, (groups, [])) => Some(groups.iter().map(group).collect()),
             _ => return Err(malformed),
         };
-        Ok(Message::Echo { sent_at, groups })
+        Ok(HeartbeatMessage::Echo { sent_at, groups })
     }
 }
 

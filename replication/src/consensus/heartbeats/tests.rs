@@ -121,7 +121,7 @@ proptest! {
         rest in proptest::collection::vec(any::<u8>(), 0..40),
     ) {
         let bytes = [vec![kind], rest].concat();
-        if let Ok(message) = Message::decode(&bytes) {
+        if let Ok(message) = HeartbeatMessage::decode(&bytes) {
             prop_assert_eq!(message.encode(), bytes);
         }
     }

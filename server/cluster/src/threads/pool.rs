@@ -7,12 +7,11 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-/// Time without a job after which a thread ends.
-const IDLE_FOR: Duration = Duration::from_secs(5);
+use super::IDLE_FOR;
 
 type Job = Box<dyn FnOnce() + Send>;
 
@@ -35,6 +34,7 @@ struct PoolState {
 }
 
 impl ThreadPool {
+    /// Creates a pool without threads.
     #[must_use]
     pub fn new(name: &'static str) -> Arc<Self> {
         Arc::new(Self {
@@ -109,6 +109,7 @@ impl ThreadPool {
 #[cfg(test)]
 mod tests {
     use std::sync::{Barrier, mpsc};
+    use std::time::Duration;
 
     use super::*;
 

@@ -3,7 +3,7 @@
 //!
 //! So they block neither a connection's thread nor the replica's, and they can be ended
 //! (`monitor`). The caller makes sure that this node's state is new enough. The thread is
-//! started when it is first needed.
+//! started when it is needed, and ends when it has been idle for a while.
 //!
 //! **Failures.** Writes wait for the lock as long as such a script runs. If the system has no room
 //! for a thread, the client gets an error.
@@ -49,18 +49,15 @@ impl ReadScriptWorker {
         turn_away(waiting.into(), error);
     }
 
-    /// The next proposal; `None` once the queue is closed.
+    /// The next proposal; `None` if the thread is to end.
     fn take(&self) -> Option<Box<Proposal>> {
         let mut inner = self.inner.lock();
-        loop {
-            if let Some(proposal) = inner.waiting.pop_front() {
-                return Some(proposal);
-            }
-            if inner.is_closed {
-                return None;
-            }
-            self.filled.wait(&mut inner);
-        }
+        let is_idle = |it: &mut ReadScriptQueue| it.waiting.is_empty() && !it.is_closed;
+        self.filled
+            .wait_while_for(&mut inner, is_idle, threads::IDLE_FOR);
+        let next = inner.waiting.pop_front();
+        inner.has_thread = next.is_some();
+        next
     }
 }
 

@@ -47,11 +47,11 @@ pub(super) struct Proposed {
 
 /// The entries in flight, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct InFlight {
+pub(super) struct EntriesInFlight {
     entries: VecDeque<Proposed>,
 }
 
-impl InFlight {
+impl EntriesInFlight {
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
@@ -100,8 +100,8 @@ mod tests {
 
     const FAR: Option<u64> = Some(100 * GAPS);
 
-    fn of(entries: impl IntoIterator<Item = (usize, bool)>) -> InFlight {
-        let mut in_flight = InFlight::default();
+    fn of(entries: impl IntoIterator<Item = (usize, bool)>) -> EntriesInFlight {
+        let mut in_flight = EntriesInFlight::default();
         for (index, (bytes, is_barrier)) in (1..).zip(entries) {
             in_flight.push(Proposed {
                 index: LogIndex(index),

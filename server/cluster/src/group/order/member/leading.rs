@@ -17,7 +17,7 @@ use bailiwick_state_machine::state::{
 
 use super::Member;
 use super::contacts::ExpiredNode;
-use super::in_flight::{InFlight, Proposed};
+use super::in_flight::{EntriesInFlight, Proposed};
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
@@ -41,7 +41,7 @@ pub(super) struct Leading {
     since: Option<(u32, LogIndex)>,
     /// Index of the last logged digest.
     digest: LogIndex,
-    pub(super) in_flight: InFlight,
+    pub(super) in_flight: EntriesInFlight,
     /// Number of entries that have overlapped others.
     overlapping_entries: u64,
     linger: Option<Linger>,
@@ -69,7 +69,7 @@ impl Leading {
             builder: EntryBuilder::new(seed),
             since: None,
             digest: LogIndex::ZERO,
-            in_flight: InFlight::default(),
+            in_flight: EntriesInFlight::default(),
             overlapping_entries: 0,
             linger: None,
             population: 0,
@@ -130,10 +130,10 @@ impl Member {
                 self.reports.is_chosen = false;
             }
             self.leading.linger = None;
-            self.leading.in_flight = InFlight::default();
+            self.leading.in_flight = EntriesInFlight::default();
         } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
             self.leading.since = Some((ballot, self.replica.end()));
-            self.leading.in_flight = InFlight::default();
+            self.leading.in_flight = EntriesInFlight::default();
             self.leading.linger = None;
             tracing::info!(
                 group = self.shared.name(),
