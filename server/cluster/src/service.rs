@@ -87,6 +87,11 @@ mod tests {
         let mut frame = Service::Proxy.frame(Bytes::new());
         for number in 0..32 {
             frame.configuration = ConfigurationId(number);
+            frame.class = if number == 17 {
+                Class::Urgent
+            } else {
+                Class::Ordered
+            };
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
             let is_known = matches!(number, 1..=12 | 16 | 17);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));

@@ -21,6 +21,9 @@ impl<C: Case> Simulation<C> {
     }
 
     pub(super) fn begin_checkpoint(&mut self, id: u64, group: GroupId, starts: u64) {
+        if self.skips_work() {
+            return self.plan_checkpoint(id, group, starts);
+        }
         let node = self.nodes.get_mut(&id).filter(|node| node.starts == starts);
         let Some(replica) = node.and_then(|node| node.group_replica_mut(group)) else {
             return;

@@ -19,6 +19,9 @@ impl<C: Case> Simulation<C> {
         }
         let pause = self.rng.u64(..2 * self.plan.fault_ns);
         self.agenda.at(self.now + pause, Event::Fault);
+        if self.spares_lull() {
+            return;
+        }
         let node = self.any_node();
         match self.plan.weights.draw(&mut self.rng) {
             None => {}

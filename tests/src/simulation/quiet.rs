@@ -23,9 +23,19 @@ impl<C: Case> Simulation<C> {
                 .is_some_and(|it| it % 3 > 0)
     }
 
-    /// Whether a client leaves out its next request.
-    pub(super) fn skips_request(&mut self) -> bool {
+    /// Whether a client leaves out its next request, or a replica its next checkpoint.
+    pub(super) fn skips_work(&mut self) -> bool {
         self.is_lull() && self.rng.u32(..LULL_ONE_IN) > 0
+    }
+
+    /// Whether a fault is put off. In a lull most faults wait for a quiet group, which they would
+    /// otherwise keep awake.
+    pub(super) fn spares_lull(&mut self) -> bool {
+        let processes = self.nodes.values().filter_map(|node| node.running.as_ref());
+        let mut replicas = processes.flat_map(|process| process.group_replicas.values());
+        self.is_lull()
+            && !replicas.any(|it| it.member.replica().is_quiet())
+            && self.rng.u32(..8) > 0
     }
 
     pub(super) fn send_heartbeats(&mut self, id: u64) {

@@ -124,7 +124,7 @@ impl<C: SingleGroup> Simulation<C> {
         self.agenda.at(self.now + pause, Event::Client(client));
         let is_able = C::is_serving(self, node);
         let is_over = !self.faults && self.clients[client].asked.is_none();
-        if !is_able || is_over || self.clients[client].asked.is_some() || self.skips_request() {
+        if !is_able || is_over || self.clients[client].asked.is_some() || self.skips_work() {
             return;
         }
         if let Some((watched, number)) = self.clients[client].watched.take() {

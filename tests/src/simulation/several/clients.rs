@@ -150,7 +150,7 @@ impl World {
         if !self.faults
             || !self.is_awake(node)
             || self.clients[client].asked.is_some()
-            || self.skips_request()
+            || self.skips_work()
         {
             return;
         }
