@@ -26,6 +26,12 @@ impl RequestBuf {
         self.requests.len() - 1
     }
 
+    /// Forgets all requests, and keeps the memory for others.
+    pub fn clear(&mut self) {
+        self.bytes.clear();
+        self.requests.clear();
+    }
+
     /// Number of requests.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -81,6 +81,97 @@ fn a_pipeline_has_the_replies_and_counts_of_its_requests_one_by_one() {
         .flat_map(|_| [*random.choice(REQUESTS).unwrap()].repeat(1 << random.usize(..3)))
         .chain(["EXEC", "AUTH default any"])
         .collect();
+    compare_with_single_requests(&lines);
+}
+
+#[test]
+fn transactions_of_a_pipeline_have_the_replies_and_counts_of_queued_ones() {
+    let mut random = fastrand::Rng::with_seed(2);
+    let mut lines = Vec::new();
+    for _ in 0..1000 {
+        let mut some = |most: usize| -> Vec<_> {
+            let requests = 0..random.usize(..=most);
+            requests
+                .map(|_| *random.choice(REQUESTS).unwrap())
+                .collect()
+        };
+        let (before, steps) = (some(1), some(3));
+        let watch = (random.u8(..8) == 0).then_some("WATCH text");
+        let end = if random.u8(..8) == 0 {
+            "DISCARD"
+        } else {
+            "EXEC"
+        };
+        lines.extend(watch.into_iter().chain(before).chain(["MULTI"]));
+        lines.extend(steps.into_iter().chain([end]));
+    }
+    lines.push("AUTH default any");
+    compare_with_single_requests(&lines);
+}
+
+#[test]
+fn transactions_share_a_log_entry_with_their_neighbours() {
+    let server = bailiwick();
+    let mut client = server.connect().unwrap();
+    let user = "ACL SETUSER app on nopass ~* +@all -flushall";
+    assert_eq!(client.run(user).unwrap(), Value::ok());
+    let entries = |client: &mut Client| -> u64 {
+        let info = client.run("INFO everything").unwrap().text();
+        let count = bailiwick_harness::cluster::field(&info, "log_entries_appended");
+        count.unwrap().parse().unwrap()
+    };
+    let limiter = ["MULTI", "INCR n", "EXPIRE n 600", "EXEC"];
+    let script = "EVAL return(redis.call('incr',KEYS[1])) 1 n";
+    let mixed = [
+        "HSET h a 1",
+        "MULTI",
+        "GET n",
+        "EXEC",
+        "HGETALL h",
+        "XADD x * a 1",
+    ];
+    for (user, lines) in [
+        ("default", limiter.to_vec()),
+        ("default", [&limiter[..], &mixed].concat()),
+        ("default", vec![script, "MULTI", script, "EXEC"]),
+        ("app", [&mixed[..], &limiter].concat()),
+    ] {
+        assert_eq!(client.call(["AUTH", user, "any"]).unwrap(), Value::ok());
+        let (lines, before) = (lines.repeat(8), entries(&mut client));
+        let requests: Vec<_> = lines.iter().flat_map(|line| encoded(line)).collect();
+        client.send(&requests).unwrap();
+        for line in &lines {
+            let reply = client.read().unwrap();
+            assert!(!matches!(reply, Value::Error(_)), "{line}: {reply:?}");
+        }
+        assert_eq!(entries(&mut client) - before, 1, "{lines:?}");
+    }
+}
+
+#[test]
+fn transactions_that_only_read_pause_for_their_client() {
+    const COUNT: usize = 100;
+    let launch = Launch::unsynced().unwrap();
+    let server = launch
+        .args(["--maxmemory-clients", "32mb"])
+        .start()
+        .unwrap();
+    let mut client = server.connect().unwrap();
+    let value = "v".repeat(1 << 20);
+    assert_eq!(client.call(["SET", "big", &value]).unwrap(), Value::ok());
+    let transaction = ["MULTI", "GET big", "EXEC"].map(encoded).concat();
+    client.send(&transaction.repeat(COUNT)).unwrap();
+    for _ in 0..COUNT {
+        assert_eq!(client.read().unwrap(), Value::ok());
+        assert_eq!(client.read().unwrap().text(), "QUEUED");
+        assert!(client.read().unwrap().list() == [Value::bytes(&value)]);
+    }
+    let calls = format!("cmdstat_exec:calls={COUNT}");
+    assert!(counts(&mut client).contains(&calls));
+}
+
+/// Checks that requests have the same replies and counts in pipelines as one by one.
+fn compare_with_single_requests(lines: &[&str]) {
     let [alone, pipelined] = [1, 40].map(|length| {
         let server = bailiwick();
         let mut client = server.connect().unwrap();

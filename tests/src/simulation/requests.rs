@@ -95,6 +95,7 @@ pub(super) fn transaction(
             watched,
             steps,
             arguments,
+            multi: None,
         })));
     proposal
 }

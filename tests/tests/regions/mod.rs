@@ -6,7 +6,8 @@
 //! under load while leaders die, `membership` what nodes know of each other, `clients` client
 //! libraries, `locks` tokens of locks that move, `blocking` clients that wait for keys, `pubsub`
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
-//! separated meanwhile, `scripts` scripts and functions in all groups, `open` open prefixes.
+//! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
+//! requests of a pipeline share, `open` open prefixes.
 
 mod blocking;
 mod caching;
@@ -18,6 +19,7 @@ mod lost;
 mod membership;
 mod moves;
 mod open;
+mod pipelines;
 mod prefixes;
 mod pubsub;
 mod replies;

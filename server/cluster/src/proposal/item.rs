@@ -4,6 +4,9 @@ use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::Watched;
 
+const OK: &[u8] = b"+OK\r\n";
+const QUEUED: &[u8] = b"+QUEUED\r\n";
+
 /// An item to run.
 pub enum Item {
     /// A command.
@@ -20,6 +23,47 @@ pub enum Item {
     Expire(u64),
 }
 
+impl Item {
+    /// Appends what precedes the item's own reply. Whoever answers an item begins with this,
+    /// whether it runs or not.
+    #[inline]
+    pub fn confirm(&self, replies: &mut Vec<u8>) {
+        if let Self::Transaction(transaction) = self {
+            transaction.confirm(replies);
+        }
+    }
+
+    /// Size of what [`Item::confirm`] appends.
+    #[must_use]
+    pub fn confirmation_bytes(&self) -> usize {
+        match self {
+            Self::Transaction(it) if it.multi.is_some() => OK.len() + it.steps.len() * QUEUED.len(),
+            _ => 0,
+        }
+    }
+
+    /// The index of its first request, if the connection can begin again there.
+    #[must_use]
+    pub fn first_request(&self) -> Option<usize> {
+        match self {
+            Self::Command { request, .. } => Some(*request),
+            Self::Transaction(transaction) => transaction.multi,
+            Self::Expire(_) => None,
+        }
+    }
+
+    /// Whether it may be run again, because it only reads and runs no script.
+    #[must_use]
+    #[inline]
+    pub fn is_repeatable(&self) -> bool {
+        match self {
+            Self::Command { command, .. } => !command.is_write() && !command.runs_script(),
+            Self::Transaction(it) => it.multi.is_some() && !it.has_write() && !it.runs_script(),
+            Self::Expire(_) => false,
+        }
+    }
+}
+
 /// Requests that were queued by MULTI, with the watched keys.
 #[derive(Default)]
 pub struct Transaction {
@@ -28,6 +72,9 @@ pub struct Transaction {
     pub steps: Vec<TransactionStep>,
     /// The arguments of all steps.
     pub arguments: RequestBuf,
+    /// Index of its MULTI among the proposal's requests, if that and the steps have not been
+    /// answered yet: the item's reply then begins with [confirmations](Transaction::confirm).
+    pub multi: Option<usize>,
 }
 
 /// One queued request.
@@ -55,6 +102,22 @@ impl Transaction {
             } => Some((*command, *database, self.arguments.get(*request))),
             TransactionStep::Answered(_) => None,
         })
+    }
+
+    /// Appends the replies to MULTI and to the queued requests, unless the client has them.
+    pub fn confirm(&self, replies: &mut Vec<u8>) {
+        if self.multi.is_some() {
+            replies.extend_from_slice(OK);
+            for _ in &self.steps {
+                replies.extend_from_slice(QUEUED);
+            }
+        }
+    }
+
+    /// Whether one of its commands involves Lua.
+    #[must_use]
+    pub fn runs_script(&self) -> bool {
+        self.commands().any(|(command, ..)| command.runs_script())
     }
 
     /// Whether it may change data.

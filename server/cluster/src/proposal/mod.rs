@@ -71,16 +71,18 @@ impl Proposal {
 
     /// Removes the items from this index on, which have no replies.
     pub fn hand_back(&mut self, at: usize) {
-        if let Some(Item::Command { request, .. }) = self.request.items.get(at) {
-            self.outcome.handed_back = Some(*request);
+        if let Some(request) = self.request.items.get(at).and_then(Item::first_request) {
+            self.outcome.handed_back = Some(request);
         }
         self.request.items.truncate(at);
         self.outcome.answered = self.outcome.answered.min(at);
     }
 
-    /// Appends the reply to the item at this index, which was made elsewhere. False if there is no
-    /// room for it, and the item has been handed back.
+    /// Appends the reply to the item at this index, which was made elsewhere and has no
+    /// confirmations. False if there is no room for it, and the item has been handed back.
     pub fn add_reply(&mut self, at: usize, reply: &[u8]) -> bool {
+        let before = self.outcome.replies.len();
+        self.request.items[at].confirm(&mut self.outcome.replies);
         let (start, quota) = (
             self.outcome.replies.len(),
             self.outcome.room.quota(at >= self.request.repeatable_from),
@@ -91,6 +93,7 @@ impl Proposal {
             return true;
         }
         if quota.may_wait() {
+            self.outcome.replies.truncate(before);
             self.outcome.room.missing.set(reply.len());
             self.hand_back(at);
             return false;
@@ -105,18 +108,28 @@ impl Proposal {
 
     /// Answers every item that has no reply yet with an error; none of them is run.
     pub fn fail(&mut self, error: &CommandError) {
+        self.fail_apart(error, error);
+    }
+
+    /// Like [`Proposal::fail`], with another error for transactions.
+    fn fail_apart(&mut self, error: &CommandError, of_exec: &CommandError) {
         let Self {
             request, outcome, ..
         } = self;
         outcome.is_uncertain |= *error == CommandError::UNCERTAIN;
         for item in &request.items[outcome.answered..] {
+            item.confirm(&mut outcome.replies);
+            let mut out = Encoder::new(&mut outcome.replies, request.protocol);
             match item {
-                Item::Command { command, .. } => outcome.failures.push((*command, error.clone())),
-                Item::Transaction(_) => outcome.is_discarded = true,
+                Item::Command { command, .. } => {
+                    outcome.failures.push((*command, error.clone()));
+                    out.error(&error.to_string());
+                }
+                Item::Transaction(_) => {
+                    outcome.is_discarded = true;
+                    out.error(&of_exec.to_string());
+                }
                 Item::Expire(_) => {}
-            }
-            if !matches!(item, Item::Expire(_)) {
-                Encoder::new(&mut outcome.replies, request.protocol).error(&error.to_string());
             }
             if request.wants_ends {
                 outcome.ends.push(outcome.replies.len());
@@ -142,11 +155,7 @@ impl Proposal {
 /// are not logged.
 pub fn turn_away(mut proposals: Vec<Box<Proposal>>, error: &CommandError) {
     for proposal in &mut proposals {
-        // EXEC is always a proposal of its own.
-        match proposal.request.items[..] {
-            [Item::Transaction(_)] => proposal.fail(&error.aborting_exec()),
-            _ => proposal.fail(error),
-        }
+        proposal.fail_apart(error, &error.aborting_exec());
     }
     deliver(&mut proposals);
 }

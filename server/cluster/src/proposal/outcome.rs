@@ -26,7 +26,7 @@ pub struct ProposalOutcome {
     pub ends: Vec<usize>,
     /// Items that were not run because the group does not serve their keys, in order.
     pub unserved: Vec<Unserved>,
-    /// True if the transaction in it was not run.
+    /// True if a transaction in it was not run.
     pub is_discarded: bool,
     /// True if parts of it may have been executed, or may yet be, although its client gets an
     /// error.
@@ -45,7 +45,8 @@ pub struct ProposalOutcome {
 pub struct Unserved {
     /// Index into the proposal's items.
     pub item: usize,
-    /// Position in the replies of the error that the client gets if no other group runs the item.
+    /// Position in the replies of the error that the client gets if no other group runs the item,
+    /// with the confirmations before it.
     pub reply: Range<usize>,
     /// The key, and where it may be.
     pub not_served: NotServed,

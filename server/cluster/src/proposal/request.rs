@@ -98,14 +98,11 @@ impl ProposalRequest {
         })
     }
 
-    /// Allows the reads behind the last write, script or transaction to be handed back.
+    /// Allows the reads behind the last write or script to be handed back.
     #[inline]
     pub fn allow_hand_back(&mut self) {
-        let is_final = |item: &Item| match item {
-            Item::Command { command, .. } => command.is_write() || command.runs_script(),
-            _ => true,
-        };
-        self.repeatable_from = self.items.iter().rposition(is_final).map_or(0, |at| at + 1);
+        let last = self.items.iter().rposition(|item| !item.is_repeatable());
+        self.repeatable_from = last.map_or(0, |at| at + 1);
     }
 
     /// Total size of the requests in bytes, including those of transactions.
@@ -142,10 +139,7 @@ impl ProposalRequest {
     pub fn note_scripts(&mut self) {
         self.runs_script = self.items.iter().any(|item| match item {
             Item::Command { command, .. } => command.runs_script(),
-            Item::Transaction(transaction) => {
-                let mut commands = transaction.commands();
-                commands.any(|(command, ..)| command.runs_script())
-            }
+            Item::Transaction(transaction) => transaction.runs_script(),
             Item::Expire(_) => false,
         });
     }

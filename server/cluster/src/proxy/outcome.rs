@@ -83,6 +83,7 @@ fn give(outcome: ProxiedReply<'_>, proposal: &mut Proposal, at: usize) -> bool {
     let reply = match outcome {
         ProxiedReply::NotServed(not_served) => {
             let start = proposal.outcome.replies.len();
+            item.confirm(&mut proposal.outcome.replies);
             let text = not_served.to_string();
             Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).error(&text);
             proposal.outcome.is_discarded |= matches!(item, Item::Transaction(_));

@@ -158,27 +158,25 @@ impl Routes {
         watched: &[Watched],
         commands: impl IntoIterator<Item = (CommandRef, Args<'t>)>,
     ) -> Result<Option<Target>, CommandError> {
-        let mut group = None;
-        let watched = watched.iter().map(|watched| self.target_of(&watched.key));
-        let mut routes: Vec<Route> = watched.map(Route::To).collect();
+        let mut all = self.of_keys(watched.iter().map(|watched| &*watched.key));
         for (command, args) in commands {
             let names_keys = command.keys.indexes(args).next().is_some();
             if command.fan_out == FanOut::Anywhere && !names_keys {
                 continue;
             }
-            match self.of(&command, args) {
-                Route::Keyless if self.is_undivided() => routes.push(Route::To(ROOT_GROUP.into())),
+            let route = match self.of(&command, args) {
+                Route::Keyless if self.is_undivided() => Route::To(ROOT_GROUP.into()),
                 Route::Keyless => return Err(keyless_in_transaction(&command)),
-                route => routes.push(route),
-            }
+                route => route,
+            };
+            let agrees = all == Route::Keyless || all == route;
+            all = if agrees { route } else { Route::Several };
         }
-        for route in routes {
-            match route {
-                Route::To(id) if group.is_none_or(|group| group == id) => group = Some(id),
-                _ => return Err(CommandError::CROSSSLOT),
-            }
+        match all {
+            Route::To(target) => Ok(Some(target)),
+            Route::Keyless => Ok(None),
+            Route::Several => Err(CommandError::CROSSSLOT),
         }
-        Ok(group)
     }
 }
 

@@ -6,8 +6,6 @@
 //!
 //! Invariant: they do with a request exactly what `step` would.
 
-use std::sync::atomic::Ordering;
-
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::proposal::{Item, Proposal, Target};
 use bailiwick_cluster::routing::{Route, Routes};
@@ -38,8 +36,7 @@ impl Connection {
             false => self.gather_simple(run, proposal, next),
         };
         if let Some(command) = last {
-            let last_command = &self.guard.client.last_command;
-            last_command.store(command.id() as u16, Ordering::Relaxed);
+            self.note_command(command);
         }
         reached
     }

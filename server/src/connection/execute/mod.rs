@@ -4,7 +4,8 @@
 //! precedes them; the read lock of the group's state is taken once for a run of reads. The first
 //! write opens a *proposal*: it and every read or write behind it, up to the next node command or
 //! the end of the batch, go to the group together, are answered in order, and cost one log entry.
-//! So a connection always reads its own writes, and a pipeline costs one commit.
+//! So a connection always reads its own writes, and a pipeline costs one commit. A transaction
+//! that arrives whole counts as one such request (`whole_transaction`).
 //!
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
 //! group begins the next proposal once this one is answered, so nothing is overtaken. Requests that
@@ -28,6 +29,7 @@ mod reads;
 mod renaming;
 mod track;
 mod transaction;
+mod whole_transaction;
 
 use std::sync::atomic::Ordering;
 
@@ -54,6 +56,7 @@ use crate::worker::Stream;
 use admission::Admission;
 use overtaking::TiedKeys;
 use reads::Reads;
+use whole_transaction::is_multi;
 
 /// Maximum number of reply bytes that a panic shows.
 const SHOWN_BYTES: usize = 300;
@@ -77,6 +80,8 @@ enum Stop {
 enum Step {
     /// Continue with the next request.
     On,
+    /// Continue with the request at this index.
+    SkipTo(usize),
     /// Stop; this request has to be processed again.
     Before(Stop),
     /// Stop; this request has been dealt with.
@@ -89,6 +94,8 @@ enum Disposition {
     Keyed(Target, CommandRef),
     /// It concerns the connection or the node.
     Own(CommandRef),
+    /// It begins a transaction.
+    Multi(CommandRef),
     /// It may have to wait for its keys, which belong to this group.
     Blocking(GroupId, CommandRef),
     /// It runs a script that may ask this node for something, or whose client has limited rights.
@@ -114,6 +121,8 @@ pub(super) struct Run<'a> {
     pub(super) reads: Reads<'a>,
     /// `None` on a node that runs alone, whose keys never move.
     pub(super) tied: Option<TiedKeys>,
+    /// Whether commands that need memory cannot be queued; `None` until a transaction asks.
+    lacks_memory: Option<bool>,
 }
 
 impl Connection {
@@ -222,7 +231,7 @@ impl Connection {
         }
         self.note_answered(&mut proposal, ended_ns - began_ns);
         self.note_reader(&mut proposal);
-        proposal.request.items.clear();
+        self.clear_items(&mut proposal.request);
         proposal.request.runs_script = false;
         let is_discarded = std::mem::take(&mut proposal.outcome.is_discarded);
         self.publish_queued(!is_discarded);
@@ -251,6 +260,7 @@ impl Connection {
             routes: worker.node.core.routes(),
             reads: Reads::new(&worker, &group_replicas, &self.session),
             tied: worker.node.core.host().map(|_| TiedKeys::default()),
+            lacks_memory: None,
         };
         let stop = loop {
             if next >= proposal.request.requests.len() {
@@ -262,6 +272,7 @@ impl Connection {
             }
             match self.step(&mut run, &mut proposal, next, &mut out) {
                 Step::On => next += 1,
+                Step::SkipTo(behind) => next = behind,
                 Step::Before(stop) => break stop,
                 Step::Behind(stop) => {
                     next += 1;
@@ -339,6 +350,10 @@ impl Connection {
                 }
                 self.end_caching(command);
             }
+            Disposition::Multi(command) => {
+                run.reads.finish();
+                return self.run_multi(run, &mut proposal.request, (at, command), out);
+            }
             Disposition::Own(command) => {
                 run.reads.finish();
                 let reader = self.reader();
@@ -397,8 +412,7 @@ impl Connection {
         let found = commands::lookup(args);
         if let Ok(command) = &found {
             // As in Redis, it is the client's last command even if it waits, is queued or refused.
-            let last = &self.guard.client.last_command;
-            last.store(command.id() as u16, Ordering::Relaxed);
+            self.note_command(*command);
         } else if is_http_header(args) {
             return gathered.map_or(Disposition::Foreign, |_| Disposition::Later);
         }
@@ -424,11 +438,18 @@ impl Connection {
             Err(error) => Disposition::Refused(error),
         };
         match (&disposition, gathered) {
-            (_, None) => disposition,
+            (_, None) | (Disposition::Multi(_), _) => disposition,
             (Disposition::Keyed(id, _), Some(target)) if *id == target => disposition,
             // A request that another group or this node runs must not overtake the gathered ones.
             (_, Some(_)) => Disposition::Later,
         }
+    }
+
+    /// Shows a command as the client's last.
+    #[inline]
+    pub(super) fn note_command(&self, command: CommandRef) {
+        let last = &self.guard.client.last_command;
+        last.store(command.id() as u16, Ordering::Relaxed);
     }
 
     /// Decides where a command runs.
@@ -440,7 +461,10 @@ impl Connection {
             return Disposition::Refused(error);
         }
         let (Handler::Read(_) | Handler::Write(_)) = command.handler else {
-            return Disposition::Own(command);
+            return match is_multi(&command) {
+                true => Disposition::Multi(command),
+                false => Disposition::Own(command),
+            };
         };
         if self.is_limited(&command) {
             return Disposition::Limited;
@@ -536,6 +560,25 @@ impl Connection {
         true
     }
 
+    /// Gathers the transaction that begins at `at`, or else begins to queue it.
+    #[inline(never)]
+    fn run_multi(
+        &mut self,
+        run: &mut Run<'_>,
+        request: &mut ProposalRequest,
+        (at, multi): (usize, CommandRef),
+        out: &mut Vec<u8>,
+    ) -> Step {
+        if let Some(step) = self.gather_transaction(run, request, at) {
+            return step;
+        }
+        if !request.items.is_empty() {
+            return Step::Before(Stop::Propose);
+        }
+        let args = request.requests.args(at, &request.buffer);
+        self.run_own(multi, args, (&mut request.target, &mut request.items), out)
+    }
+
     /// Runs a request about the connection or the node. If it needs a group, that part becomes an
     /// item.
     fn run_own(
@@ -602,19 +645,22 @@ impl Connection {
     }
 }
 
-/// Panics unless the bytes after the first `before` are exactly one reply for each item. Executors
-/// count replies as they write them ([`Proposal::answered`]); this check parses the bytes, in debug
-/// builds.
+/// Panics unless the bytes after the first `before` are exactly one reply for each request.
+/// Executors count replies as they write them ([`Proposal::answered`]); this check parses the bytes,
+/// in debug builds.
 fn check_replies(proposal: &Proposal, before: usize) {
-    let is_command = |item: &Item| matches!(item, Item::Command { .. });
-    // An item of a transaction may have several confirmations.
-    if proposal.request.items.iter().all(is_command) {
+    let requests = proposal.request.items.iter().map(|item| match item {
+        Item::Command { .. } => Some(1),
+        Item::Transaction(it) if it.multi.is_some() => Some(it.steps.len() + 2),
+        // A step that subscribes may have several confirmations.
+        _ => None,
+    });
+    if let Some(requests) = requests.sum::<Option<usize>>() {
         let replies = &proposal.outcome.replies[before..];
         let count = reply::count(replies, proposal.request.protocol);
         assert!(
-            count.is_none_or(|count| count == proposal.request.items.len()),
-            "{} requests have {count:?} replies: {}",
-            proposal.request.items.len(),
+            count.is_none_or(|count| count == requests),
+            "{requests} requests have {count:?} replies: {}",
             replies[..replies.len().min(SHOWN_BYTES)].escape_ascii()
         );
     }

@@ -3,11 +3,12 @@
 //! A group skips a request if it does not serve one of its keys, and the connection repeats that
 //! request after the whole proposal. In `DEL moving k`, `SET k v`, the DEL would then remove the new
 //! value. So the SET has to wait for the next proposal. Requests with the same keys need not wait,
-//! because they are skipped together.
+//! because they are skipped together. A transaction counts as one request with all its keys.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use bailiwick_cluster::proposal::Transaction;
 use bailiwick_frame::Args;
 use bailiwick_state_machine::commands::{CommandRef, Keys};
 
@@ -29,12 +30,28 @@ impl TiedKeys {
         self.0.is_empty() && command.keys == Keys::FIRST || self.admit_keys(command, args)
     }
 
+    /// Like [`TiedKeys::admit`], for a transaction.
+    pub(super) fn admit_transaction(&mut self, transaction: &Transaction) -> bool {
+        let keys = || {
+            let commands = transaction.commands();
+            commands.flat_map(|(command, _, args)| keys_of(command, args))
+        };
+        let first = keys().next();
+        self.0.is_empty() && keys().all(|key| Some(key) == first)
+            || self.tie(keys(), transaction.has_write() || transaction.runs_script())
+    }
+
     #[inline(never)]
     fn admit_keys(&mut self, command: CommandRef, args: Args<'_>) -> bool {
-        let indexes = command.keys.indexes(args);
-        let hashes: Vec<u64> = indexes.map(|at| hash(args.arg(at))).collect();
-        let keys = Some(hash(&hashes));
         let is_written = command.is_write() || command.runs_script();
+        self.tie(keys_of(command, args), is_written)
+    }
+
+    fn tie<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>, is_written: bool) -> bool {
+        let mut hashes: Vec<u64> = keys.map(hash).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let keys = Some(hash(&hashes));
         let mut ties = hashes.iter().filter_map(|key| self.0.get(key));
         if ties.any(|tie| tie.keys != keys && (tie.is_written || is_written)) {
             return false;
@@ -48,6 +65,10 @@ impl TiedKeys {
         }
         true
     }
+}
+
+fn keys_of(command: CommandRef, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    command.keys.indexes(args).map(move |at| args.arg(at))
 }
 
 fn hash(value: impl Hash) -> u64 {

@@ -90,6 +90,11 @@ impl<'a> Reads<'a> {
         }
     }
 
+    /// Whether each command has to be timed by itself.
+    pub(super) fn watches_fast(&self) -> bool {
+        self.watches_fast
+    }
+
     /// Returns the function that runs a request at once, without the log: for a read, or for a
     /// write that would change nothing. `None` if the group has to be asked.
     #[inline]

@@ -7,6 +7,8 @@
 //!
 //! Commands that concern the connection or the node run when EXEC arrives, before the proposal, and
 //! their replies are inserted in their places.
+//!
+//! Most transactions of a pipeline need none of this, and are left to `whole_transaction`.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -96,7 +98,7 @@ impl Connection {
 
     /// Whether the keyspace exceeds its limit and nothing can be evicted. A command is refused as
     /// soon as it is queued; whether the transaction runs is decided again at EXEC.
-    fn lacks_memory(&self) -> bool {
+    pub(super) fn lacks_memory(&self) -> bool {
         let Some(group) = self.guard.worker.node.core.group() else {
             return false;
         };
@@ -149,6 +151,7 @@ impl Connection {
             watched,
             steps: Vec::new(),
             arguments: queued.arguments,
+            multi: None,
         });
         // A wrapped script carries the user's rights, which are checked when it runs.
         let is_public = |step: &&QueuedStep| !step.command.has(Flag::Internal);

@@ -67,6 +67,7 @@ impl Meter {
         let routes = worker.node.core.routes();
         let mut replies = &proposal.outcome.replies[start..];
         for (at, item) in proposal.request.items.iter().enumerate() {
+            replies = &replies[item.confirmation_bytes()..];
             let extent = match at + 1 < proposal.request.items.len() {
                 true => reply::extent(replies, proposal.request.protocol)
                     .ok()

@@ -46,7 +46,7 @@ impl Connection {
             if proposal.has_enough_before(lost.item) {
                 return proposal.hand_back(lost.item);
             }
-            let item = match proposal.request.items[lost.item] {
+            let mut item = match proposal.request.items[lost.item] {
                 Item::Command {
                     request,
                     database,
@@ -57,6 +57,11 @@ impl Connection {
                     command,
                 },
                 _ => std::mem::replace(&mut proposal.request.items[lost.item], Item::Expire(0)),
+            };
+            // The confirmations belong to this proposal, and come with the reply.
+            let multi = match &mut item {
+                Item::Transaction(transaction) => transaction.multi.take(),
+                _ => None,
             };
             let internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
             let mut found = match pursue(
@@ -72,6 +77,10 @@ impl Connection {
             };
             // One reply replaces one placeholder.
             found.check_answered();
+            if let Some(Item::Transaction(mut transaction)) = found.request.items.pop() {
+                transaction.multi = multi;
+                proposal.request.items[lost.item] = Item::Transaction(transaction);
+            }
             self.session
                 .marks
                 .note_answer(found.request.target, found.outcome.ran_here);

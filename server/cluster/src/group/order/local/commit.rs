@@ -50,7 +50,7 @@ pub fn is_suspendable(proposal: &Proposal) -> bool {
         Item::Command { command, .. } => {
             !command.runs_script() || command.keys != Keys::None && command.is_write()
         }
-        Item::Transaction(_) => false,
+        Item::Transaction(transaction) => !transaction.runs_script(),
         Item::Expire(_) => true,
     })
 }

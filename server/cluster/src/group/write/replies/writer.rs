@@ -73,6 +73,7 @@ impl<'a> ReplyWriter<'a> {
 
     pub(super) fn refuse_transaction(&mut self, refusal: TransactionRefusal) {
         let start = self.outcome.replies.len();
+        self.item().confirm(&mut self.outcome.replies);
         refusal.write(&mut Encoder::new(
             &mut self.outcome.replies,
             self.asked.protocol,
@@ -109,6 +110,7 @@ impl<'a> ReplyWriter<'a> {
     /// Begins the reply of a transaction, and returns the step of its first command.
     pub(super) fn begin_transaction(&mut self) -> usize {
         let len = self.steps().len();
+        self.item().confirm(&mut self.outcome.replies);
         Encoder::new(&mut self.outcome.replies, self.asked.protocol).array(len);
         self.add_answered(0)
     }
@@ -197,6 +199,7 @@ impl CommandTimer {
     ) {
         if let Some((timing, _)) = &mut self.running
             && timing.command.id() == command.id()
+            && timing.request.is_some() == request.is_some()
         {
             timing.calls += 1;
             return;

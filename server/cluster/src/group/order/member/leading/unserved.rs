@@ -73,6 +73,7 @@ fn turn_away(authority: &Authority, proposal: &mut Proposal) {
         });
         proposal.outcome.is_discarded |= matches!(item, Item::Transaction(_));
         let start = proposal.outcome.replies.len();
+        item.confirm(&mut proposal.outcome.replies);
         Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol)
             .error(&not_served.to_string());
         proposal.outcome.unserved.push(Unserved {

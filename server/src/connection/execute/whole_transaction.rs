@@ -1,0 +1,173 @@
+//! Transactions that arrive whole, from MULTI to EXEC, and only have commands about keys.
+//!
+//! Nothing of such a transaction runs on the connection, so it need not be queued: it becomes an
+//! item of the proposal like a single command, and shares the log entry with its neighbours. The
+//! replies to MULTI and to the queued commands are written with that of EXEC
+//! ([`Transaction::confirm`]).
+//!
+//! Invariant: a transaction is gathered only if `transaction` would queue each of its commands and
+//! propose them, and nobody could see the steps in between. All others are left to that module,
+//! untouched.
+
+use std::cell::RefCell;
+
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, ProposalRequest, Target, Transaction, TransactionStep};
+use bailiwick_frame::Args;
+use bailiwick_state_machine::commands::{self, CommandRef, Flag, Handler, NodeCommand};
+
+use super::{Run, Step, Stop};
+use crate::connection::Connection;
+
+/// Maximum size of the arguments. Larger transactions are queued, where their memory is counted.
+const MAX_BYTES: usize = 1 << 20;
+/// Maximum number of emptied transactions that a thread keeps.
+const MAX_SPARES: usize = 1024;
+/// Transactions with more arguments, or more bytes of them, are freed.
+const SPARE_ARGS: usize = 64;
+const SPARE_BYTES: usize = 1024;
+
+thread_local! {
+    /// Emptied transactions, so that gathering the next ones allocates nothing.
+    #[expect(clippy::vec_box, reason = "items hold them in boxes")]
+    static SPARES: RefCell<Vec<Box<Transaction>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Whether this is MULTI.
+#[inline]
+pub(super) fn is_multi(command: &CommandRef) -> bool {
+    matches!(command.handler, Handler::Node(NodeCommand::Multi))
+}
+
+impl Connection {
+    /// Adds the transaction whose MULTI is at `at` to the proposal, or ends the proposal before it.
+    /// `None` if it has to be queued.
+    pub(super) fn gather_transaction(
+        &mut self,
+        run: &mut Run<'_>,
+        request: &mut ProposalRequest,
+        at: usize,
+    ) -> Option<Step> {
+        if self.is_observed(run) || !self.session.watched.is_empty() {
+            return None;
+        }
+        let mut transaction = SPARES.with_borrow_mut(Vec::pop).unwrap_or_default();
+        let found = self.read_steps(run, request, at, &mut transaction);
+        let Some((exec, target)) =
+            found.and_then(|exec| Some((exec, group_of(run, &transaction)?)))
+        else {
+            keep_spare(transaction);
+            return None;
+        };
+        let is_other_group = !request.items.is_empty() && request.target != target;
+        let tied = run.tied.as_mut();
+        if is_other_group || tied.is_some_and(|it| !it.admit_transaction(&transaction)) {
+            keep_spare(transaction);
+            return Some(Step::Before(Stop::Propose));
+        }
+        self.note_command(exec);
+        (self.database_before_exec, self.exec_ran_admin) = (self.session.database, false);
+        let behind = at + transaction.steps.len() + 2;
+        transaction.multi = Some(at);
+        request.target = target;
+        request.runs_script |= transaction.runs_script();
+        request.items.push(Item::Transaction(transaction));
+        Some(Step::SkipTo(behind))
+    }
+
+    /// Whether something has to happen for each request of a transaction.
+    fn is_observed(&self, run: &Run<'_>) -> bool {
+        self.guard.worker.node.attention.any()
+            || self.session.needs_attention()
+            || self.session.tracking.is_some()
+            || run.reads.watches_fast()
+    }
+
+    /// Copies the commands behind the MULTI at `at`. Returns EXEC if it follows them, and all may
+    /// be gathered.
+    fn read_steps(
+        &self,
+        run: &mut Run<'_>,
+        request: &ProposalRequest,
+        at: usize,
+        transaction: &mut Transaction,
+    ) -> Option<CommandRef> {
+        for args in (at + 1..request.requests.len()).map(|next| request.args(next)) {
+            let command = commands::lookup(args).ok()?;
+            if self.session.user.denies(command, args).is_some() {
+                return None;
+            }
+            if matches!(command.handler, Handler::Node(NodeCommand::Exec)) {
+                return (!transaction.steps.is_empty()).then_some(command);
+            }
+            let bytes: usize = args.iter().map(<[u8]>::len).sum();
+            if transaction.arguments.bytes_len() + bytes > MAX_BYTES
+                || !self.is_gathered_step(command, args)
+                || command.may_grow()
+                    && *run.lacks_memory.get_or_insert_with(|| self.lacks_memory())
+            {
+                return None;
+            }
+            transaction.steps.push(TransactionStep::Command {
+                request: transaction.arguments.push(args.iter()),
+                database: self.session.database,
+                command,
+            });
+        }
+        None
+    }
+
+    /// Whether a command is about keys, and would be queued as it is.
+    fn is_gathered_step(&self, command: CommandRef, args: Args<'_>) -> bool {
+        matches!(command.handler, Handler::Read(_) | Handler::Write(_))
+            && !command.has(Flag::NoMulti)
+            && !self.is_limited(&command)
+            && (!self.session.redirects() || self.redirect(&command, args).is_none())
+    }
+
+    /// Removes the items of an answered proposal, and counts the MULTI and EXEC of those that were
+    /// gathered here.
+    pub(super) fn clear_items(&self, request: &mut ProposalRequest) {
+        let mut count = 0;
+        for item in request.items.drain(..) {
+            if let Item::Transaction(transaction) = item
+                && transaction.multi.is_some()
+            {
+                count += 1;
+                keep_spare(transaction);
+            }
+        }
+        if count > 0 {
+            for name in ["multi", "exec"] {
+                let command = commands::find(name.as_bytes()).expect("there is such a command");
+                self.guard.worker.stats.ran(command.id(), count, 0);
+            }
+        }
+    }
+}
+
+/// Returns the group that has all keys of a transaction. An open prefix takes a transaction
+/// only by itself.
+fn group_of(run: &Run<'_>, transaction: &Transaction) -> Option<Target> {
+    let Some(routes) = &run.routes else {
+        return Some(ROOT_GROUP.into());
+    };
+    let commands = transaction.commands();
+    let commands = commands.map(|(command, _, args)| (command, args));
+    let target = routes.of_transaction(&[], commands).ok()??;
+    target.group().map(Target::Group)
+}
+
+fn keep_spare(mut transaction: Box<Transaction>) {
+    let arguments = &transaction.arguments;
+    if arguments.args_len() > SPARE_ARGS || arguments.bytes_len() > SPARE_BYTES {
+        return;
+    }
+    transaction.steps.clear();
+    transaction.arguments.clear();
+    SPARES.with_borrow_mut(|spares| {
+        if spares.len() < MAX_SPARES {
+            spares.push(transaction);
+        }
+    });
+}
