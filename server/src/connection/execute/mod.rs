@@ -8,8 +8,9 @@
 //! that arrives whole counts as one such request (`whole_transaction`).
 //!
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
-//! group begins the next proposal once this one is answered, so nothing is overtaken. Requests that
-//! concern several groups run separately (`fan_out`).
+//! group begins the next proposal once this one is answered, so nothing is overtaken. Only
+//! consecutive reads go to their groups at the same time (`scatter`). Requests that concern several
+//! groups run separately (`fan_out`).
 //!
 //! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
 //! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
@@ -27,6 +28,7 @@ mod node_command;
 mod overtaking;
 mod reads;
 mod renaming;
+mod scatter;
 mod track;
 mod transaction;
 mod whole_transaction;
@@ -56,6 +58,7 @@ use crate::worker::Stream;
 use admission::Admission;
 use overtaking::TiedKeys;
 use reads::Reads;
+use scatter::Scatter;
 use whole_transaction::is_multi;
 
 /// Maximum number of reply bytes that a panic shows.
@@ -68,6 +71,8 @@ enum Stop {
     /// The gathered items must be answered, and large replies sent, before the request at this
     /// index is processed.
     Propose,
+    /// The gathered items are reads for several groups.
+    Scatter(Box<Scatter>),
     /// The next request must wait for something first.
     Pending(Pending),
     /// The last request has changed the trace that the following ones belong to.
@@ -136,12 +141,23 @@ impl Connection {
             Box::pin(self.supply_scripts()).await;
         }
         self.count_requests();
+        // Number of reads that may be scattered. Long replies narrow it, so that few are dropped.
+        let mut window = usize::MAX;
         while next < self.proposal().request.requests.len() {
-            let (reached, stop) = self.run_here(next);
+            let (reached, stop) = self.run_here(next, window);
             next = reached;
             self.check_evicted()?;
             if !self.proposal().request.items.is_empty() {
-                self.propose().await;
+                match &stop {
+                    Stop::Scatter(scatter) => {
+                        let placed = Box::pin(self.read_scattered(scatter)).await;
+                        window = match self.proposal().outcome.handed_back {
+                            Some(_) => 2 * placed,
+                            None => window.max(2 * placed),
+                        };
+                    }
+                    _ => self.propose().await,
+                }
                 next = self.proposal().outcome.handed_back.take().unwrap_or(next);
                 if self.is_closing() {
                     self.flush().await?;
@@ -149,7 +165,7 @@ impl Connection {
                 }
             }
             match stop {
-                Stop::End | Stop::Propose => {}
+                Stop::End | Stop::Propose | Stop::Scatter(_) => {}
                 // The last processed request asked for what is pending. A pause concerns the
                 // request behind it, and uses neither.
                 Stop::Pending(pending) => self.wait_for(pending, next.saturating_sub(1)).await?,
@@ -193,9 +209,7 @@ impl Connection {
             // What is skipped depends on the number of replies.
             _ => proposal.request.repeatable_from = usize::MAX,
         }
-        let target = proposal.request.target;
-        proposal.request.may_be_stale =
-            self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(target);
+        proposal.request.may_be_stale = self.accepts_copy(proposal.request.target);
         let told = self.listeners_for(&proposal);
         proposal.request.given = told.map(|told| (told, false));
         let worker = self.guard.worker.clone();
@@ -204,16 +218,7 @@ impl Connection {
         let mut proposal = worker.submit(proposal).await;
         let mut ended_ns = worker.answered_ns();
         if has_items {
-            // A group that could not be reached has shown the client nothing.
-            let failures = &proposal.outcome.failures;
-            let is_unreached = failures.len() == proposal.request.items.len()
-                && (failures.iter()).all(|(_, error)| error.to_string().starts_with("CLUSTERDOWN"));
-            if !is_unreached {
-                (self.session.marks).note_answer(target, proposal.outcome.ran_here);
-            }
-            if !proposal.request.is_read_only() {
-                self.session.marks.note_write(target);
-            }
+            self.note_marks(&proposal);
         }
         if let Some(meter) = &mut self.meter {
             meter.count_items(&worker, &proposal, before);
@@ -246,9 +251,29 @@ impl Connection {
         self.proposal = Some(proposal);
     }
 
+    /// Whether this node's copy of a group may answer the client, even if others are ahead.
+    fn accepts_copy(&self, target: Target) -> bool {
+        self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(target)
+    }
+
+    /// Notes what the client has seen of a group, and done to it, by an answered proposal.
+    fn note_marks(&mut self, proposal: &Proposal) {
+        let target = proposal.request.target;
+        // A group that could not be reached has shown the client nothing.
+        let failures = &proposal.outcome.failures;
+        let is_unreached = failures.len() == proposal.request.items.len()
+            && (failures.iter()).all(|(_, error)| error.to_string().starts_with("CLUSTERDOWN"));
+        if !is_unreached {
+            (self.session.marks).note_answer(target, proposal.outcome.ran_here);
+        }
+        if !proposal.request.is_read_only() {
+            self.session.marks.note_write(target);
+        }
+    }
+
     /// Runs requests from `next` on, until one cannot run here and now. Returns the index of the
     /// first request that was not processed.
-    fn run_here(&mut self, mut next: usize) -> (usize, Stop) {
+    fn run_here(&mut self, mut next: usize, window: usize) -> (usize, Stop) {
         let mut proposal = self.proposal.take().expect("nothing is under way");
         let mut out = std::mem::take(&mut proposal.outcome.replies);
         let worker = self.guard.worker.clone();
@@ -273,6 +298,12 @@ impl Connection {
             match self.step(&mut run, &mut proposal, next, &mut out) {
                 Step::On => next += 1,
                 Step::SkipTo(behind) => next = behind,
+                Step::Before(Stop::Propose) => {
+                    let scatter = run.routes.as_ref().and_then(|routes| {
+                        self.gather_scattered(routes, &mut proposal.request, &mut next, window)
+                    });
+                    break scatter.map_or(Stop::Propose, |it| Stop::Scatter(Box::new(it)));
+                }
                 Step::Before(stop) => break stop,
                 Step::Behind(stop) => {
                     next += 1;
