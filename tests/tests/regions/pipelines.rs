@@ -212,3 +212,29 @@ fn reads_of_several_groups_see_the_writes_before_them_while_their_keys_move() {
         }
     });
 }
+
+#[test]
+fn clients_that_read_long_values_of_another_group_at_once_all_get_them() {
+    let layout = Layout::three(1).with("--maxmemory-clients", "32mb");
+    let world = World::start(&layout.with("--request-timeout", "60000")).unwrap();
+    // Longer than a response of this node should be.
+    let value = "v".repeat(3 << 20);
+    let stored = world
+        .connect("us")
+        .unwrap()
+        .call(["SET", "us:long", &value]);
+    assert_eq!(stored.unwrap(), Value::ok());
+    thread::scope(|scope| {
+        for region in ["eu", "ap"].repeat(3) {
+            let (mut client, value) = (world.connect(region).unwrap(), &value);
+            scope.spawn(move || {
+                send(&mut client, &["GET us:long", "GET us:absent"].repeat(3));
+                for _ in 0..3 {
+                    let reply = client.read().unwrap().text();
+                    assert!(reply == *value, "{reply:.100}");
+                    assert_eq!(client.read().unwrap(), Value::Null);
+                }
+            });
+        }
+    });
+}

@@ -4,7 +4,7 @@
 //! A client may ask any node for any key. A request for a group in which this node has no group
 //! replica goes to a member of that group and comes back with replies: one hop, whatever the number
 //! of nodes. [`RequestSender`] is the asking side, [`proxy_handler`] the serving one; both do no
-//! I/O. `proxy_server` is the thread that serves, `group::proxy_message` defines the messages, and
+//! I/O. `proxy_server` has the threads that serve, `group::proxy_message` defines the messages, and
 //! [`Proxy`] joins them with the links.
 //!
 //! Writes are executed once, whatever breaks meanwhile: the asking node gives each request batch a
@@ -20,6 +20,7 @@ mod read_traces;
 mod request_batch;
 mod request_sender;
 mod service;
+mod work_queue;
 
 pub use request_sender::{Groups, RequestSender, Timeouts};
 pub use service::Proxy;

@@ -159,11 +159,15 @@ pub fn unpack(body: &Bytes) -> Result<Vec<Box<Proposal>>, String> {
 /// Runs the reads on a state that is known to be the latest, and writes their outcomes: all of
 /// them, or as many as make a long answer. False if a script takes too long for a thread that others
 /// wait for; the outcomes are of no use then.
+///
+/// `may_be_long` is asked before a reply is made that is longer than a whole answer should be. If it
+/// says no, there are no outcomes.
 #[must_use]
 pub fn read(
     view: &ReadView<'_>,
     proposals: &[Box<Proposal>],
     limits: ReplyLimits,
+    mut may_be_long: impl FnMut() -> bool,
     outcomes: &mut Vec<u8>,
 ) -> bool {
     let (mut reply, budget) = (Vec::new(), StepBudget::new(QUICK_STEPS));
@@ -196,11 +200,11 @@ pub fn read(
             // A long reply is measured first, so that one that cannot fit takes no memory.
             let first_room = match command.runs_script() {
                 true => limits.each_bytes,
-                false => limits.each_bytes.min(ANSWER_TARGET_BYTES),
+                false => limits.each_bytes.min(answer_bytes(limits)),
             };
             let (mut done, cut_bytes) = run(first_room, &mut reply);
             if (first_room + 1..=limits.each_bytes).contains(&cut_bytes) {
-                if !outcomes.is_empty() {
+                if !outcomes.is_empty() || !may_be_long() {
                     return true;
                 }
                 reply.reserve_exact(cut_bytes);

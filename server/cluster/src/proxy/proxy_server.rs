@@ -1,25 +1,29 @@
-//! The serving side of proxying: a thread that executes requests of other nodes' clients.
+//! The serving side of proxying: a few threads that execute requests of other nodes' clients.
 //!
-//! Reads run on this thread if the leader's lease holds; otherwise they go the way of local
+//! Reads run on these threads if the leader's lease holds; otherwise they go the way of local
 //! clients' reads. Writes go to the replica's thread, which answers by itself. Requests for a group
-//! in which this node has no group replica are answered with `Elsewhere`. Reads are put off while
-//! the link to their node has long answers to send, so that these do not pile up.
+//! in which this node has no group replica are answered with `Elsewhere`.
+//!
+//! So that long answers do not pile up, reads are put off while the link to their node has such
+//! answers to send. *Invariant: one thread at a time makes a reply that is longer than an answer
+//! should be.* Reads that need one meanwhile are put off, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::task::{Context, Wake, Waker};
-use std::time::Duration;
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
-use bailiwick_replication::NodeId;
 use bailiwick_replication::link::Links;
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::state::ReadView;
+use bailiwick_state_machine::state::{ReadView, ReplyLimits, decode_proposal_head};
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 
 use super::proxy_handler::{self, ProxyHandler};
 use super::read_traces::ReadTraces;
+use super::work_queue::{ProxyWork, WorkQueue};
 use crate::group::Group;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::group_replicas::GroupReplicas;
@@ -32,163 +36,104 @@ const PUT_OFF: Duration = Duration::from_millis(2);
 /// Maximum number of request batches that are put off; their nodes repeat further ones.
 const MAX_PUT_OFF: usize = 256;
 
-/// The work that waits for the thread.
-#[derive(Default)]
+/// Returns the number of threads: one for each core, within bounds. Each may hold an answer, and
+/// with two, a slow read does not hold up all others.
+pub(super) fn thread_count() -> usize {
+    std::thread::available_parallelism().map_or(2, |cores| cores.get().clamp(2, 4))
+}
+
+/// What the threads share.
 pub(super) struct ProxyServer {
-    inner: Mutex<ProxyServerState>,
-    filled: Condvar,
-}
-
-#[derive(Default)]
-struct ProxyServerState {
-    asked: Vec<(NodeId, ProxyMessage)>,
-    /// True if a proposal was put into the mailbox.
-    answered: bool,
-    closed: bool,
-}
-
-impl Wake for ProxyServer {
-    fn wake(self: Arc<Self>) {
-        self.inner.lock().answered = true;
-        self.filled.notify_one();
-    }
+    me: NodeId,
+    group_replicas: Arc<GroupReplicas>,
+    links: Links,
+    traces: Arc<ReadTraces>,
+    queue: Arc<WorkQueue>,
+    mailbox: Arc<Mailbox>,
+    proxy_handler: Mutex<ProxyHandler>,
+    /// Nodes that were sent a long answer, which may still wait for the link.
+    busy_links: Mutex<BTreeSet<NodeId>>,
+    put_off: Mutex<BTreeMap<(NodeId, RequestBatch), Bytes>>,
+    /// Held from the making of a long reply until its link has it.
+    long_reply: Mutex<()>,
 }
 
 impl ProxyServer {
-    pub(super) fn push(&self, from: NodeId, message: ProxyMessage) {
-        self.inner.lock().asked.push((from, message));
-        self.filled.notify_one();
-    }
-
-    pub(super) fn close(&self) {
-        self.inner.lock().closed = true;
-        self.filled.notify_one();
-    }
-
-    /// Runs the thread on node `me`.
-    pub(super) fn run(
-        self: Arc<Self>,
+    /// Creates the server of node `me`.
+    pub(super) fn new(
         me: NodeId,
-        group_replicas: &GroupReplicas,
+        group_replicas: Arc<GroupReplicas>,
         links: Links,
-        traces: &ReadTraces,
-    ) {
-        let mut service = ProxyLoop {
+        traces: Arc<ReadTraces>,
+        queue: Arc<WorkQueue>,
+    ) -> Self {
+        Self {
             me,
             group_replicas,
             links,
             traces,
+            queue,
             mailbox: Arc::default(),
-            proxy_handler: ProxyHandler::default(),
-            busy_links: BTreeSet::new(),
-            put_off: BTreeMap::new(),
-        };
-        let waker = Waker::from(self.clone());
-        let mut answered = Vec::new();
-        loop {
-            let asked = {
-                let mut inner = self.inner.lock();
-                while inner.asked.is_empty() && !inner.answered && !inner.closed {
-                    if !service.put_off.is_empty() {
-                        self.filled.wait_for(&mut inner, PUT_OFF);
-                        break;
+            proxy_handler: Mutex::default(),
+            busy_links: Mutex::default(),
+            put_off: Mutex::default(),
+            long_reply: Mutex::default(),
+        }
+    }
+
+    /// Runs one of the threads.
+    pub(super) fn run(&self) {
+        // From now on the mailbox wakes a thread.
+        self.collect_answers();
+        while let Some(work) = self.queue.take() {
+            match work {
+                ProxyWork::Writes(writes) => {
+                    for (from, group, body) in writes {
+                        self.write(from, group, &body);
                     }
-                    self.filled.wait(&mut inner);
+                    self.queue.end_writes();
                 }
-                if inner.closed {
-                    return;
+                ProxyWork::Answers => self.collect_answers(),
+                ProxyWork::Reads(from, request_batch, body) => {
+                    self.serve(from, request_batch, body)
                 }
-                inner.answered = false;
-                std::mem::take(&mut inner.asked)
+                ProxyWork::PutOff => {
+                    let put_off = std::mem::take(&mut *self.put_off.lock());
+                    for ((from, request_batch), body) in put_off {
+                        self.serve(from, request_batch, body);
+                    }
+                }
+            }
+        }
+    }
+
+    fn write(&self, from: NodeId, group: GroupId, body: &Bytes) {
+        let group_replica = self.group_replicas.get(group);
+        let is_taken = group_replica.is_some_and(|group| group.execute_for(from, body.clone()));
+        if !is_taken && let Ok(head) = decode_proposal_head(body) {
+            let request_batch = RequestBatch {
+                group,
+                reads: false,
+                id: head.sequence,
             };
-            for ((from, RequestBatch { group, id, .. }), body) in
-                std::mem::take(&mut service.put_off)
-            {
-                service.serve(from, ProxyMessage::Read { group, id, body });
-            }
-            for (from, message) in asked {
-                service.serve(from, message);
-            }
-            let mut context = Context::from_waker(&waker);
-            while service
-                .mailbox
-                .poll_take(&mut context, &mut answered)
-                .is_ready()
-            {
-                for mut proposal in answered.drain(..) {
-                    service.note_answered(&mut proposal);
-                }
-            }
-        }
-    }
-}
-
-struct ProxyLoop<'a> {
-    me: NodeId,
-    group_replicas: &'a GroupReplicas,
-    links: Links,
-    traces: &'a ReadTraces,
-    mailbox: Arc<Mailbox>,
-    proxy_handler: ProxyHandler,
-    /// Nodes that were sent a long answer, which may still wait for the link.
-    busy_links: BTreeSet<NodeId>,
-    put_off: BTreeMap<(NodeId, RequestBatch), Bytes>,
-}
-
-impl ProxyLoop<'_> {
-    fn serve(&mut self, from: NodeId, message: ProxyMessage) {
-        match message {
-            ProxyMessage::Read { group, id, body } => {
-                let request_batch = RequestBatch {
-                    group,
-                    reads: true,
-                    id,
-                };
-                let group_replica = self.group_replicas.get(group);
-                match group_replica.filter(|group_replica| group_replica.standing().serves()) {
-                    Some(group) => self.read(from, request_batch, &group, &body),
-                    None => self.send(from, &elsewhere(request_batch)),
-                }
-            }
-            ProxyMessage::Write { group, body } => {
-                let group_replica = self.group_replicas.get(group);
-                let is_taken =
-                    group_replica.is_some_and(|group| group.execute_for(from, body.clone()));
-                if !is_taken
-                    && let Ok(head) = bailiwick_state_machine::state::decode_proposal_head(&body)
-                {
-                    let request_batch = RequestBatch {
-                        group,
-                        reads: false,
-                        id: head.sequence,
-                    };
-                    self.send(from, &elsewhere(request_batch));
-                }
-            }
-            ProxyMessage::Done { .. }
-            | ProxyMessage::Elsewhere { .. }
-            | ProxyMessage::Refused { .. }
-            | ProxyMessage::Woken { .. } => {}
+            self.send(from, &elsewhere(request_batch));
         }
     }
 
-    fn read(&mut self, from: NodeId, request_batch: RequestBatch, group: &Group, body: &Bytes) {
-        if self.proxy_handler.serves(from, request_batch) {
+    fn serve(&self, from: NodeId, request_batch: RequestBatch, body: Bytes) {
+        let group_replica = self.group_replicas.get(request_batch.group);
+        let Some(group) = group_replica.filter(|it| it.standing().serves()) else {
+            return self.send(from, &elsewhere(request_batch));
+        };
+        if self.proxy_handler.lock().serves(from, request_batch) {
             // The request was repeated because it takes long.
             return;
         }
         let limits = group.tuning().reply_limits;
-        if self.busy_links.contains(&from) {
-            let queued = self.links.status_of(from).map_or(0, |it| it.queued_bytes);
-            if queued > proxy_handler::answer_bytes(limits) {
-                if self.put_off.len() < MAX_PUT_OFF {
-                    self.put_off.insert((from, request_batch), body.clone());
-                }
-                return;
-            }
-            self.busy_links.remove(&from);
+        if self.is_busy(from, limits) {
+            return self.put_off(from, request_batch, body);
         }
-        let mut proposals = match proxy_handler::unpack(body) {
+        let mut proposals = match proxy_handler::unpack(&body) {
             Ok(proposals) => proposals,
             Err(error) => {
                 tracing::error!(peer = from.0, error, "malformed request from another node");
@@ -202,18 +147,68 @@ impl ProxyLoop<'_> {
                 );
             }
         };
-        let mut outcomes = Vec::new();
-        if read_now(self.group_replicas, group, &proposals, &mut outcomes) {
-            let done = self.done(group, request_batch, outcomes);
-            return self.send(from, &done);
+        let (mut outcomes, mut turn, mut is_held_up) = (Vec::new(), None, false);
+        let may_be_long = || {
+            turn = self.long_reply.try_lock();
+            is_held_up = turn.is_none() || self.is_busy(from, limits);
+            !is_held_up
+        };
+        if read_now(
+            &self.group_replicas,
+            &group,
+            &proposals,
+            may_be_long,
+            &mut outcomes,
+        ) {
+            return match is_held_up {
+                true => self.put_off(from, request_batch, body),
+                false => self.send(from, &self.done(&group, request_batch, outcomes)),
+            };
         }
-        self.proxy_handler
-            .defer((from, request_batch), &mut proposals, &self.mailbox, limits);
-        group.submit(&mut proposals);
+        drop(turn);
+        let mut proxy_handler = self.proxy_handler.lock();
+        // Another thread may have taken a repetition meanwhile.
+        if !proxy_handler.serves(from, request_batch) {
+            proxy_handler.defer((from, request_batch), &mut proposals, &self.mailbox, limits);
+            drop(proxy_handler);
+            group.submit(&mut proposals);
+        }
     }
 
-    fn note_answered(&mut self, proposal: &mut Proposal) {
-        let Some(served) = self.proxy_handler.note_answered(proposal) else {
+    /// Whether the link to a node has enough to send.
+    fn is_busy(&self, node: NodeId, limits: ReplyLimits) -> bool {
+        let mut busy_links = self.busy_links.lock();
+        if !busy_links.contains(&node) {
+            return false;
+        }
+        let queued = self.links.status_of(node).map_or(0, |it| it.queued_bytes);
+        let is_busy = queued > proxy_handler::answer_bytes(limits);
+        if !is_busy {
+            busy_links.remove(&node);
+        }
+        is_busy
+    }
+
+    fn put_off(&self, from: NodeId, request_batch: RequestBatch, body: Bytes) {
+        let mut put_off = self.put_off.lock();
+        if put_off.len() < MAX_PUT_OFF {
+            put_off.insert((from, request_batch), body);
+        }
+        self.queue.look_at(Instant::now() + PUT_OFF);
+    }
+
+    fn collect_answers(&self) {
+        let waker = Waker::from(self.queue.clone());
+        let (mut context, mut answered) = (Context::from_waker(&waker), Vec::new());
+        while (self.mailbox.poll_take(&mut context, &mut answered)).is_ready() {
+            for mut proposal in answered.drain(..) {
+                self.note_answered(&mut proposal);
+            }
+        }
+    }
+
+    fn note_answered(&self, proposal: &mut Proposal) {
+        let Some(served) = self.proxy_handler.lock().note_answered(proposal) else {
             return;
         };
         // A node that had no room, or has left the group meanwhile, has not answered it.
@@ -240,14 +235,16 @@ impl ProxyLoop<'_> {
         }
     }
 
-    fn send(&mut self, to: NodeId, message: &ProxyMessage) {
+    fn send(&self, to: NodeId, message: &ProxyMessage) {
         self.traces.note_answer(to, message);
         // A message that is lost with the link is asked for again.
         let frame = message.frame();
-        if frame.payload.len() >= LONG_BYTES {
-            self.busy_links.insert(to);
-        }
+        let is_long = frame.payload.len() >= LONG_BYTES;
         self.links.send(to, frame);
+        // Not earlier, or another thread could find the link idle and take the mark away.
+        if is_long {
+            self.busy_links.lock().insert(to);
+        }
     }
 }
 
@@ -264,6 +261,7 @@ fn read_now(
     group_replicas: &GroupReplicas,
     group: &Group,
     proposals: &[Box<Proposal>],
+    may_be_long: impl FnMut() -> bool,
     outcomes: &mut Vec<u8>,
 ) -> bool {
     let Some(state) = group.readable(false) else {
@@ -281,7 +279,7 @@ fn read_now(
         counters: &counters,
         entry_level: None,
     };
-    let is_done = proxy_handler::read(&view, proposals, limits, outcomes);
+    let is_done = proxy_handler::read(&view, proposals, limits, may_be_long, outcomes);
     drop(state);
     if !is_done {
         // A script takes long, and others wait for this thread.

@@ -11,10 +11,11 @@ use bailiwick_state_machine::state::{Origin, PROXIED};
 use bailiwick_state_machine::waiters::WaiterId;
 use parking_lot::{Condvar, Mutex};
 
-use super::proxy_server::ProxyServer;
+use super::proxy_server::{ProxyServer, thread_count};
 use super::read_traces::ReadTraces;
 use super::request_sender::{Groups, RequestSender, Timeouts};
-use crate::group::proxy_message::ProxyMessage;
+use super::work_queue::WorkQueue;
+use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::group::wakeups::{WakeReason, Wakeups};
 use crate::group::{Host, clock};
 use crate::group_replicas::GroupReplicas;
@@ -32,7 +33,8 @@ pub struct Proxy {
     watch: Mutex<Watch>,
     /// Signals that the watch has changed.
     changed: Condvar,
-    proxy_server: Arc<ProxyServer>,
+    /// The requests of other nodes.
+    queue: Arc<WorkQueue>,
     groups: Box<dyn Groups + Send + Sync>,
     host: Arc<Host>,
     read_traces: OnceLock<Arc<ReadTraces>>,
@@ -68,7 +70,7 @@ impl Proxy {
             request_sender: Mutex::new(RequestSender::new(origin, timeouts)),
             watch: Mutex::default(),
             changed: Condvar::new(),
-            proxy_server: Arc::default(),
+            queue: Arc::default(),
             groups,
             host,
             read_traces: OnceLock::new(),
@@ -83,21 +85,25 @@ impl Proxy {
         let traces = Arc::new(ReadTraces::new(group_replicas.tracer.clone()));
         let _ = self.read_traces.set(traces.clone());
         let (me, links) = (NodeId(self.node.into()), self.host.links().clone());
-        let (proxy_server, group_replicas) = (self.proxy_server.clone(), group_replicas.clone());
-        let proxy = self.clone();
-        vec![
-            spawn_early("proxy-server", move || {
-                proxy_server.run(me, &group_replicas, links, &traces)
-            }),
-            spawn_early("request-sender", move || proxy.run()),
-        ]
+        let server = ProxyServer::new(
+            me,
+            group_replicas.clone(),
+            links,
+            traces,
+            self.queue.clone(),
+        );
+        let (server, proxy) = (Arc::new(server), self.clone());
+        let servers = std::iter::repeat_n(server, thread_count());
+        let servers = servers.map(|server| spawn_early("proxy-server", move || server.run()));
+        let request_sender = spawn_early("request-sender", move || proxy.run());
+        servers.chain([request_sender]).collect()
     }
 
     /// Ends the threads; pending requests are not finished.
     pub fn close(&self) {
         self.watch.lock().is_over = true;
         self.changed.notify_all();
-        self.proxy_server.close();
+        self.queue.close();
     }
 
     /// Has proposals executed by their groups. Answered ones are put into their mailboxes. Before
@@ -128,8 +134,13 @@ impl Proxy {
     pub fn received(&self, from: NodeId, frames: Vec<Frame>) {
         for frame in frames {
             match ProxyMessage::decode(&frame.payload) {
-                Ok(message @ (ProxyMessage::Read { .. } | ProxyMessage::Write { .. })) => {
-                    self.proxy_server.push(from, message);
+                Ok(ProxyMessage::Read { group, id, body }) => {
+                    let reads = true;
+                    self.queue
+                        .push_reads(from, RequestBatch { group, reads, id }, body);
+                }
+                Ok(ProxyMessage::Write { group, body }) => {
+                    self.queue.push_writes(from, group, body)
                 }
                 Ok(ProxyMessage::Woken { waiters }) => self.wake(&waiters),
                 Ok(message) => {
