@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
-use bailiwick_keyspace::{WatchState, same_bytes};
+use bailiwick_keyspace::{LOOK_AHEAD, WatchState, same_bytes};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
@@ -102,6 +102,8 @@ pub(crate) struct ItemReader<'a> {
     items_left: u32,
     /// The position of the last item.
     item_at: usize,
+    /// The end of the items whose keys have been peeked at.
+    peeked_to: usize,
     ranges: Vec<ArgRange>,
     splices: &'a Splices,
 }
@@ -141,6 +143,7 @@ impl<'a> ItemReader<'a> {
             items: Reader::new(&[]),
             items_left: 0,
             item_at: 0,
+            peeked_to: 0,
             ranges: Vec::with_capacity(USUAL_ARGS),
             splices: &NO_SPLICES,
         })
@@ -229,6 +232,38 @@ impl<'a> ItemReader<'a> {
         debug_assert!(skipped.is_ok());
         self.items_left -= count as u32;
         count
+    }
+
+    /// For prefetching: the databases and first arguments of the commands in the last item, a
+    /// transaction, and in those right behind it. Each item is looked at once.
+    pub(crate) fn peek_transactions(&mut self) -> ([(usize, &'a [u8]); LOOK_AHEAD], usize) {
+        let (mut keys, mut len) = ([(0, &[][..]); LOOK_AHEAD], 0);
+        if self.item_at < self.peeked_to {
+            return (keys, len);
+        }
+        let mut peek = || {
+            let mut items = Reader::new(self.items.bytes());
+            items.range(self.item_at).ok()?;
+            // Without watched keys.
+            while len < LOOK_AHEAD && items.array() == Ok([TRANSACTION, 0]) {
+                for _ in 0..items.length().ok()? {
+                    let database = items.length().ok()?;
+                    for index in 0..items.length().ok()? {
+                        // Large arguments may be spliced.
+                        let bytes = items.length().ok().filter(|it| *it < LARGE_BYTES)?;
+                        let key = (database, &items.bytes()[items.range(bytes).ok()?]);
+                        if index == 1 && len < LOOK_AHEAD && keys[..len].last() != Some(&key) {
+                            (keys[len], len) = (key, len + 1);
+                        }
+                    }
+                }
+                self.peeked_to = items.at();
+            }
+            Some(())
+        };
+        // What is malformed is left to `next_item`.
+        peek();
+        (keys, len)
     }
 
     /// Returns the arguments of some of a call and its repeats, which are counted from 1.

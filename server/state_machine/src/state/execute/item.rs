@@ -240,6 +240,10 @@ impl<'a> Execution<'a> {
         for watched in &transaction.watched {
             self.check_database(watched.database)?;
         }
+        let (keys, len) = self.reader.peek_transactions();
+        if len > 1 {
+            (self.applier.state.keyspace).prefetch(keys[..len].iter().copied());
+        }
         let mut commands = Vec::with_capacity(transaction.steps.len());
         for step in &transaction.steps {
             if let LoggedStep::Command(call) = *step {
