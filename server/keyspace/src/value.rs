@@ -36,8 +36,9 @@ pub enum Object {
     /// A string that was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare capacity for
     /// the next edit.
     String(Vec<u8>),
-    /// A large string, whose buffer requests and replies may share. It is all of that buffer.
-    SharedString(Bytes),
+    /// A large string, whose buffer requests and replies may share. It is all of that buffer. The
+    /// box keeps other objects small.
+    SharedString(Box<Bytes>),
     /// A string with a fencing token; see [`Fenced`].
     Fenced(Box<Fenced>),
     /// A list.
@@ -99,7 +100,7 @@ impl Object {
             + size_of::<Self>()
             + match self {
                 Self::String(bytes) => bytes.capacity(),
-                Self::SharedString(bytes) => bytes.len(),
+                Self::SharedString(bytes) => size_of::<Bytes>() + bytes.len(),
                 Self::Fenced(fenced) => size_of::<Fenced>() + fenced.value.len(),
                 Self::List(list) => list.heap_bytes(),
                 Self::Set(set) => set.heap_bytes(),
@@ -114,9 +115,9 @@ impl Object {
         match self {
             Self::String(bytes) => mover.vec(bytes),
             Self::SharedString(bytes) if bytes.is_unique() => {
-                let mut owned = Vec::from(std::mem::take(bytes));
+                let mut owned = Vec::from(std::mem::take(&mut **bytes));
                 mover.vec(&mut owned);
-                *bytes = owned.into();
+                **bytes = owned.into();
             }
             Self::SharedString(_) => {}
             Self::Fenced(fenced) => mover.slice(&mut fenced.value),
@@ -294,7 +295,7 @@ impl<'a> NewValue<'a> {
     #[inline]
     pub fn from_arg(args: Args<'a>, index: usize) -> Self {
         match args.shared(index) {
-            Some(bytes) => Self::Object(Object::SharedString(bytes.clone())),
+            Some(bytes) => Self::Object(Object::SharedString(Box::new(bytes.clone()))),
             None => Self::from_bytes(args.arg(index)),
         }
     }

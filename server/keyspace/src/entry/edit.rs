@@ -88,9 +88,9 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
             Stored::Inline(KIND_INT, word)
         }
         NewValue::String(bytes) if bytes.len() < LARGE_BYTES => Stored::Inline(KIND_STRING, bytes),
-        NewValue::String(bytes) => {
-            Stored::Object(Arc::new(Object::SharedString(bytes.to_vec().into())))
-        }
+        NewValue::String(bytes) => Stored::Object(Arc::new(Object::SharedString(Box::new(
+            bytes.to_vec().into(),
+        )))),
         NewValue::Object(mut object) => match as_embedded(&mut object) {
             Some((kind, bytes)) => Stored::Inline(kind, buffer.insert(std::mem::take(bytes))),
             None => Stored::Object(Arc::new(object)),

@@ -278,7 +278,7 @@ impl WriteContext<'_> {
             |object| matches!(object, ObjectRef::String(_)),
             |object| {
                 if let Object::SharedString(bytes) = object {
-                    *object = Object::String(std::mem::take(bytes).into());
+                    *object = Object::String(std::mem::take(&mut **bytes).into());
                 }
                 let Object::String(bytes) = object else {
                     return (None, false);
