@@ -108,9 +108,15 @@ pub fn run(
     if let Some(systemd) = &systemd {
         systemd.note_loaded();
     }
+    let node = running.node.clone();
     running.wait();
     if let Some(systemd) = systemd {
         systemd.finish();
+    }
+    if node.settings.load().storage == Storage::Memory && node.saves.is_last_lost() {
+        // The log has the reason. Whoever supervises the node must not take this for a clean end.
+        drop(daemon);
+        std::process::exit(1);
     }
     Ok(())
 }

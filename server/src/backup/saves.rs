@@ -33,6 +33,8 @@ pub struct Saves {
     completed: AtomicU64,
     /// True after SHUTDOWN SAVE.
     is_ordered: AtomicBool,
+    /// True if the file of the shutdown could not be written.
+    is_last_lost: AtomicBool,
     /// Held from the snapshot to the rename, so that no older file replaces a newer one.
     turn: Mutex<()>,
 }
@@ -101,13 +103,20 @@ impl Saves {
         self.is_ordered.store(true, Ordering::Release);
     }
 
+    /// Whether the file of the shutdown could not be written.
+    #[must_use]
+    pub fn is_last_lost(&self) -> bool {
+        self.is_last_lost.load(Ordering::Acquire)
+    }
+
     /// Writes the file at the shutdown, if one is wanted. No other node is asked.
     pub fn write_last(&self, core: &NodeCore, settings: &Settings) {
         let is_wanted = self.is_ordered.load(Ordering::Acquire) || !settings.save.is_empty();
         // A node that has not loaded would replace a good file by an incomplete one.
         if is_wanted && !core.attention.has(Condition::Loading) {
             // A failure has been logged.
-            let _ = self.write(core, settings, false);
+            let has_failed = self.write(core, settings, false).is_err();
+            self.is_last_lost.store(has_failed, Ordering::Release);
         }
     }
 

@@ -12,7 +12,7 @@ use super::info::state::last_save_ms;
 use super::{Flow, NodeContext, NodeOutcome, Pending};
 use crate::backup::{Saving, check_open_keys};
 use crate::clock;
-use crate::config::Storage;
+use crate::config::{Storage, is_writable};
 use crate::node::Shutdown;
 
 const NOT_BUSY: CommandError = CommandError::text("NOTBUSY No scripts in execution right now.");
@@ -131,6 +131,11 @@ pub(super) fn partial_sync(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// Rewrites the log, which here means a checkpoint, behind which the log is trimmed.
 pub(super) fn rewrite_log(context: &mut NodeContext<'_>) -> NodeOutcome {
     let group = context.group()?;
+    if !group.has_files() {
+        return Err(CommandError::text(
+            "ERR with storage memory there is no log to rewrite; BGSAVE writes the RDB file",
+        ));
+    }
     let (_, idle) = group.checkpoints().request();
     context.encoder().simple(if idle {
         "Background append only file rewriting started"
@@ -145,6 +150,21 @@ pub(super) fn shutdown(context: &mut NodeContext<'_>) -> NodeOutcome {
     let Some(order) = order else {
         return Err(CommandError::text("ERR No shutdown in progress."));
     };
+    let args = context.args;
+    let has = |option| (1..args.len()).any(|at| is_option(args, at, option));
+    let settings = context.node.settings.load();
+    let is_saved = order == Shutdown::Save && (has("save") || !settings.save.is_empty());
+    if is_saved && settings.storage == Storage::Memory && !has("force") {
+        // The file is all that will be left.
+        check_file(context)?;
+        if !is_writable(&settings.data) {
+            return Err(CommandError::composed(format!(
+                "ERR Errors trying to SHUTDOWN: {} cannot be written, so the data would be lost; \
+                 SHUTDOWN NOSAVE accepts that",
+                settings.data.display()
+            )));
+        }
+    }
     let client = &context.session.client.address;
     tracing::info!(
         client,
@@ -155,7 +175,7 @@ pub(super) fn shutdown(context: &mut NodeContext<'_>) -> NodeOutcome {
         // Nothing has been accepted yet, and a load may take long.
         std::process::exit(0);
     }
-    if (1..context.args.len()).any(|at| is_option(context.args, at, "save")) {
+    if has("save") {
         context.node.saves.order_last();
     }
     context.node.order_shutdown(order);

@@ -430,7 +430,7 @@ mod tests {
             assert!(help.contains(row.name), "{}", row.name);
         }
         for text in [
-            "[default: 256mb]",
+            "[default: 64mb]",
             "[default: 6379]",
             "Durability:",
             "redis-cli SET",

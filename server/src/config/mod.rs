@@ -62,6 +62,7 @@ pub use settings::{
     BindAddress, BufferLimit, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
     OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
+pub use storage::is_writable;
 pub use store::{Reloaded, Store};
 pub use tls::{CertificateUser, ClientAuth, TlsSettings};
 pub use traces::{Ratio, TraceEndpoint};

@@ -44,7 +44,8 @@ pub(super) fn settle(settings: &mut Settings, is_member: bool) -> Result<(), Con
 }
 
 /// Whether this process may create files in a directory, or create the directory.
-fn is_writable(directory: &Path) -> bool {
+#[must_use]
+pub fn is_writable(directory: &Path) -> bool {
     let directory = path::absolute(directory).unwrap_or_default();
     let nearest = directory.ancestors().find(|it| it.exists());
     let name = nearest.and_then(|it| CString::new(it.as_os_str().as_bytes()).ok());

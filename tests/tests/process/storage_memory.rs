@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use bailiwick_harness::ports::free_address;
-use bailiwick_harness::server::{Directory, Launch, directory, wait_until};
+use bailiwick_harness::server::{Directory, Launch, directory};
 
 use super::{run, setting};
 
@@ -26,14 +26,14 @@ fn nothing_is_written_until_save_and_each_start_loads_that_file() {
     let launch = in_memory(&holder).args(["--enable-debug-command", "yes"]);
     let mut server = launch.start().unwrap();
     assert_eq!(run(&server, "SET saved 1"), "OK");
-    assert!(run(&server, "BGREWRITEAOF").starts_with("Background"));
+    assert!(run(&server, "BGREWRITEAOF").contains("storage memory"));
     assert!(run(&server, "DEBUG RELOAD").contains("storage memory"));
     assert!(run(&server, "CLUSTER FOUND").contains("storage memory"));
     assert_eq!(setting(&server, "appendonly"), "no");
     assert_eq!(run(&server, "CONFIG SET appendonly no"), "OK");
     assert!(run(&server, "CONFIG SET appendonly yes").contains("CONFIG SET failed"));
     assert!(!launch.data_path().exists());
-    wait_until("the file is saved", || run(&server, "SAVE") == "OK").unwrap();
+    assert_eq!(run(&server, "SAVE"), "OK");
     let info = run(&server, "INFO persistence");
     for field in ["storage:memory", "aof_enabled:0", "rdb_saves:1"] {
         assert!(info.contains(field), "{field}: {info}");
@@ -94,10 +94,21 @@ fn a_redis_conf_gets_it_only_if_it_keeps_nothing_and_cannot_write() {
         let launch = Launch::bailiwick_in(&holder).at(free_address().unwrap());
         launch.through(prefix.chain(["sh", "-c", &script]))
     };
-    let cache = launch(0o555, "save \"\"\nappendonly no").start().unwrap();
+    let mut cache = launch(0o555, "save \"\"\nappendonly no").start().unwrap();
     assert_eq!(run(&cache, "SET k v"), "OK");
     assert!(cache.output().contains("storage memory: no log is written"));
     assert!(run(&cache, "SAVE").contains("cannot be written"));
+    assert!(run(&cache, "SHUTDOWN SAVE").contains("the data would be lost"));
+    assert_eq!(run(&cache, "CONFIG REWRITE"), "OK");
+    let file = fs::read_to_string(setting(&cache, "dir") + "/../redis.conf").unwrap();
+    assert!(!file.contains("storage"), "{file}");
+    let set = cache
+        .connect()
+        .unwrap()
+        .call(["CONFIG", "SET", "save", "3600 1"]);
+    assert_eq!(set.unwrap().text(), "OK");
+    cache.signal(libc::SIGTERM).unwrap();
+    assert_eq!(cache.wait_for_end().unwrap(), 1);
 
     let writable = launch(0o755, "save \"\"\nappendonly no").start().unwrap();
     assert_eq!(setting(&writable, "storage"), "disk");

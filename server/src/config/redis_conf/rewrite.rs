@@ -66,6 +66,10 @@ pub(in crate::config) fn rewrite(
 }
 
 fn changed_settings(written: &mut Settings, mut wanted: Settings, skipped: &[&str]) -> Vec<Edit> {
+    if !wanted.directives.has_storage {
+        // It was chosen for this start, and is not to be if the directory can be written.
+        wanted.storage = written.storage;
+    }
     let rows = all().filter(|row| row.view_of.is_none() && !skipped.contains(&row.name));
     let changed = |row: &'static Parameter| {
         let value = row.value_bytes(&mut wanted);
