@@ -43,7 +43,7 @@ fn nothing_is_written_until_save_and_each_start_loads_that_file() {
         server.kill().unwrap();
         server = launch.start().unwrap();
         assert_eq!(run(&server, "GET saved"), "1");
-        assert_eq!(run(&server, "DBSIZE"), "1");
+        assert_eq!(run(&server, "TYPE unsaved"), "none");
     }
     assert_eq!(fs::read_dir(launch.data_path()).unwrap().count(), 1);
     server.kill().unwrap();
