@@ -6,7 +6,7 @@
 //!
 //! * before a write of this node's clients that names its key, which waits for it
 //!   ([`Standby::summon_for`]);
-//! * after any entry that has left something in its key ([`Standby::note_applied`]).
+//! * after any entry that has left something in its key (`Standby::note_applied`).
 //!
 //! Invariant: if a key has something for requests that stand by, one of them is summoned, or the
 //! key is in `unchecked`. So requests are added under the read lock of the state and checked under
