@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
+PARTS=(change upgrade planner seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
 
 # The last release.
 RELEASED_COMMIT=226e82a
@@ -36,6 +36,11 @@ long_upgrade() {
     program=$(realpath -e "$program")
     build
     BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade::
+}
+
+long_planner() {
+    build
+    step cargo_test --test system -- --ignored --nocapture cluster::planner::
 }
 
 long_seeds() {

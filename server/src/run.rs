@@ -47,7 +47,7 @@ use crate::random::{random_bytes, random_id};
 use crate::status::StatusService;
 use crate::systemd::SystemdReporter;
 use crate::tls::{Tls, TlsError, peers};
-use crate::{greeting, http, open_files, signals, traces, worker};
+use crate::{commands, greeting, http, open_files, signals, traces, worker};
 use entering::Entrance;
 use membership::Membership;
 
@@ -357,6 +357,7 @@ fn start_member(
             (Service::Roster, membership.start_roster(node, &host)),
             (Service::Users, user_service),
             (Service::Status, status),
+            (Service::Remote, commands::remote::attach(node, &host)),
             (Service::Open, node.core.open_prefixes.clone()),
             (Service::OpenReport, node.core.open_prefixes.clone()),
         ],
@@ -382,6 +383,7 @@ fn start_member(
     let mut threads = cluster_node.start(&core.group_replicas, ports);
     threads.push(open_prefixes);
     threads.extend([node.reporter.start(core), node.handoffs.start(core)]);
+    threads.push(node.planner.start(core, now.replace_after_s));
     threads.push(threads::spawn_early("users", exchange_users));
     node.core.group_replicas.keep(threads);
     open();
@@ -520,6 +522,7 @@ fn finish(node: &Node) {
     node.attention.set(Condition::Ended, true);
     node.following.close();
     node.handoffs.close();
+    node.planner.close();
     let group_replicas = node.core.group_replicas.all();
     let of_cluster: Vec<&GroupReplica> = group_replicas
         .values()

@@ -34,11 +34,12 @@ fn a_node_without_a_cluster_is_a_group_of_one() {
         ]
     );
     assert_eq!(client.call("GROUP INFO root"), reply);
-    let list = "*1|*8|$5|group|$4|root|$13|configuration|:0|$6|leader|:1|$7|members|*1|:1";
+    let list = "*1|*12|$5|group|$4|root|$13|configuration|:0|$6|leader|:1|$7|members|*1|:1|\
+        $7|regions|$9|default:1|$4|rule|$0";
     assert_eq!(client.call("GROUP LIST"), list);
     let mut client = node.lines().resp3();
     assert!(client.call("group info").starts_with('='));
-    assert!(client.call("group list").starts_with("*1|%4|"));
+    assert!(client.call("group list").starts_with("*1|%6|"));
 }
 
 #[test]
@@ -214,7 +215,7 @@ fn prefix_has_help_and_documentation() {
     assert!(
         client
             .call("GROUP HELP")
-            .contains("|+CREATE group NODES node-id [node-id ...]|")
+            .contains("|+CREATE group <NODES node-id [node-id ...] | REGIONS")
     );
     let docs = client.call("COMMAND DOCS prefix|create");
     assert!(docs.starts_with("*2|$13|prefix|create|"), "{docs}");

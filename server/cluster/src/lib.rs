@@ -3,7 +3,8 @@
 //! [`group`] puts a replicated log under a state. [`directory`] says which group owns which prefix,
 //! and [`handoff`] moves prefixes. [`routing`] decides where a request runs, and [`proxy`] runs it
 //! on other nodes. [`cluster_node`] joins them with links and threads. [`NodeCore`] gives the code
-//! that serves clients access to all of it. [`joining`] adds and removes nodes.
+//! that serves clients access to all of it. [`joining`] adds and removes nodes, and
+//! [`planner`] places members and leaders on them.
 //! [`overlay`] reaches those to which there is no link. [`client_memory`] bounds the buffers of
 //! clients, which the groups fill.
 
@@ -31,8 +32,10 @@ pub mod open;
 pub mod open_replicas;
 pub mod overlay;
 pub mod peer_keys;
+pub mod planner;
 pub mod proposal;
 pub mod proxy;
+pub mod remote;
 pub mod reporter;
 pub mod routing;
 pub mod service;

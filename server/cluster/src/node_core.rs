@@ -4,8 +4,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use bailiwick_frame::Protocol;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
+use bytes::Bytes;
 
 use crate::attention::Attention;
 use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, TlsAddresses};
@@ -14,6 +16,7 @@ use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
 use crate::open_replicas::OpenService;
 use crate::proposal::{Proposal, Target, turn_away};
+use crate::remote::{RemoteCalls, RemoteRequest};
 use crate::trace::Tracer;
 
 /// The place of a node in its cluster's file.
@@ -36,6 +39,8 @@ pub struct NodeCore {
     pub group_replicas: Arc<GroupReplicas>,
     /// The replicas of open prefixes.
     pub open_prefixes: Arc<OpenService>,
+    /// Requests for certain nodes.
+    pub remote: Arc<RemoteCalls>,
     place: OnceLock<Place>,
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
@@ -70,6 +75,7 @@ impl NodeCore {
             attention,
             place: place.map_or_else(OnceLock::new, OnceLock::from),
             open_prefixes: Arc::default(),
+            remote: Arc::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }
@@ -171,6 +177,19 @@ impl NodeCore {
         self.group_replicas.set_incarnation(node, incarnation);
         let is_first = self.cluster_node.set(cluster_node).is_ok();
         assert!(is_first, "a node is part of one cluster");
+    }
+
+    /// Returns the reply of the first member of a group that answers. The request must be one that
+    /// may be repeated. Blocks.
+    #[must_use]
+    pub fn ask_member(
+        &self,
+        group: GroupId,
+        request: RemoteRequest,
+        protocol: Protocol,
+    ) -> Option<Bytes> {
+        let mut nodes = self.cluster_node()?.members_to_ask(group).into_iter();
+        nodes.find_map(|node| self.remote.ask(node, request, protocol).ok())
     }
 
     /// Submits proposals to their targets. Answered ones are put into their mailboxes; afterwards

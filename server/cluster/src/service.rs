@@ -32,6 +32,8 @@ pub enum Service {
     Incarnation = 16,
     /// The heartbeats that quiet groups share.
     Heartbeat = 17,
+    /// Requests of operators and of the planner for a certain node.
+    Remote = 24,
 }
 
 impl Service {
@@ -53,6 +55,7 @@ impl Service {
             12 => Self::Neighbour,
             16 => Self::Incarnation,
             17 => Self::Heartbeat,
+            24 => Self::Remote,
             _ => return None,
         })
     }
@@ -93,7 +96,7 @@ mod tests {
                 Class::Ordered
             };
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
-            let is_known = matches!(number, 1..=12 | 16 | 17);
+            let is_known = matches!(number, 1..=12 | 16 | 17 | 24);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));
         }
     }

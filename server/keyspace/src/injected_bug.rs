@@ -56,6 +56,18 @@ pub enum InjectedBug {
     NewerCommandLogged,
     /// Members of level 5 get reports.
     NewerMessageSent,
+    /// The planner removes a member before it has a successor.
+    RemovedBeforeAdded,
+    /// The planner does not wait for a silent node.
+    ReplacedAtOnce,
+    /// The planner goes on while many nodes fail.
+    NeverHalts,
+    /// The planner moves members to even out a difference of one.
+    BalancedTooFinely,
+    /// The planner lets a node receive any number of groups at once.
+    CopiesNotLimited,
+    /// A leader carries out the planner's steps whatever has changed.
+    GuardNotChecked,
 }
 
 #[cfg(debug_assertions)]

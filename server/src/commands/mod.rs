@@ -17,6 +17,7 @@ mod memory;
 mod monitoring;
 mod prefix;
 mod pubsub;
+pub mod remote;
 mod replicaof;
 mod route;
 mod sentinel;
@@ -211,6 +212,8 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         | C::PubsubNumsub
         | C::PubsubShardchannels
         | C::PubsubShardnumsub => pubsub::look(which, context),
+        C::ClusterDrain => cluster::plan::drain(context),
+        C::ClusterPlan => cluster::plan::plan(context),
         C::ClusterForget => cluster::joining::forget(context),
         C::ClusterFound => cluster::joining::found(context),
         C::ClusterMeet => cluster::joining::meet(context),
@@ -233,12 +236,13 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::Sentinel => sentinel::sentinel(context),
         C::RouteExplain => route::explain(context),
         C::RouteMode => route::mode(context),
-        C::GroupList => group::list(context),
-        C::GroupInfo => group::info(context),
+        C::GroupList => group::list::list(context),
+        C::GroupInfo => group::info::info(context),
         C::GroupAdd | C::GroupRemove | C::GroupReplace | C::GroupTransfer => {
-            group::change(which, context)
+            group::change::change(which, context)
         }
-        C::GroupCreate => group::create(context),
+        C::GroupCreate => group::rule::create(context),
+        C::GroupSet => group::rule::set(context),
         C::GroupRecover => group::recover::recover(context),
         C::PrefixCreate => prefix::create(context),
         C::PrefixDrop => prefix::drop(context),

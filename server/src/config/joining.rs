@@ -28,6 +28,7 @@ pub struct JoinSettings {
     pub found: String,
     join: String,
     pub region: String,
+    pub zone: String,
     peer: String,
     advertise: String,
     pub secret_file: String,
@@ -192,6 +193,8 @@ pub(super) static JOINING: &[Parameter] = rows! {
              peers";
         joining.region "region": NAME, "", AtRunTime,
             "Where this node is; nodes of one region are near each other";
+        joining.zone "zone": NAME, "", AtRunTime,
+            "The part of its region that may fail by itself; members of a group go to different zones";
         joining.peer "peer": LISTENER, "", AtRunTime,
             "Where to listen for other nodes, instead of the port for clients plus 10000";
         joining.advertise "advertise": HOST, "", AtRunTime,

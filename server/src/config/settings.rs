@@ -128,6 +128,8 @@ pub struct Settings {
     pub peer_encryption: PeerEncryption,
     /// Milliseconds that a command waits for a leader.
     pub request_timeout_ms: u64,
+    /// Time after which the planner replaces a silent node, in seconds.
+    pub replace_after_s: u64,
     /// Links and directory of a large cluster.
     pub ring: RingSettings,
 
@@ -279,6 +281,7 @@ impl Settings {
             request_linger: true,
             peer_encryption: PeerEncryption::Preferred,
             request_timeout_ms: 0,
+            replace_after_s: 0,
             ring: RingSettings::default(),
             maxmemory_bytes: 0,
             maxmemory_clients: ClientsLimit::Auto,

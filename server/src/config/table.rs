@@ -168,6 +168,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
         request_timeout_ms "request-timeout": range(1, INT_MAX), "10000", AtStart,
             "Milliseconds that a command waits for a leader before it fails: CLUSTERDOWN if it was \
              not done, UNCERTAIN if that is not known";
+        replace_after_s "replace-after": range(5, INT_MAX), "600", AtRunTime,
+            "Seconds after which a silent node is replaced in the groups that have a rule; the \
+             value on the root group's leader counts";
     }
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,

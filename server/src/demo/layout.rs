@@ -234,6 +234,7 @@ fn group(name: &str, nodes: Vec<NodeId>) -> GroupEntry {
         name: name.to_owned(),
         nodes,
         priority: Vec::new(),
+        rule: None,
     }
 }
 
@@ -241,6 +242,7 @@ fn node(id: NodeId, region: &str, (client, peer): (Address, Address)) -> NodeEnt
     NodeEntry {
         id,
         region: region.to_owned(),
+        zone: String::new(),
         listen: Listen::default(),
         client,
         cluster: None,

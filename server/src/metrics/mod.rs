@@ -12,6 +12,7 @@ mod commands;
 mod exposition;
 mod groups;
 mod open;
+mod planner;
 mod redis;
 
 use std::sync::atomic::Ordering;
@@ -46,6 +47,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     commands::write(node, &mut out);
     groups::write(node, &groups, &mut out);
     cluster::write(node, &mut out);
+    planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(SPANS, node.core.tracer());
     out.finish()

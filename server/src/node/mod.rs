@@ -32,6 +32,7 @@ use bailiwick_cluster::cluster_file::{Address, Cluster, Port, TlsAddresses};
 use bailiwick_cluster::handoff::Handoffs;
 use bailiwick_cluster::joining::RosterService;
 use bailiwick_cluster::node_core::Place;
+use bailiwick_cluster::planner::PlannerService;
 use bailiwick_cluster::reporter::MembershipReporter;
 use bailiwick_frame::Args;
 use bailiwick_replication::NodeId;
@@ -104,6 +105,8 @@ pub struct Node {
     pub handoffs: Arc<Handoffs>,
     /// Tells the root group of changes in the groups that this node leads.
     pub reporter: Arc<MembershipReporter>,
+    /// Places members and leaders, while this node leads the root group.
+    pub planner: Arc<PlannerService>,
     /// Rare conditions, shared with `core`.
     pub attention: Arc<Attention>,
     pub clients: Arc<Clients>,
@@ -279,6 +282,7 @@ impl Node {
             core,
             handoffs,
             reporter: Arc::default(),
+            planner: Arc::default(),
             attention,
             clients,
             monitors: Monitors::default(),
@@ -328,6 +332,7 @@ impl Node {
             if let Some(feed) = self.replicas.feed() {
                 feed.configure(&settings);
             }
+            self.planner.set_replace_after(settings.replace_after_s);
             self.users.set_requirepass(&settings.requirepass);
             let mut denied = self.users.log.lock();
             denied.set_max_entries(settings.acllog_max_len);

@@ -4,7 +4,7 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 
-use bailiwick_cluster::cluster_file::{Address, Listen, NodeEntry};
+use bailiwick_cluster::cluster_file::{Address, DEFAULT_REGION, Listen, NodeEntry};
 use bailiwick_cluster::joining::JoinError;
 use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_replication::NodeId;
@@ -14,7 +14,6 @@ use crate::node::Addresses;
 
 /// The number of the node that founds a cluster, and of any other until it has its own.
 pub(super) const FIRST_NODE: NodeId = NodeId(1);
-const DEFAULT_REGION: &str = "default";
 /// Distance of the peer port from the port for clients, as of the bus in Redis Cluster.
 const PEER_PORT_OFFSET: u16 = 10_000;
 
@@ -70,6 +69,7 @@ impl Surroundings<'_> {
         let entry = NodeEntry {
             id: FIRST_NODE,
             region: region.unwrap_or(DEFAULT_REGION).to_owned(),
+            zone: given.zone.clone(),
             listen: Listen::default(),
             client,
             cluster: None,

@@ -11,7 +11,7 @@
 //! `encodings` settings of all groups, `users` those of the cluster; `chaos` combines all kinds of
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
 //! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
-//! `distance` members that are far apart, `quiet` groups that are idle.
+//! `distance` members that are far apart, `quiet` groups that are idle, `planner` rules.
 
 mod blocking;
 mod caching;
@@ -29,6 +29,7 @@ mod locks;
 mod members;
 mod memory;
 mod network;
+mod planner;
 mod quiet;
 mod reach;
 mod reference;

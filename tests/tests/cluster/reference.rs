@@ -9,13 +9,14 @@ use bailiwick_harness::cluster::{Cluster, Options};
 const PAGE: &str = include_str!("../../../docs/reference/commands.md");
 
 /// Each section of the page, and requests that together show all of its usual fields.
-const SECTIONS: [(&str, &[&str]); 8] = [
+const SECTIONS: [(&str, &[&str]); 9] = [
     ("GROUP INFO", &["GROUP INFO"]),
     ("GROUP LIST", &["GROUP LIST"]),
     ("PREFIX OWNER", &["PREFIX OWNER cart:1", "PREFIX LIST"]),
     ("PREFIX INFO", &["PREFIX INFO eu:", "PREFIX INFO cart:"]),
     ("ROUTE EXPLAIN", &["ROUTE EXPLAIN cart:1"]),
     ("CLUSTER MEMBERS", &["CLUSTER MEMBERS"]),
+    ("CLUSTER PLAN", &["CLUSTER PLAN"]),
     ("CLUSTER RING", &["CLUSTER RING"]),
     ("CLUSTER LINKS", &["CLUSTER LINKS"]),
 ];

@@ -8,6 +8,7 @@
 //! [[node]]
 //! id = 1
 //! region = "eu"
+//! zone = "eu-a"          # optional
 //! client = "10.0.0.1:6379"
 //! cluster = "10.0.0.1:6479"  # optional: for Redis Cluster clients
 //! peer = "10.0.0.1:7379"
@@ -21,6 +22,11 @@
 //! nodes = [1]
 //! priority = [1]         # optional: preferred leaders, the best first
 //!
+//! [[group]]
+//! name = "eu"
+//! regions = ["eu:1"]     # a rule, with which nodes is optional
+//! leader = ["eu"]        # optional
+//!
 //! [[prefix]]             # optional: keys that begin with it belong to this group
 //! prefix = "eu:"
 //! group = "eu"
@@ -30,6 +36,8 @@
 //! so that a single start reports everything that has to be corrected. Each fault is reported once:
 //! anything that cannot be judged because of another fault is skipped. If the text is not valid
 //! TOML, reading ends at the error.
+
+mod rules;
 
 use std::collections::HashMap;
 
@@ -55,10 +63,10 @@ const TOP_KEYS: &[&str] = &[
     "prefix",
 ];
 const NODE_KEYS: &[&str] = &[
-    "id", "region", "client", "cluster", "peer", "announce", "key", "peer-tls",
+    "id", "region", "zone", "client", "cluster", "peer", "announce", "key", "peer-tls",
 ];
 const ANNOUNCE_KEYS: &[&str] = &["client", "cluster", "peer"];
-const GROUP_KEYS: &[&str] = &["name", "nodes", "priority"];
+const GROUP_KEYS: &[&str] = &["name", "nodes", "priority", "regions", "leader"];
 const PREFIX_KEYS: &[&str] = &["prefix", "group"];
 
 /// Parses the cluster that a text describes, or returns all faults.
@@ -133,12 +141,13 @@ impl<'a> Reader<'a> {
         }
         let peer_tls = PeerTls::read(&mut self.toml, &top, &nodes);
         let nodes: Vec<_> = nodes.iter().map(|entry| self.node(entry)).collect();
-        let groups = self.entries(&top, "group");
-        let groups: Vec<_> = groups.iter().map(|entry| self.group(entry)).collect();
+        let group_tables = self.entries(&top, "group");
+        let groups: Vec<_> = group_tables.iter().map(|entry| self.group(entry)).collect();
         let prefixes = self.entries(&top, "prefix");
         let prefixes: Vec<_> = prefixes.iter().map(|entry| self.prefix(entry)).collect();
         let nodes: Vec<NodeEntry> = nodes.into_iter().collect::<Option<_>>()?;
         let mut groups: Vec<GroupEntry> = groups.into_iter().collect::<Option<_>>()?;
+        rules::complete(&mut self.toml, &group_tables, &mut groups, &nodes);
         if groups.is_empty() {
             groups.push(self.group_of_all(&nodes)?);
         }
@@ -189,6 +198,13 @@ impl<'a> Reader<'a> {
         let entry = Entry { called, ..*entry };
         self.toml.check_keys(&entry, NODE_KEYS);
         let region = self.toml.name(&entry, "region", "eu");
+        let zone = match entry.table.get("zone") {
+            None => Some(String::new()),
+            Some(_) => self
+                .toml
+                .name(&entry, "zone", "eu-a")
+                .map(|found| found.value),
+        };
         let announce = self.announce(&entry)?;
         let client = self.place(&entry, announce.as_ref(), "client", "10.0.0.1:6379");
         let cluster = match entry.table.get("cluster") {
@@ -208,6 +224,7 @@ impl<'a> Reader<'a> {
         Some(NodeEntry {
             id: NodeId(id?.into()),
             region: region?.value,
+            zone: zone?,
             listen: Listen {
                 client: at_client,
                 cluster: at_cluster,
@@ -315,15 +332,36 @@ impl<'a> Reader<'a> {
                 self.toml.fault(*at, message);
             }
         }
-        let nodes = self.members(&entry);
+        let has_rule = ["regions", "leader"]
+            .iter()
+            .any(|key| entry.table.contains_key(key));
+        let rule = match has_rule {
+            true => rules::read(&mut self.toml, &entry).map(Some),
+            false => Some(None),
+        };
+        let nodes = match has_rule && !entry.table.contains_key("nodes") {
+            true => Some(Vec::new()),
+            false => self.members(&entry),
+        };
         let priority = match (entry.table.get("priority"), &nodes) {
             (None, _) => Some(Vec::new()),
+            (Some(_), _) if has_rule => {
+                let message = format!(
+                    "priority of {}: a group with regions has no fixed members; name regions with \
+                     leader instead",
+                    entry.called
+                );
+                self.toml
+                    .fault(start(entry.table, "priority", entry.at), message);
+                None
+            }
             (Some(_), nodes) => self.priority(&entry, nodes.as_deref()),
         };
         Some(GroupEntry {
             name: name?.value,
             nodes: nodes?,
             priority: priority?,
+            rule: rule?,
         })
     }
 
@@ -393,6 +431,7 @@ impl<'a> Reader<'a> {
             name: DEFAULT_GROUP.to_owned(),
             nodes: nodes.iter().map(|node| node.id).collect(),
             priority: Vec::new(),
+            rule: None,
         })
     }
 

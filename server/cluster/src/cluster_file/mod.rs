@@ -12,6 +12,7 @@ mod error;
 mod file;
 mod peer_tls;
 mod port;
+mod rule;
 mod secret;
 mod toml;
 
@@ -26,6 +27,7 @@ pub use address::{Address, TlsAddresses};
 pub use error::{ClusterError, Fault};
 pub use peer_tls::{NodeCertificate, PeerTls};
 pub use port::Port;
+pub use rule::GroupRule;
 pub use secret::{Secret, SecretError, checked as check_secret};
 pub use toml::is_name;
 
@@ -34,6 +36,9 @@ use crate::text_file;
 
 /// The name of the group of all nodes if the file defines no groups.
 pub const DEFAULT_GROUP: &str = "root";
+
+/// The region of a node that names none.
+pub const DEFAULT_REGION: &str = "default";
 
 /// Maximum number of members of a group.
 pub const GROUP_MEMBERS_MAX: usize = 7;
@@ -66,6 +71,9 @@ pub struct NodeEntry {
     pub id: NodeId,
     /// Its location; nodes of one region are near each other.
     pub region: String,
+    /// The part of its region that may fail by itself; empty if it is not known. The roster does not
+    /// have it; gossip does.
+    pub zone: String,
     /// The addresses on which it listens, if they differ from those below.
     pub listen: Listen,
     /// Address for clients.
@@ -102,6 +110,8 @@ pub struct GroupEntry {
     pub nodes: Vec<NodeId>,
     /// The preferred leaders, the best first; empty if it does not matter.
     pub priority: Vec<NodeId>,
+    /// The rule by which the planner keeps it.
+    pub rule: Option<GroupRule>,
 }
 
 /// A prefix with its initial group.
@@ -245,6 +255,9 @@ impl NodeEntry {
         let mut table = Table::new();
         table["id"] = value(number(self.id));
         table["region"] = value(&self.region);
+        if !self.zone.is_empty() {
+            table["zone"] = value(&self.zone);
+        }
         let mut announced = InlineTable::new();
         let listen = &self.listen;
         for (key, address, listener) in [
@@ -287,6 +300,15 @@ impl GroupEntry {
         if !self.priority.is_empty() {
             table["priority"] = list(&self.priority);
         }
+        if let Some(rule) = &self.rule {
+            let regions = rule
+                .regions()
+                .map(|(name, count)| format!("{name}:{count}"));
+            table["regions"] = value(regions.collect::<Array>());
+            if !rule.leader().is_empty() {
+                table["leader"] = value(rule.leader().iter().collect::<Array>());
+            }
+        }
         table
     }
 }
@@ -323,70 +345,71 @@ mod tests {
     }
 
     prop_compose! {
-        /// Distinct ids, ports that count up so that no address is used twice, and groups that take
-        /// every n-th node.
-        fn clusters()(
-            name in names(),
-            ids in prop::collection::btree_set(1_u32.., 1..8),
-            rest in prop::collection::vec(
-                (names(), hosts(), hosts(), prop::option::of(any::<[u8; 32]>())), 8,
-            ),
-            // Only the first group may be called "root".
-            groups in prop::collection::btree_map(
-                names().prop_filter("not root", |name| name != DEFAULT_GROUP),
-                (1_usize..4, 0_usize..8), 1..4,
-            ),
-            prefixes in prop::collection::btree_map(".{1,9}", 0_usize.., 0..4),
-        ) -> Cluster {
-            let ids: Vec<NodeId> = ids.into_iter().map(|id| NodeId(id.into())).collect();
-            let nodes = ids.iter().zip(rest).enumerate();
-            let nodes = nodes.map(|(n, (id, (region, client, peer, key)))| {
-                let port = 7000 + 3 * n;
-                let cluster = format!("{client}:{}", port + 2).parse().ok();
-                let cluster = cluster.filter(|_| n % 2 == 0);
-                let listen = |text: &str| Address::to_listen_on(text).ok().filter(|_| n % 3 == 0);
-                let listen = Listen {
-                    client: listen("0.0.0.0:1"),
-                    cluster: listen("[::1]:2").filter(|_| cluster.is_some()),
-                    peer: None,
+            /// Distinct ids, ports that count up so that no address is used twice, and groups that take
+            /// every n-th node.
+            fn clusters()(
+                name in names(),
+                ids in prop::collection::btree_set(1_u32.., 1..8),
+                rest in prop::collection::vec(
+                    (names(), hosts(), hosts(), prop::option::of(any::<[u8; 32]>())), 8,
+                ),
+                // Only the first group may be called "root".
+                groups in prop::collection::btree_map(
+                    names().prop_filter("not root", |name| name != DEFAULT_GROUP),
+                    (1_usize..4, 0_usize..8), 1..4,
+                ),
+                prefixes in prop::collection::btree_map(".{1,9}", 0_usize.., 0..4),
+            ) -> Cluster {
+                let ids: Vec<NodeId> = ids.into_iter().map(|id| NodeId(id.into())).collect();
+                let nodes = ids.iter().zip(rest).enumerate();
+                let nodes = nodes.map(|(n, (id, (region, client, peer, key)))| {
+                    let port = 7000 + 3 * n;
+                    let cluster = format!("{client}:{}", port + 2).parse().ok();
+                    let cluster = cluster.filter(|_| n % 2 == 0);
+                    let listen = |text: &str| Address::to_listen_on(text).ok().filter(|_| n % 3 == 0);
+                    let listen = Listen {
+                        client: listen("0.0.0.0:1"),
+                        cluster: listen("[::1]:2").filter(|_| cluster.is_some()),
+                        peer: None,
+                    };
+                    NodeEntry {
+    zone: String::new(),
+                        id: *id,
+                        region,
+                        listen,
+                        client: format!("{client}:{port}").parse().unwrap_or_else(|_| fallback(port)),
+                        peer: format!("{peer}:{}", port + 1)
+                            .parse()
+                            .unwrap_or_else(|_| fallback(port + 1)),
+                        cluster,
+                        key: key.map(PublicKey::new),
+                    }
+                });
+                let names: Vec<String> = groups.keys().cloned().collect();
+                let prefixes = prefixes.into_iter().map(|(prefix, owner)| PrefixEntry {
+                    prefix,
+                    group: names[owner % names.len()].clone(),
+                });
+                let groups = groups.into_iter().map(|(name, (step, preferred))| {
+                    let nodes: Vec<NodeId> = ids.iter().copied().step_by(step).collect();
+                    let priority = nodes.iter().rev().copied().take(preferred).collect();
+                    GroupEntry { name, nodes, priority, rule: None }
+                });
+                let secret = match groups.len() {
+                    1 => None,
+                    2 => Some(Secret::Text(format!("{name}, sixteen bytes"))),
+                    _ => Some(Secret::File(PathBuf::from(&name))),
                 };
-                NodeEntry {
-                    id: *id,
-                    region,
-                    listen,
-                    client: format!("{client}:{port}").parse().unwrap_or_else(|_| fallback(port)),
-                    peer: format!("{peer}:{}", port + 1)
-                        .parse()
-                        .unwrap_or_else(|_| fallback(port + 1)),
-                    cluster,
-                    key: key.map(PublicKey::new),
+                Cluster {
+                    name,
+                    secret,
+                    peer_tls: None,
+                    nodes: nodes.collect(),
+                    groups: groups.collect(),
+                    prefixes: prefixes.collect(),
                 }
-            });
-            let names: Vec<String> = groups.keys().cloned().collect();
-            let prefixes = prefixes.into_iter().map(|(prefix, owner)| PrefixEntry {
-                prefix,
-                group: names[owner % names.len()].clone(),
-            });
-            let groups = groups.into_iter().map(|(name, (step, preferred))| {
-                let nodes: Vec<NodeId> = ids.iter().copied().step_by(step).collect();
-                let priority = nodes.iter().rev().copied().take(preferred).collect();
-                GroupEntry { name, nodes, priority }
-            });
-            let secret = match groups.len() {
-                1 => None,
-                2 => Some(Secret::Text(format!("{name}, sixteen bytes"))),
-                _ => Some(Secret::File(PathBuf::from(&name))),
-            };
-            Cluster {
-                name,
-                secret,
-                peer_tls: None,
-                nodes: nodes.collect(),
-                groups: groups.collect(),
-                prefixes: prefixes.collect(),
             }
         }
-    }
 
     /// Replaces hosts that are refused, such as the address 0.0.0.0.
     fn fallback(port: usize) -> Address {
@@ -444,6 +467,7 @@ mod tests {
             name: "g".to_owned(),
             nodes: [1, 2, 3].map(NodeId).to_vec(),
             priority: [3, 1].map(NodeId).to_vec(),
+            rule: None,
         };
         let priorities = [1, 2, 3].map(|id| group.priority_of(NodeId(id)));
         assert_eq!(priorities, [1, 0, 2]);

@@ -130,6 +130,22 @@ impl ClusterNode {
         &self.host
     }
 
+    /// The members of a group in the order in which to ask them: the leader, then those that seem to
+    /// be alive.
+    #[must_use]
+    pub fn members_to_ask(&self, group: GroupId) -> Vec<NodeId> {
+        let (view, snapshot) = (
+            self.directory.snapshot(),
+            self.cluster_members.members_snapshot(),
+        );
+        let members = view.group(group).into_iter().flat_map(|it| &it.members);
+        let mut nodes = Vec::from_iter(members.map(|member| member.node));
+        let leader = snapshot.leader(group).map(|claim| claim.node);
+        nodes.extend(leader.filter(|leader| !nodes.contains(leader)));
+        nodes.sort_by_key(|node| (Some(*node) != leader, !snapshot.is_alive(*node)));
+        nodes
+    }
+
     /// The group's name for people.
     #[must_use]
     pub fn group_name(&self, id: GroupId) -> String {
@@ -196,6 +212,7 @@ impl NodeServices for ClusterNode {
                 | Service::Status
                 | Service::Open
                 | Service::OpenReport
+                | Service::Remote
                 | Service::Roster => others.push(frame),
             }
         }
@@ -255,6 +272,7 @@ fn first_facts(host: &Host, key: &NodeKey) -> NodeFacts {
     let own = own.expect("the node was found in the cluster's file");
     NodeFacts {
         region: own.region.clone(),
+        zone: own.zone.clone(),
         client: own.client.to_string(),
         cluster: own
             .cluster

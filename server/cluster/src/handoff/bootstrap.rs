@@ -15,7 +15,9 @@ use crate::node_core::NodeCore;
 /// Whether this still has to be done by the leader of this group.
 #[must_use]
 pub fn is_due(node: &NodeCore, group: &Group) -> bool {
-    let has_plan = |cluster: &Cluster| cluster.groups.len() > 1 || !cluster.prefixes.is_empty();
+    let has_plan = |cluster: &Cluster| {
+        cluster.groups.len() > 1 || !cluster.prefixes.is_empty() || cluster.root().rule.is_some()
+    };
     let host = node.host();
     group.id() == ROOT_GROUP
         && host.is_some_and(|host| has_plan(&host.cluster()))
@@ -54,7 +56,7 @@ pub(super) fn run(node: &NodeCore, group: &Group) -> End {
 
 fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
     for entry in &cluster.groups[1..] {
-        match order::create_group(node, &entry.name, &entry.nodes) {
+        match order::create_group(node, &entry.name, &entry.nodes, entry.rule.as_ref()) {
             Ok(_) => {}
             Err(error) if is_there(&error) => tracing::warn!(
                 group = entry.name,
@@ -76,6 +78,10 @@ fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
             }
             Err(error) => return Err(error),
         }
+    }
+    // Last, since the planner may move the root group's leader.
+    if let Some(rule) = &cluster.root().rule {
+        order::set_rule(node, ROOT_GROUP, Some(rule))?;
     }
     let mark = [b"_FOUNDED".to_vec()];
     let marked = order::run(node, ROOT_GROUP, &mark);

@@ -44,7 +44,7 @@ use parking_lot::{Condvar, Mutex};
 
 pub use parent::Parent;
 pub use progress::{Progress, Sample};
-pub use reclaim::{Keys, Plan, Reclaim, RunCommand, Takeover};
+pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};
 pub use source::{Source, Stage};
 pub use step::{Answer, End, Step};
 pub use yielding::{Reclaimed, Yield, reclaimed};

@@ -15,7 +15,7 @@ use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::step::Order;
-use crate::cluster_file::GROUP_MEMBERS_MAX;
+use crate::cluster_file::{GROUP_MEMBERS_MAX, GroupRule};
 use crate::cluster_node::ClusterNode;
 use crate::directory::View;
 use crate::group::ROOT_GROUP;
@@ -130,6 +130,7 @@ pub fn create_group(
     node: &NodeCore,
     name: &str,
     nodes: &[NodeId],
+    rule: Option<&GroupRule>,
 ) -> Result<GroupId, CommandError> {
     let cluster_node = cluster_node(node)?;
     if !is_name(name) {
@@ -141,7 +142,14 @@ pub fn create_group(
     if name == node.root_name() {
         return Err(taken(name));
     }
-    let mut command = vec![b"_GROUP".to_vec(), name.as_bytes().to_vec()];
+    let mut command = match rule {
+        None => vec![b"_GROUP".to_vec(), name.into()],
+        Some(rule) => vec![
+            b"_RULEDGROUP".to_vec(),
+            name.into(),
+            rule.to_string().into(),
+        ],
+    };
     command.extend(members(node, nodes)?);
     let until = deadline(node);
     let id = match run(node, ROOT_GROUP, &command).map_err(|failure| explain(node, &failure))? {
@@ -156,6 +164,21 @@ pub fn create_group(
     }
     thresholds::hand_down(node, id)?;
     Ok(id)
+}
+
+/// Gives a group a rule, or removes it.
+///
+/// # Errors
+/// The root group cannot be asked.
+pub fn set_rule(
+    node: &NodeCore,
+    group: GroupId,
+    rule: Option<&GroupRule>,
+) -> Result<(), CommandError> {
+    let rule = rule.map_or_else(String::new, ToString::to_string);
+    let command = [b"_RULE".to_vec(), group.0.to_string().into(), rule.into()];
+    let logged = run(node, ROOT_GROUP, &command);
+    logged.map(drop).map_err(|failure| explain(node, &failure))
 }
 
 /// The group with this name, according to the directory or else to the root group.

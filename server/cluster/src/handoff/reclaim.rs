@@ -2,7 +2,7 @@
 //!
 //! A prefix can only change hands if its source and its destination take part. If one of them is
 //! lost this never happens, so an operator may order it (`PREFIX RECLAIM ... FORCE`). [`Reclaim`]
-//! asks the remaining groups what they know, makes a [`Plan`] from that, and carries it out. For
+//! asks the remaining groups what they know, makes a [`ReclaimPlan`] from that, and carries it out. For
 //! the prefix, and for each one below it that is lost, there are two cases:
 //!
 //! | newest owner | result |
@@ -47,7 +47,7 @@ pub type RunCommand<'a> = dyn FnMut(GroupId, &[Vec<u8>]) -> Answer + 'a;
 
 /// The plan for a prefix and those below it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct ReclaimPlan {
     /// The lost groups that the prefix itself depends on. Empty if an order was interrupted and
     /// they have come back since.
     pub lost: BTreeSet<GroupId>,
@@ -122,7 +122,7 @@ impl<'a> Reclaim<'a> {
         prefix: &[u8],
         parent: GroupId,
         claims: &BTreeMap<Vec<u8>, OwnerClaim>,
-    ) -> Result<Plan, Failure> {
+    ) -> Result<ReclaimPlan, Failure> {
         let living = self.look_until_still(prefix)?;
         let Some(decider) = living.get(&parent) else {
             return Err(refused("CLUSTERDOWN the owner of the parent prefix"));
@@ -142,22 +142,22 @@ impl<'a> Reclaim<'a> {
         let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
         let silent = self.silent.difference(&lost).copied().collect();
         let is_due = !lost.is_empty() || word.is_half_reclaimed();
-        let mut planner = Planner {
+        let mut survey = ReclaimSurvey {
             living: &living,
             words: &words,
             above: Vec::new(),
-            plan: Plan {
+            plan: ReclaimPlan {
                 lost,
                 silent,
-                ..Plan::default()
+                ..ReclaimPlan::default()
             },
         };
         if is_due {
             for prefix in words.keys() {
-                planner.visit(prefix, parent);
+                survey.visit(prefix, parent);
             }
         }
-        let mut plan = planner.plan;
+        let mut plan = survey.plan;
         // The prefix has reached a living group, and only the final record of that is missing.
         if plan.takeovers.is_empty() {
             plan.silent.append(&mut plan.lost);
@@ -170,7 +170,7 @@ impl<'a> Reclaim<'a> {
     /// # Errors
     /// A group refuses or does not answer. The steps before that remain done, and the order may be
     /// given again.
-    pub fn carry_out(&mut self, plan: &Plan) -> Result<(), Failure> {
+    pub fn carry_out(&mut self, plan: &ReclaimPlan) -> Result<(), Failure> {
         // A token above all those that the lost group may have issued.
         let fence = self.now_ms * TOKENS_PER_MS;
         for takeover in &plan.takeovers {
@@ -352,12 +352,12 @@ fn leads_to(owned: Owned) -> Option<GroupId> {
     }
 }
 
-struct Planner<'a> {
+struct ReclaimSurvey<'a> {
     living: &'a BTreeMap<GroupId, Holdings>,
     words: &'a BTreeMap<&'a [u8], PrefixFacts>,
     /// The prefixes above the next one, each nested in the one before.
     above: Vec<Ancestor<'a>>,
-    plan: Plan,
+    plan: ReclaimPlan,
 }
 
 /// A prefix whose disposition is already decided when those below it are visited.
@@ -370,7 +370,7 @@ struct Ancestor<'a> {
     told_by: Option<usize>,
 }
 
-impl<'a> Planner<'a> {
+impl<'a> ReclaimSurvey<'a> {
     /// Decides about a prefix. Prefixes are visited in byte order, so those above it have already
     /// been visited.
     fn visit(&mut self, prefix: &'a [u8], parent: GroupId) {

@@ -107,6 +107,7 @@ impl RosterRow {
                 id,
                 listen: Listen::default(),
                 region: take_name(reader)?.to_owned(),
+                zone: String::new(),
                 client: take_text(reader)?.parse().ok()?,
                 cluster: take_text(reader)?.parse().ok(),
                 peer: take_text(reader)?.parse().ok()?,

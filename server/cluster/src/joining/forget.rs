@@ -138,6 +138,8 @@ impl RosterService {
 
     fn is_member(&self, node: NodeId, group: GroupId) -> String {
         let group = self.core.group_name(group);
-        format!("node {node} is a member of group '{group}'; first GROUP REMOVE {group} {node}")
+        format!(
+            "node {node} is a member of group '{group}'; first GROUP REMOVE {group} {node}, or CLUSTER DRAIN {node}"
+        )
     }
 }

@@ -47,6 +47,7 @@ impl RosterRow {
         Self {
             entry: NodeEntry {
                 listen: Listen::default(),
+                zone: String::new(),
                 ..entry.clone()
             },
             certificate_name: entry.peer.host().to_owned(),
@@ -103,6 +104,7 @@ impl Roster {
                 name: root_name.to_owned(),
                 nodes: founders,
                 priority: Vec::new(),
+                rule: None,
             },
             rows: BTreeMap::new(),
         }

@@ -11,6 +11,7 @@ fn row(id: u8, port: u16) -> RosterRow {
     RosterRow::joined(&NodeEntry {
         id: NodeId(id.into()),
         region: "eu".to_owned(),
+        zone: String::new(),
         listen: Listen::default(),
         client: "[::1]:1".parse().unwrap(),
         cluster: None,

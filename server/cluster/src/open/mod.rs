@@ -25,5 +25,5 @@ mod settings;
 mod supervisor;
 
 pub use record_file::stored_prefixes;
-pub use settings::{OpenNode, OpenOptions, OpenSettings};
+pub use settings::{OPEN_NODES_MAX, OpenNode, OpenOptions, OpenSettings};
 pub use supervisor::start;

@@ -12,7 +12,7 @@ use bailiwick_state_machine::authority::{AfterClosing, OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::settings::{OpenOptions, OpenSettings};
-use crate::group::ROOT_GROUP;
+use crate::group::{ChangeRefusal, ROOT_GROUP};
 use crate::handoff::order::{self, Decision, cluster_node, deadline, explain};
 use crate::node_core::NodeCore;
 use crate::open_replicas::OpenService;
@@ -109,8 +109,38 @@ pub fn set(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
     let mut settings = OpenSettings::of(&record).unwrap_or_default();
     let mut next = record.next(OpenStage::Open);
     settings.change(options, &regions(node)?, next.version)?;
+    settings.spans_regions &= knows_rules(node);
     next.settings = settings.encode();
     log(node, home, &next)
+}
+
+/// Changes the nodes of a prefix for the planner, unless its record has another version by now.
+pub fn rearrange(
+    node: &NodeCore,
+    (prefix, version): (&[u8], u64),
+    weights: &BTreeMap<NodeId, u32>,
+    forgotten: Option<NodeId>,
+) -> Outcome {
+    let (home, record) = find(node, prefix, OpenStage::Open)?;
+    if record.version != version {
+        return Err(CommandError::composed(format!(
+            "ERR {}",
+            ChangeRefusal::Outdated
+        )));
+    }
+    let mut settings = OpenSettings::of(&record).unwrap_or_default();
+    let (mut next, spans_regions) = (record.next(OpenStage::Open), settings.spans_regions);
+    let options = OpenOptions::of_nodes(weights.clone(), forgotten);
+    settings.change(&options, &regions(node)?, next.version)?;
+    settings.spans_regions = spans_regions;
+    next.settings = settings.encode();
+    log(node, home, &next)
+}
+
+/// Whether all nodes can read [`OpenSettings::spans_regions`].
+fn knows_rules(node: &NodeCore) -> bool {
+    node.host()
+        .is_some_and(|host| host.lowest_level() >= Level::V7)
 }
 
 /// Makes an open prefix strong.
@@ -186,6 +216,7 @@ fn first_settings(node: &NodeCore, options: &OpenOptions) -> Result<OpenSettings
         ..OpenSettings::default()
     };
     settings.change(options, &regions(node)?, 0)?;
+    settings.spans_regions &= knows_rules(node);
     check_linked(node, &settings).map(|()| settings)
 }
 

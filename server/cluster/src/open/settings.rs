@@ -1,7 +1,7 @@
 //! The settings of an open prefix: as operators write them, and as its record holds them.
 //!
 //! ```text
-//! settings = format u8 | refuses conflicts u8 | hash seed | copies | read | write | node*
+//! settings = format u8 | flags u8 | hash seed | copies | read | write | node*
 //! node     = id | weight | since | region
 //! ```
 
@@ -14,9 +14,13 @@ use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::CommandError;
 
 const FORMAT: u8 = 1;
+/// The flags. Builds below level 7 would take the second for the first.
+const REFUSES_CONFLICTS: u8 = 1;
+const SPANS_REGIONS: u8 = 2;
 const DEFAULT_COPIES: usize = 3;
 const MAX_COPIES: usize = 9;
-const MAX_NODES: usize = 64;
+/// Maximum number of nodes of an open prefix.
+pub const OPEN_NODES_MAX: usize = 64;
 const MAX_WEIGHT: usize = 16;
 const KEYWORDS: [&str; 7] = [
     "NODES",
@@ -50,6 +54,8 @@ pub struct OpenSettings {
     pub write: usize,
     /// True if reading conflicting values is an error.
     pub refuses_conflicts: bool,
+    /// True if its nodes were not named, so that the planner keeps it on all nodes of its regions.
+    pub spans_regions: bool,
 }
 
 /// The settings that a command names.
@@ -65,6 +71,15 @@ pub struct OpenOptions {
 }
 
 impl OpenOptions {
+    /// The options that name nodes with their weights, and one to forget.
+    pub(super) fn of_nodes(weights: BTreeMap<NodeId, u32>, forgotten: Option<NodeId>) -> Self {
+        Self {
+            weights,
+            forgotten: forgotten.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
     /// Parses options such as `NODES 1 2:3 COPIES 2`.
     pub fn parse(words: &[&[u8]]) -> Result<Self, CommandError> {
         let words: Vec<_> = words
@@ -150,6 +165,7 @@ impl OpenSettings {
         let is_new = self.nodes.is_empty();
         if is_new || !options.weights.is_empty() || !options.regions.is_empty() {
             self.choose_nodes(options, cluster, version)?;
+            self.spans_regions = options.weights.is_empty();
         }
         for id in &options.forgotten {
             let at = self.nodes.iter().position(|node| node.id == *id);
@@ -166,9 +182,9 @@ impl OpenSettings {
         self.write = options.write.unwrap_or(self.write);
         self.refuses_conflicts = options.refuses_conflicts.unwrap_or(self.refuses_conflicts);
         let copies = self.copies;
-        if self.nodes.len() > MAX_NODES {
+        if self.nodes.len() > OPEN_NODES_MAX {
             Err(invalid(&format!(
-                "an open prefix has at most {MAX_NODES} nodes; name them with NODES"
+                "an open prefix has at most {OPEN_NODES_MAX} nodes; name them with NODES"
             )))
         } else if copies > nodes {
             Err(invalid(&format!(
@@ -257,7 +273,10 @@ impl OpenSettings {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let mut out = vec![FORMAT, self.refuses_conflicts.into()];
+        let flag = |is_on, bit| if is_on { bit } else { 0 };
+        let flags = flag(self.refuses_conflicts, REFUSES_CONFLICTS)
+            | flag(self.spans_regions, SPANS_REGIONS);
+        let mut out = vec![FORMAT, flags];
         put_varint(&mut out, self.hash_seed);
         for number in [self.copies, self.read, self.write] {
             put_varint(&mut out, number as u64);
@@ -273,11 +292,12 @@ impl OpenSettings {
 
     fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let [FORMAT, refuses_conflicts] = reader.array()? else {
+        let [FORMAT, flags] = reader.array()? else {
             return Err(DecodeError::Malformed(0));
         };
         let mut settings = Self {
-            refuses_conflicts: refuses_conflicts != 0,
+            refuses_conflicts: flags & REFUSES_CONFLICTS != 0,
+            spans_regions: flags & SPANS_REGIONS != 0,
             hash_seed: reader.varint()?,
             copies: reader.length()?,
             read: reader.length()?,

@@ -12,11 +12,13 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::NodeId;
+use bailiwick_state_machine::authority::Placement;
 
 use crate::cluster_file::{Cluster, GroupEntry, PrefixEntry};
 use crate::directory::{ROOT_GROUP, View};
 use crate::handoff::{bootstrap, order};
 use crate::node_core::NodeCore;
+use crate::planner;
 
 /// Time for which the directory must not have changed, so that records on their way to this node
 /// have arrived.
@@ -81,13 +83,15 @@ impl Review {
         };
         if is_founded {
             self.is_done = true;
-            tell(&cluster_node.host().cluster(), &view);
+            // A root group of an older version has no rules.
+            let placement = planner::order::placement(node).unwrap_or_default();
+            tell(&cluster_node.host().cluster(), &view, &placement);
         }
     }
 }
 
-fn tell(cluster: &Cluster, view: &View) {
-    for found in differences(cluster, view) {
+fn tell(cluster: &Cluster, view: &View, placement: &Placement) {
+    for found in differences(cluster, view, placement) {
         tracing::warn!(
             file = found.file,
             cluster = found.cluster,
@@ -117,15 +121,20 @@ fn tell(cluster: &Cluster, view: &View) {
 }
 
 /// The differences between the file and the directory.
-fn differences(cluster: &Cluster, view: &View) -> Vec<Difference> {
+fn differences(cluster: &Cluster, view: &View, placement: &Placement) -> Vec<Difference> {
     let groups = cluster.groups.iter().enumerate();
-    let groups = groups.filter_map(|(at, entry)| group_differs(entry, at == 0, view));
+    let groups = groups.filter_map(|(at, entry)| group_differs(entry, at == 0, view, placement));
     let prefixes = cluster.prefixes.iter();
     let prefixes = prefixes.filter_map(|entry| prefix_differs(entry, cluster, view));
     groups.chain(prefixes).collect()
 }
 
-fn group_differs(entry: &GroupEntry, is_root: bool, view: &View) -> Option<Difference> {
+fn group_differs(
+    entry: &GroupEntry,
+    is_root: bool,
+    view: &View,
+    placement: &Placement,
+) -> Option<Difference> {
     let name = &entry.name;
     let file = format!("group '{name}' has nodes {}", list(&entry.nodes));
     let known = match is_root {
@@ -136,9 +145,25 @@ fn group_differs(entry: &GroupEntry, is_root: bool, view: &View) -> Option<Diffe
         return Some(Difference {
             file,
             cluster: "there is no such group".to_owned(),
-            command: format!("GROUP CREATE {name} NODES {}", list(&entry.nodes)),
+            command: match &entry.rule {
+                Some(rule) => format!("GROUP CREATE {name} {rule}"),
+                None => format!("GROUP CREATE {name} NODES {}", list(&entry.nodes)),
+            },
         });
     };
+    let rule = placement.rules.get(&known.id);
+    if entry.rule.is_some() || rule.is_some() {
+        // The members are the planner's business.
+        let wanted = entry.rule.as_ref().map(ToString::to_string);
+        let shown = |rule: Option<&String>| {
+            rule.map_or("no rule".to_owned(), |it| format!("the rule {it}"))
+        };
+        return (wanted.as_ref() != rule).then(|| Difference {
+            file: format!("group '{name}' has {}", shown(wanted.as_ref())),
+            cluster: format!("it has {}", shown(rule)),
+            command: format!("GROUP SET {name} {}", wanted.as_deref().unwrap_or("MANUAL")),
+        });
+    }
     let members: BTreeSet<NodeId> = known.members.iter().map(|member| member.node).collect();
     let wanted: BTreeSet<NodeId> = entry.nodes.iter().copied().collect();
     // New members join before old ones leave.
@@ -244,7 +269,7 @@ mod tests {
     const ROOT: &str = "[[group]]\nname = \"root\"\nnodes = [1, 2, 3]\n";
 
     fn commands(file: &str, view: &View) -> Vec<String> {
-        let found = differences(&cluster(file), view).into_iter();
+        let found = differences(&cluster(file), view, &Placement::default()).into_iter();
         found.map(|difference| difference.command).collect()
     }
 

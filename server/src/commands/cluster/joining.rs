@@ -1,6 +1,6 @@
 //! `CLUSTER FOUND`, `MEET` and `FORGET`: the nodes of a cluster change.
 
-use bailiwick_cluster::cluster_file::{Address, is_name};
+use bailiwick_cluster::cluster_file::{Address, Cluster, is_name};
 use bailiwick_cluster::joining::JoinError;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::CommandError;
@@ -62,7 +62,6 @@ pub(crate) fn meet(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// The node is named by its number, or as in `CLUSTER NODES`.
 pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (cluster, own) = context.node.settings.cluster().ok_or(NO_CLUSTER)?;
     let name = shown(context.args.arg(2));
@@ -74,9 +73,7 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
         // An order whose reply was lost can be repeated.
         return context.ok();
     }
-    let mut ids = cluster.nodes.iter().map(|node| node.id);
-    let id = ids.find(|id| id.to_string() == name || node_name(&cluster, *id) == name);
-    let id = id.ok_or_else(|| CommandError::composed(format!("ERR Unknown node {name}")))?;
+    let id = named_node(&cluster, context.args.arg(2))?;
     if id == own {
         return Err(CommandError::text(
             "ERR a node cannot forget itself; give the order to another one",
@@ -95,6 +92,13 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
         out.ok();
         Ok(())
     })
+}
+
+/// Finds a node by its number, or by its name in `CLUSTER NODES`.
+pub(super) fn named_node(cluster: &Cluster, word: &[u8]) -> Result<NodeId, CommandError> {
+    let (name, mut ids) = (shown(word), cluster.nodes.iter().map(|node| node.id));
+    let id = ids.find(|id| id.to_string() == name || node_name(cluster, *id) == name);
+    id.ok_or_else(|| CommandError::composed(format!("ERR Unknown node {name}")))
 }
 
 fn refusal(error: JoinError) -> CommandError {

@@ -116,6 +116,7 @@ fn fields(
         ("follows", groups(false)),
         ("directory", text(directory)),
         ("key", text(&facts.key.to_string())),
+        ("zone", text(&facts.zone)),
     ]
 }
 
@@ -161,6 +162,7 @@ mod tests {
         };
         let facts = NodeFacts {
             region: "eu".to_owned(),
+            zone: String::new(),
             client: "10.0.0.2:6379".to_owned(),
             cluster: String::new(),
             tls: String::new(),

@@ -7,6 +7,7 @@
 pub(super) mod joining;
 pub(super) mod links;
 pub(super) mod members;
+pub(super) mod plan;
 pub(super) mod ring;
 pub(super) mod slot_stats;
 

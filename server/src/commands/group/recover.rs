@@ -1,4 +1,4 @@
-//! `GROUP RECOVER`: continues a group from this node when most of its members are lost for good.
+//! `GROUP RECOVER`: continues a group from one member when most of its members are lost for good.
 //!
 //! Without FORCE it changes nothing and only reports who is missing, how far this node's copy goes,
 //! and the command to run.
@@ -6,13 +6,16 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{GroupReplica, Survey};
+use bailiwick_cluster::group::{Group, GroupReplica, Survey};
+use bailiwick_cluster::remote::{RemoteRequest, Unanswered};
+use bailiwick_frame::Encoder;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
-use super::{NO_CLUSTER, find};
+use super::{NO_CLUSTER, NamedGroup};
 use crate::clock::now_ms;
 use crate::commands::{NodeContext, NodeOutcome};
+use crate::node::Node;
 
 /// Maximum time to find the members after a node has started.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -30,44 +33,75 @@ pub(crate) fn recover(context: &mut NodeContext<'_>) -> NodeOutcome {
     if context.node.settings.cluster().is_none() {
         return Err(NO_CLUSTER);
     }
-    let group = find(context.node, args.arg(2))?.ok_or(CommandError::Loading)?;
-    let client = &context.session.client.address;
-    let name = group
-        .group_replica()
-        .map(GroupReplica::group_name)
-        .unwrap_or_default();
+    let named = NamedGroup::find(context.node, args.arg(2))?;
+    let (node, client) = (context.node.clone(), &context.session.client.address);
     tracing::info!(
         client,
-        group = name,
+        group = named.name,
         is_forced,
         "ordered to recover a group"
     );
-    context.blocking(move |out| {
-        let group_replica = group.group_replica().ok_or(NO_CLUSTER)?;
-        let survey = missing_majority(group_replica, Survey::has_voting_majority)?;
-let survey = survey.ok_or_else(|| {
-            CommandError::composed(format!(
-                "ERR a majority of group '{name}' is there, so nothing has to be recovered; see GROUP \
-                 INFO, GROUP REPLACE and GROUP REMOVE"
-            ))
-        })?;
-        if let Some((node, _)) = survey.ahead {
-            return Err(CommandError::composed(format!(
-                "ERR node {node} can be reached, too, and has more of what group '{name}' has \
-                 written; give the order there"
-            )));
-        }
-        if !is_forced {
-            let lines = describe(&name, &survey);
-            out.array(lines.len());
-            lines.iter().for_each(|line| out.simple(line));
-            return Ok(());
-        }
-        let done = group_replica.go_on_alone();
-        done.map_err(|reason| CommandError::composed(format!("ERR {reason}")))?;
-        out.ok();
-        Ok(())
+    context.blocking(move |out| match named.as_member() {
+        Some(group) => here(group, is_forced, out),
+        None => elsewhere(&node, &named, is_forced, out),
     })
+}
+
+/// Gives the order to one member after the other, until it is on the one that has most.
+fn elsewhere(node: &Node, named: &NamedGroup, is_forced: bool, out: &mut Encoder<'_>) -> Outcome {
+    let cluster_node = node.core.cluster_node().ok_or(CommandError::Loading)?;
+    let request = RemoteRequest::Recover {
+        group: named.id,
+        is_forced,
+    };
+    let mut refusal = None;
+    for member in cluster_node.members_to_ask(named.id) {
+        match node.core.remote.ask(member, request, out.protocol()) {
+            Ok(reply) if reply.starts_with(b"-") => refusal = refusal.or(Some(reply)),
+            Ok(reply) => {
+                out.raw(&reply);
+                return Ok(());
+            }
+            // Two members must never both go on alone.
+            Err(Unanswered::Lost) if is_forced => {
+                return Err(CommandError::composed(format!(
+                    "UNCERTAIN Node {member} got the order and has not answered; see GROUP INFO there"
+                )));
+            }
+            Err(_) => {}
+        }
+    }
+    out.raw(&refusal.ok_or_else(|| named.unanswered(node))?);
+    Ok(())
+}
+
+/// Carries out the order on this node's replica. Blocks.
+pub(crate) fn here(group: &Group, is_forced: bool, out: &mut Encoder<'_>) -> Outcome {
+    let group_replica = group.group_replica().ok_or(NO_CLUSTER)?;
+    let name = group_replica.group_name();
+    let survey = missing_majority(group_replica, Survey::has_voting_majority)?;
+    let survey = survey.ok_or_else(|| {
+        CommandError::composed(format!(
+            "ERR a majority of group '{name}' is there, so nothing has to be recovered; see GROUP \
+                 INFO, GROUP REPLACE and GROUP REMOVE"
+        ))
+    })?;
+    if let Some((node, _)) = survey.ahead {
+        return Err(CommandError::composed(format!(
+            "ERR node {node} can be reached, too, and has more of what group '{name}' has \
+                 written; give the order there"
+        )));
+    }
+    if !is_forced {
+        let lines = describe(&name, &survey);
+        out.array(lines.len());
+        lines.iter().for_each(|line| out.simple(line));
+        return Ok(());
+    }
+    let done = group_replica.go_on_alone();
+    done.map_err(|reason| CommandError::composed(format!("ERR {reason}")))?;
+    out.ok();
+    Ok(())
 }
 
 /// Refuses a change of a group that has no majority to decide it.

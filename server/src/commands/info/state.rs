@@ -428,7 +428,23 @@ pub(crate) fn cluster(node: &Node, port: Port, lines: &mut Lines) {
         directory(cluster_node, lines);
     }
     handoffs(node, lines);
+    planner(node, lines);
     crate::commands::prefix::open_info::fields(node, lines);
+}
+
+/// Writes the planner's last plan, on the node where it runs.
+fn planner(node: &Node, lines: &mut Lines) {
+    let (plan, counters) = (node.planner.last_plan(), node.planner.counters());
+    lines.field(
+        "planner_state",
+        plan.as_ref().map_or("elsewhere", |it| it.state.name()),
+    );
+    if let Some(plan) = plan {
+        lines.field("planner_steps", plan.steps.len());
+        lines.field("planner_unmet", plan.unmet.len());
+    }
+    lines.field("planner_steps_done", counters.steps_done);
+    lines.field("planner_steps_failed", counters.steps_failed);
 }
 
 /// Writes this node's counters of prefixes, directory records and gossip.

@@ -75,7 +75,7 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
             NewOwner::Group(name) => order::group_named(&node.core, &name)?,
             NewOwner::Nodes(nodes, name) => {
                 let name = name.unwrap_or_else(|| order::name_after(&prefix));
-                order::create_group(&node.core, &name, &nodes)?
+                order::create_group(&node.core, &name, &nodes, None)?
             }
         };
         order::decide(&node.core, &prefix, Decision::Create(to))?;

@@ -1,7 +1,7 @@
 //! `PREFIX RECLAIM`: recovers the prefixes of a group that is lost for good.
 //!
 //! Without FORCE it changes nothing and only reports what is lost, what stays, and the command to
-//! run. With FORCE the same [`Plan`] is made again and carried out.
+//! run. With FORCE the same [`ReclaimPlan`] is made again and carried out.
 //! [`handoff::reclaim`](bailiwick_cluster::handoff::Reclaim) explains how the remaining groups go
 //! on.
 
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::directory::record::Record;
 use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
-use bailiwick_cluster::handoff::{Keys, Plan, Reclaim, Takeover, order};
+use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
 use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
@@ -83,7 +83,11 @@ fn time_ms(node: &Node) -> u64 {
 }
 
 /// Finds out what is lost, and refuses if nothing is.
-fn plan(node: &Node, prefix: &[u8], reclaim: &mut Reclaim<'_>) -> Result<Plan, CommandError> {
+fn plan(
+    node: &Node,
+    prefix: &[u8],
+    reclaim: &mut Reclaim<'_>,
+) -> Result<ReclaimPlan, CommandError> {
     if prefix.is_empty() {
         return Err(CommandError::text(
             "ERR the empty prefix stays with the root group; if most of its members are lost, see \
@@ -146,7 +150,7 @@ fn claims(directory: &Directory, view: &View, prefix: &[u8]) -> BTreeMap<Vec<u8>
     claims
 }
 
-fn describe(node: &Node, prefix: &[u8], plan: &Plan) -> Vec<String> {
+fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
     let lost = names(node, &plan.lost);
     let mut lines = vec![match plan.lost.is_empty() {
         true => "An order to reclaim the prefix was interrupted".to_owned(),

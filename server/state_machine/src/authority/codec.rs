@@ -3,6 +3,7 @@
 //! ```text
 //! authority   = group | domains | departed | retired | groups, each after its count | founded u8
 //!             | (OPENED u8 | open record)*, since level 6
+//!             | [PLACEMENT u8 | placement], since level 7
 //! domain      = prefix | parts u8 | [owned] | [arriving] | [delegated]
 //! owned       = epoch | phase u8 | [to] | [attempt]
 //! arriving    = epoch | from | attempt | staged u8 | [next chunk | count | digest u64]
@@ -21,7 +22,7 @@ use bailiwick_replication::GroupId;
 
 use super::{
     Arriving, Authority, Delegated, Departed, Domain, GroupRecord, MAX_PREFIX_BYTES, Moving,
-    OpenRecord, Owned, Phase, Staged,
+    OpenRecord, Owned, Phase, Placement, Staged,
 };
 use crate::configuration::{put_member_list, take_member_list};
 
@@ -30,6 +31,8 @@ const ARRIVING: u8 = 2;
 const DELEGATED: u8 = 4;
 /// First byte of the record of an open prefix.
 const OPENED: u8 = 0xff;
+/// First byte of the placement.
+const PLACEMENT: u8 = 0xfe;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -117,6 +120,10 @@ impl Authority {
             out.push(OPENED);
             put_bytes(out, &record.encode());
         }
+        if self.placement != Placement::default() {
+            out.push(PLACEMENT);
+            put_bytes(out, &self.placement.encode());
+        }
     }
 
     /// Reads the output of [`Authority::put_all`].
@@ -157,6 +164,11 @@ impl Authority {
         while reader.bytes().get(reader.at()) == Some(&OPENED) {
             reader.range(1)?;
             authority.set_opened(OpenRecord::decode(reader.string()?)?);
+        }
+        if reader.bytes().get(reader.at()) == Some(&PLACEMENT) {
+            reader.range(1)?;
+            let read = Placement::decode(reader.string()?)?;
+            authority.change_placement(|placement| *placement = read);
         }
         Ok(authority)
     }
@@ -311,7 +323,7 @@ fn put_group(out: &mut Vec<u8>, group: GroupId) {
     put_varint(out, u64::from(group.0));
 }
 
-fn take_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError> {
+pub(super) fn take_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError> {
     take_u32(reader).map(GroupId)
 }
 

@@ -37,6 +37,7 @@ mod not_served;
 mod open;
 mod owner;
 mod place;
+mod placement;
 mod reclaim;
 mod records;
 mod refusal;
@@ -59,6 +60,7 @@ pub use holdings::Holdings;
 pub use not_served::NotServed;
 pub use open::{AfterClosing, OPEN_RECORD_MAX_BYTES, OpenRecord, OpenStage};
 pub use place::Place;
+pub use placement::Placement;
 pub use reclaim::{LEAP, is_reclaimed};
 pub use refusal::Refusal;
 pub use share::{Head, Share, served_hash};
@@ -90,6 +92,7 @@ pub struct Authority {
     opened: BTreeMap<Box<[u8]>, OpenRecord>,
     /// All groups of the cluster. Kept only by the root group.
     groups: BTreeMap<GroupId, GroupRecord>,
+    placement: Placement,
     /// Sum of the hashes of all records, for comparing replicas.
     digest: u64,
     /// Domains that are frozen.
@@ -308,6 +311,7 @@ impl Authority {
             retired: BTreeMap::new(),
             opened: BTreeMap::new(),
             groups: BTreeMap::new(),
+            placement: Placement::default(),
             digest: 0,
             frozen: BTreeSet::new(),
             unsettled: BTreeSet::new(),

@@ -8,7 +8,7 @@ use bailiwick_replication::GroupId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec::{put_departed, put_domain, put_group_record};
-use super::{Authority, Departed, Domain, GroupRecord, OpenRecord};
+use super::{Authority, Departed, Domain, GroupRecord, OpenRecord, Placement};
 
 impl Authority {
     /// Returns the digest of all records; equal on all replicas at the same log entry.
@@ -89,6 +89,18 @@ impl Authority {
         });
     }
 
+    /// Changes what operators want of the planner.
+    pub(super) fn change_placement(&mut self, change: impl FnOnce(&mut Placement)) {
+        // An empty one has no hash, as in builds that have none.
+        let record = |it: &Placement| (*it != Placement::default()).then(|| it.encode());
+        let before = record(&self.placement);
+        change(&mut self.placement);
+        self.rehash(b"", before, record(&self.placement), |out, bytes| {
+            out.push(PLACEMENT);
+            out.extend(bytes);
+        });
+    }
+
     /// Records that the contents of the cluster file have been created.
     pub(super) fn set_founded(&mut self) {
         let before = self.is_founded.then_some(());
@@ -122,3 +134,4 @@ const RETIRED: u8 = 0x11;
 const GROUP: u8 = 0x12;
 const FOUNDED: u8 = 0x13;
 const OPENED: u8 = 0x18;
+const PLACEMENT: u8 = 0x1e;

@@ -366,7 +366,7 @@ fn parse_number<T: std::str::FromStr>(arg: &[u8]) -> Result<T, CommandError> {
     text.parse().map_err(|_| CommandError::NotInteger)
 }
 
-fn group_at(args: Args<'_>, index: usize) -> Result<GroupId, CommandError> {
+pub(super) fn group_at(args: Args<'_>, index: usize) -> Result<GroupId, CommandError> {
     number(args, index).map(GroupId)
 }
 
@@ -374,7 +374,7 @@ fn attempt_or(args: Args<'_>, default: u64) -> Result<u64, CommandError> {
     args.get(3).map_or(Ok(default), parse_number)
 }
 
-fn parse_members(args: Args<'_>) -> Result<Vec<Member>, CommandError> {
+pub(super) fn parse_members(args: Args<'_>) -> Result<Vec<Member>, CommandError> {
     let parse = |arg: &[u8]| {
         let colon = arg.iter().position(|&byte| byte == b':');
         let colon = colon.ok_or(CommandError::Syntax)?;

@@ -12,6 +12,8 @@ pub(super) const CHANGES_GROUP: u32 =
     Flag::Admin as u32 | Flag::Noscript as u32 | Flag::NoMulti as u32 | ANYTIME;
 /// Bailiwick version that introduced the commands that Redis does not have.
 pub(super) const SINCE: &str = "0.1.0";
+/// The version that introduced the planner.
+const SINCE_PLANNER: &str = "0.2.0";
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -136,6 +138,16 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         since: "7.0.0",
         syntax: "start-slot end-slot [start-slot end-slot ...]",
         ..REFUSED
+    },
+    Command {
+        name: "drain",
+        arity: -3,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        since: SINCE_PLANNER,
+        summary: "Has the planner move everything off a node, so that it can be forgotten.",
+        syntax: "node-id [CANCEL]",
+        handler: Handler::Node(NodeCommand::ClusterDrain),
+        ..CHANGES_NODES
     },
     Command {
         name: "failover",
@@ -288,6 +300,18 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         handler: Handler::Node(NodeCommand::ClusterNodes),
         tips: &["nondeterministic_output"],
         ..DEFAULT
+    },
+    Command {
+        name: "plan",
+        arity: -2,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        since: SINCE_PLANNER,
+        complexity: "O(N) where N is the number of groups",
+        summary: "Shows what the planner does and why, or pauses and resumes it.",
+        syntax: "[PAUSE | RESUME]",
+        handler: Handler::Node(NodeCommand::ClusterPlan),
+        tips: &["nondeterministic_output"],
+        ..CHANGES_NODES
     },
     Command {
         name: "replicas",
@@ -475,8 +499,8 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of nodes",
-        summary: "Creates a group of these nodes, which can be given prefixes then.",
-        syntax: "group NODES node-id [node-id ...]",
+        summary: "Creates a group of these nodes or by a rule, which can be given prefixes then.",
+        syntax: "group <NODES node-id [node-id ...] | REGIONS region:count [region:count ...] [LEADER region [region ...]]>",
         parent: "group",
         handler: Handler::Node(NodeCommand::GroupCreate),
         ..DEFAULT
@@ -499,7 +523,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of members",
-        summary: "Reports on a group as this node sees it, and on each of its members.",
+        summary: "Reports on a group as this node or a member sees it, and on each of its members.",
         syntax: "[group]",
         parent: "group",
         handler: Handler::Node(NodeCommand::GroupInfo),
@@ -513,7 +537,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of groups",
-        summary: "Lists the groups of this node with their leaders and members.",
+        summary: "Lists all groups with their leaders, members, regions and rules.",
         parent: "group",
         handler: Handler::Node(NodeCommand::GroupList),
         tips: &["nondeterministic_output"],
@@ -537,11 +561,27 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         "Ends a node's membership of the group.",
         NodeCommand::GroupRemove,
     ),
-    change(
-        "replace",
-        "Makes a member that has lost its data directory a new member.",
-        NodeCommand::GroupReplace,
-    ),
+    Command {
+        arity: -4,
+        syntax: "group node-id [WITH other-id]",
+        ..change(
+            "replace",
+            "Makes a member that has lost its data directory a new member, or puts another node in its place.",
+            NodeCommand::GroupReplace,
+        )
+    },
+    Command {
+        arity: -4,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        since: SINCE_PLANNER,
+        complexity: "O(1)",
+        syntax: "group <REGIONS region:count [region:count ...] [LEADER region [region ...]] | MANUAL>",
+        ..change(
+            "set",
+            "Gives a group a rule by which the planner keeps it, or removes the rule.",
+            NodeCommand::GroupSet,
+        )
+    },
     Command {
         complexity: "O(1)",
         ..change(

@@ -69,6 +69,7 @@ mod number;
 mod object;
 mod open;
 mod parse;
+mod placement;
 mod prefix;
 mod pubsub;
 mod random;

@@ -68,7 +68,9 @@ pub enum NodeCommand {
     PubsubShardchannels,
     PubsubShardnumsub,
     // Cluster.
+    ClusterDrain,
     ClusterForget,
+    ClusterPlan,
     ClusterFound,
     ClusterMeet,
     ClusterLinks,
@@ -96,6 +98,7 @@ pub enum NodeCommand {
     GroupAdd,
     GroupCreate,
     GroupRecover,
+    GroupSet,
     GroupRemove,
     GroupReplace,
     GroupTransfer,

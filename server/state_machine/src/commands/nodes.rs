@@ -5,6 +5,7 @@ use bailiwick_replication::NodeId;
 
 use super::parse;
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext};
+use crate::authority::GroupRecord;
 
 const FLAGS: u32 = Flag::Internal as u32 | Flag::Write as u32 | Flag::Level6 as u32;
 
@@ -55,11 +56,16 @@ fn join(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 
 fn forget(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let number = parse::integer(args.arg(1))?.unsigned_abs();
-    let mut groups = ctx.authority.groups();
-    match groups.find(|(_, group)| group.members.iter().any(|it| it.node.0 == number)) {
-        Some((group, _)) => out.integer(group.0.into()),
+    let has_it = |group: &GroupRecord| group.members.iter().any(|it| it.node.0 == number);
+    let holder = ctx
+        .authority
+        .groups()
+        .find_map(|(id, group)| has_it(group).then_some(id));
+    match holder {
+        Some(group) => out.integer(group.0.into()),
         None => {
             ctx.nodes.forget(number);
+            ctx.authority.set_draining(NodeId(number), false);
             out.ok();
         }
     }

@@ -84,6 +84,7 @@ static TABLES: &[&[Command]] = &[
     super::authority_reads::COMMANDS,
     super::thresholds::COMMANDS,
     super::nodes::COMMANDS,
+    super::placement::COMMANDS,
     super::users::COMMANDS,
     super::block::COMMANDS,
 ];

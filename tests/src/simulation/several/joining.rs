@@ -150,6 +150,7 @@ impl World {
         RosterRow::joined(&NodeEntry {
             id: NodeId(node),
             region: "here".to_owned(),
+            zone: String::new(),
             listen: Listen::default(),
             client: address.clone(),
             cluster: None,

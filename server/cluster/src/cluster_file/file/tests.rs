@@ -124,6 +124,7 @@ fn without_groups_all_nodes_form_the_root_group() {
         name: "root".to_owned(),
         nodes: ids(&[1, 2, 3]),
         priority: Vec::new(),
+        rule: None,
     };
     assert_eq!(cluster.groups, [root]);
 }
@@ -225,7 +226,7 @@ fn each_fault_of_a_node_is_told_with_its_line_and_what_would_be_right() {
         (
             "id=9",
             "id=9\nx.y=9",
-            "19: x: unknown key of node 9; expected id, region, client, cluster, peer, announce, key, peer-tls",
+            "19: x: unknown key of node 9; expected id, region, zone, client, cluster, peer, announce, key, peer-tls",
         ),
     ];
     for (good, bad, expected) in faults {
@@ -252,7 +253,7 @@ fn each_fault_of_a_group_is_told_with_its_line_and_what_would_be_right() {
         (
             "[1,2,3]",
             "[]\nx=1",
-            "19: nodes of group \"g\": expected 1 to 7 ids, better 1, 3 or 5, but there are 0\ncluster.toml line 20: x: unknown key of group \"g\"; expected name, nodes, priority\ncluster.toml line 21: priority of group \"g\": node 2 is not among its nodes; add it there, or leave it out here",
+            "19: nodes of group \"g\": expected 1 to 7 ids, better 1, 3 or 5, but there are 0\ncluster.toml line 20: x: unknown key of group \"g\"; expected name, nodes, priority, regions, leader\ncluster.toml line 21: priority of group \"g\": node 2 is not among its nodes; add it there, or leave it out here",
         ),
         (
             "[1,2,3]",
@@ -524,4 +525,52 @@ fn what_is_announced_must_be_reachable_and_listened_for() {
         told.contains("expected the addresses that others use"),
         "{told}"
     );
+}
+
+/// Four nodes in eu, the first two of them in one zone, and then these tables.
+fn with_zones(groups: &str) -> Result<Cluster, String> {
+    let node = |(id, zone)| {
+        format!(
+            "[[node]]\nid = {id}\nregion = 'eu'\nzone = '{zone}'\nclient = 'h{id}:1'\npeer = 'h{id}:2'\n"
+        )
+    };
+    let nodes = String::from_iter((1..).zip(["a", "a", "b", "c"]).map(node));
+    Cluster::parse(&format!("cluster = 'c'\n{nodes}{groups}")).map_err(|error| error.to_string())
+}
+
+#[test]
+fn a_rule_is_read_in_each_spelling_and_gives_the_first_members() {
+    for rule in [
+        "regions = ['eu:3']\nleader = ['eu']",
+        "regions = 'eu:3'\nleader = 'eu'",
+        "leader = ['eu']\nregions = { eu = 3 }",
+    ] {
+        let groups = format!("[[group]]\nname = 'root'\n{rule}\n[[group]]\nname = 'g'\n{rule}\n");
+        let cluster = with_zones(&groups).unwrap();
+        let nodes = cluster
+            .groups
+            .iter()
+            .map(|it| Vec::from_iter(it.nodes.iter().map(|id| id.0)));
+        assert_eq!(Vec::from_iter(nodes), [[1, 2, 3], [4, 1, 3]]);
+        assert_eq!(cluster.root().rule, "REGIONS eu:3 LEADER eu".parse().ok());
+        assert_eq!(Cluster::parse(&cluster.to_toml()).unwrap(), cluster);
+    }
+}
+
+#[test]
+fn each_fault_of_a_rule_is_told() {
+    for (rule, told) in [
+        ("regions = 3", "expected a list such as"),
+        ("regions = ['eu']", "such as eu:3"),
+        ("regions = ['eu:5']", "but there are 4"),
+        ("regions = ['eu:3']\nleader = ['us']", "has no member"),
+        ("leader = ['eu']", "has no regions"),
+        ("regions = ['eu:3']\npriority = [1]", "no fixed members"),
+    ] {
+        let error = with_zones(&format!("[[group]]\nname = 'root'\n{rule}\n")).unwrap_err();
+        assert!(
+            error.contains(told) && error.lines().count() == 1,
+            "{rule}: {error}"
+        );
+    }
 }

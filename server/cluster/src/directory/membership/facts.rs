@@ -15,6 +15,8 @@ const GROUP_REPLICAS_MAX: usize = 1 << 14;
 /// it is, and pass it on unchanged.
 const TLS: &str = " tls=";
 const CLUSTER_TLS: &str = " cluster-tls=";
+/// Mark of the zone, which follows the address for other nodes in the same way.
+const ZONE: &str = " zone=";
 
 /// A node's group replica, as a member of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub struct ReplicaFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeFacts {
     pub region: String,
+    /// Empty if it has none.
+    pub zone: String,
     /// Address for clients, as `host:port`.
     pub client: String,
     /// Address for Redis Cluster clients; empty if it has no port for them.
@@ -54,8 +58,8 @@ impl NodeFacts {
     /// Approximate size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         let texts = [&self.region, &self.client, &self.cluster, &self.peer];
-        let tls = [&self.tls, &self.cluster_tls];
-        let texts: usize = texts.iter().chain(&tls).map(|text| text.len()).sum();
+        let marked = [&self.tls, &self.cluster_tls, &self.zone];
+        let texts: usize = texts.iter().chain(&marked).map(|text| text.len()).sum();
         96 + texts + 10 * self.group_replicas.len()
     }
 
@@ -76,7 +80,11 @@ impl NodeFacts {
                 client = client + mark + address;
             }
         }
-        for text in [&self.region, &client, &self.cluster, &self.peer] {
+        let mut peer = self.peer.clone();
+        if !self.zone.is_empty() {
+            peer = peer + ZONE + &self.zone;
+        }
+        for text in [&self.region, &client, &self.cluster, &peer] {
             put_text(out, text);
         }
         out.extend_from_slice(self.key.bytes());
@@ -99,6 +107,7 @@ impl NodeFacts {
         let (client, cluster_tls) = split(client, CLUSTER_TLS);
         let (client, tls) = split(client, TLS);
         let (cluster, peer) = (read_text(reader)?, read_text(reader)?);
+        let (peer, zone) = split(peer, ZONE);
         let (key, disk) = (
             PublicKey::new(reader.array()?),
             u64::from_le_bytes(reader.array()?),
@@ -113,6 +122,7 @@ impl NodeFacts {
         let directory = u64::from_le_bytes(reader.array()?);
         Ok(Self {
             region,
+            zone,
             client,
             cluster,
             tls,

@@ -65,6 +65,12 @@ impl MembersSnapshot {
         self.leaders.get(&group).copied()
     }
 
+    /// Whether a node seems to be alive.
+    #[must_use]
+    pub fn is_alive(&self, node: NodeId) -> bool {
+        self.tls.contains_key(&node)
+    }
+
     /// A node's address for Redis Cluster clients, according to the node itself.
     #[must_use]
     pub fn cluster_address(&self, node: NodeId) -> Option<&Address> {
@@ -106,6 +112,7 @@ mod tests {
     fn facts(leads_since: Option<u64>, cluster: &str) -> NodeFacts {
         NodeFacts {
             region: String::new(),
+            zone: String::new(),
             client: String::new(),
             cluster: cluster.to_owned(),
             tls: String::new(),

@@ -191,6 +191,7 @@ mod tests {
             let ([region, client, cluster, peer, tls, cluster_tls], key, (disk, directory)) =
                 fields;
             NodeFacts {
+                zone: "eu-a".to_owned(),
                 region,
                 client,
                 cluster,

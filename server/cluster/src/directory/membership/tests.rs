@@ -20,6 +20,7 @@ struct Network {
 fn facts(node: u64) -> NodeFacts {
     NodeFacts {
         region: ["eu", "us"][node as usize % 2].to_owned(),
+        zone: String::new(),
         client: format!("host{node}:6379"),
         cluster: String::new(),
         tls: String::new(),

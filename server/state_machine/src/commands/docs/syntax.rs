@@ -237,9 +237,8 @@ impl Reader<'_> {
             "seconds" | "milliseconds" | "count" | "cursor" | "increment" | "decrement"
             | "numkeys" | "limit" | "rank" | "num-matches" | "offset" | "start" | "stop"
             | "end" | "index" | "index1" | "index2" | "db" | "destination-db" | "bit" | "len"
-            | "min-match-len" | "protover" | "timeout" | "client-id" | "node-id" | "version" => {
-                ArgumentKind::Integer
-            }
+            | "min-match-len" | "protover" | "timeout" | "client-id" | "node-id" | "other-id"
+            | "version" => ArgumentKind::Integer,
             "ms" | "entries-read" | "entries-added" => ArgumentKind::Integer,
             // These are an idle time, and the ends of a range in a stream.
             "min-idle-time" if self.command.name == "xpending" => ArgumentKind::Integer,

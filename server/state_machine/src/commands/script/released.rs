@@ -53,6 +53,7 @@ pub(super) fn lacks(args: Args<'_>) -> bool {
 pub(super) fn takes(command: &Command, words: usize, level: Level) -> bool {
     match (command.parent, command.name) {
         ("", "replicaof" | "slaveof") => words == 3,
+        ("group", "replace") => words == 4,
         _ if level >= Level::V6 => true,
         ("prefix", "create") => words >= 5,
         ("prefix", "drop") => words == 3,

@@ -7,6 +7,9 @@
 //! or the new ones. The node that accepted the order asks each new leader again; a change that has
 //! already happened counts as done.
 //!
+//! One SEAL can both add a member and remove another, so that the group never has an even number of
+//! members, or too many in one region. The leader always stays: it hands over before it leaves.
+//!
 //! **The root group** must not change faster than its changes can be made known. A record of its
 //! members is believed if one of the previous members has signed it. If all of them were replaced
 //! before other nodes heard of it, no member would be left whose signature counts. So its leader
@@ -16,15 +19,15 @@
 //! includes a member that it knows. They wait only for a while, because adding a former member is
 //! the remedy if the present ones cannot be made known.
 
-use std::fmt;
 use std::sync::mpsc::Sender;
 
-use bailiwick_replication::consensus::Member as MemberId;
+use bailiwick_replication::consensus::{Configuration, Member as MemberId};
 use bailiwick_replication::link::Class;
-use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
+use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 
-use super::Member;
+use super::guard::{ChangeGuard, ChangeRefusal};
 use super::message::Message;
+use super::{Change, Member};
 use crate::cluster_file::GROUP_MEMBERS_MAX;
 use crate::group::ROOT_GROUP;
 
@@ -38,71 +41,15 @@ const TIMEOUT_NS: u64 = 30_000_000_000;
 /// directory, in nanoseconds.
 const PUBLICATION_NS: u64 = 5_000_000_000;
 
-/// The error of an order that is given up.
-const UNLED: &str = "the group has no leader with a majority that this node can reach, or makes no \
-                     progress; nothing was changed; see GROUP INFO, and GROUP RECOVER if most \
-                     members are lost for good";
-/// The same error if the change is already in the leader's log.
+/// The error of an order that is given up when its change is already in the leader's log.
 const UNDECIDED: &str = "too few members can be reached to decide the change; it may still be made when \
                          they are back; see GROUP INFO";
-
-/// A change of a group, ordered by an operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// Makes this node a member.
-    Add(NodeId),
-    /// Removes this node from the members.
-    Remove(NodeId),
-    /// Makes this node a member with its present data directory.
-    Replace(NodeId),
-    /// Makes this member the leader.
-    Transfer(NodeId),
-}
-
-impl fmt::Display for Change {
-    /// As the order is written.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match self {
-            Self::Add(_) => "ADD",
-            Self::Remove(_) => "REMOVE",
-            Self::Replace(_) => "REPLACE",
-            Self::Transfer(_) => "TRANSFER",
-        };
-        write!(f, "{word} {}", self.node())
-    }
-}
-
-impl Change {
-    pub(super) fn parts(self) -> (u64, NodeId) {
-        match self {
-            Self::Add(node) => (1, node),
-            Self::Remove(node) => (2, node),
-            Self::Replace(node) => (3, node),
-            Self::Transfer(node) => (4, node),
-        }
-    }
-
-    pub(super) fn of_parts(kind: u64, node: NodeId) -> Option<Self> {
-        match kind {
-            1 => Some(Self::Add(node)),
-            2 => Some(Self::Remove(node)),
-            3 => Some(Self::Replace(node)),
-            4 => Some(Self::Transfer(node)),
-            _ => None,
-        }
-    }
-
-    /// The node that it concerns.
-    #[must_use]
-    pub fn node(self) -> NodeId {
-        self.parts().1
-    }
-}
 
 /// An order that was given to this node.
 pub(super) struct ChangeOrder {
     request: u64,
     change: Change,
+    guard: Option<ChangeGuard>,
     reply: Sender<Result<(), String>>,
     asked: Option<(NodeId, u64)>,
     /// Time at which it is given up, unless there is a leader with a majority, which answers in the
@@ -115,6 +62,9 @@ pub(super) struct ChangeOrder {
 /// A change under way, on the leader.
 pub(super) struct ActiveChange {
     pub(super) change: Change,
+    guard: Option<ChangeGuard>,
+    /// The last entry that was decided when the change began. A joining node must have it.
+    joins_at: LogIndex,
     /// The nodes that asked, with their request numbers: `None` is this node.
     askers: Vec<(Option<NodeId>, u64)>,
     /// The last sign of progress: the time, and the joining node's position.
@@ -126,6 +76,17 @@ pub(super) struct ActiveChange {
 impl Member {
     /// Takes an order; the outcome goes to `reply`.
     pub fn order(&mut self, change: Change, reply: Sender<Result<(), String>>, now: u64) {
+        self.order_guarded(change, None, reply, now);
+    }
+
+    /// Takes an order that is only carried out under the conditions of its guard.
+    pub fn order_guarded(
+        &mut self,
+        change: Change,
+        guard: Option<ChangeGuard>,
+        reply: Sender<Result<(), String>>,
+        now: u64,
+    ) {
         self.last_request += 1;
         // A transfer that fails deposes the leader again and again, and each time the leader
         // forgets how long it has tried.
@@ -136,6 +97,7 @@ impl Member {
         self.orders.push(ChangeOrder {
             request: self.last_request,
             change,
+            guard,
             reply,
             asked: None,
             deadline: now + self.options.request_timeout_ns,
@@ -151,11 +113,13 @@ impl Member {
         let has_left = self.replica.configuration_id().0 > 0 && !self.replica.is_member();
         let (is_led, is_sealing) = (self.is_led(), self.replica.is_sealing());
         let next_deadline = now + self.options.request_timeout_ns;
+        let is_older = |leader| leader != own && self.replica.level_of(leader) < Level::V7;
+        let older = leader.filter(|it| self.peers.contains_key(it) && is_older(*it));
         let mut has_given_up = false;
         let mut to_handle = Vec::new();
         let mut to_ask = Vec::new();
         self.orders.retain_mut(|order| {
-            if has_left && order.change == Change::Remove(own) {
+            if has_left && order.change.leaver() == Some(own) {
                 // The caller may have gone.
                 let _ = order.reply.send(Ok(()));
                 return false;
@@ -164,22 +128,33 @@ impl Member {
                 order.deadline = next_deadline;
             }
             if now >= order.deadline.min(order.end) {
-                let text = if is_sealing { UNDECIDED } else { UNLED };
                 // The caller may have gone.
-                let _ = order.reply.send(Err(text.to_owned()));
+                let _ = order.reply.send(Err(given_up(is_sealing)));
                 has_given_up = true;
                 return false;
             }
             let Some(leader) = leader else { return true };
+            let is_new = order.guard.is_some() || matches!(order.change, Change::Swap { .. });
+            if is_new && older.is_some() {
+                let text =
+                    format!("node {leader} leads and runs an older version; upgrade it first");
+                // The caller may have gone.
+                let _ = order.reply.send(Err(text));
+                return false;
+            }
+            if is_new && !is_led {
+                // The level of the leader is not known.
+                return true;
+            }
             let repeats = order
                 .asked
                 .is_none_or(|(node, at)| node != leader || now >= at + REPEAT_NS);
             if repeats {
                 order.asked = Some((leader, now));
                 if leader == own {
-                    to_handle.push((order.request, order.change));
+                    to_handle.push((order.request, order.change, order.guard));
                 } else {
-                    to_ask.push((order.request, order.change));
+                    to_ask.push((order.request, order.change, order.guard));
                 }
             }
             true
@@ -188,12 +163,20 @@ impl Member {
             // A change that was reported as failed must not happen later.
             self.change = None;
         }
-        for (request, change) in to_handle {
-            self.handle_ask(None, request, change, now);
+        for (request, change, guard) in to_handle {
+            self.handle_ask(None, request, (change, guard), now);
         }
         if let Some(leader) = leader {
-            for (request, change) in to_ask {
-                self.send(leader, Class::Ordered, &Message::Ask { request, change });
+            for (request, change, guard) in to_ask {
+                self.send(
+                    leader,
+                    Class::Ordered,
+                    &Message::Ask {
+                        request,
+                        change,
+                        guard,
+                    },
+                );
             }
         }
     }
@@ -204,7 +187,7 @@ impl Member {
         &mut self,
         asker: Option<NodeId>,
         request: u64,
-        change: Change,
+        (change, guard): (Change, Option<ChangeGuard>),
         now: u64,
     ) {
         if !self.replica.is_leader() {
@@ -216,14 +199,17 @@ impl Member {
                     active.askers.push((asker, request));
                 }
             }
-            Some(_) => {
-                let text = "another change of this group is under way; see GROUP INFO";
-                self.answer_order(asker, request, text);
-            }
+            Some(_) => self.answer_order(asker, request, &ChangeRefusal::Busy.to_string()),
             None => {
                 self.unled_since = None;
+                // What the node reported for an earlier change may be gone.
+                if let Some(peer) = change.joiner().and_then(|it| self.peers.get_mut(&it)) {
+                    peer.progress = None;
+                }
                 self.change = Some(ActiveChange {
                     change,
+                    guard,
+                    joins_at: self.replica.decided(),
                     askers: vec![(asker, request)],
                     progress: (now, (LogIndex::ZERO, 0)),
                     repeat_at: 0,
@@ -288,13 +274,18 @@ impl Member {
         } else if now >= *self.unled_since.get_or_insert(now) + self.options.request_timeout_ns {
             // Nothing can be decided, and the change must not come as a surprise later.
             let is_sealing = self.replica.is_sealing();
-            return self.finish_change(if is_sealing { UNDECIDED } else { UNLED });
+            return self.finish_change(&given_up(is_sealing));
         }
         if now < active.repeat_at {
             return;
         }
         if now >= active.progress.0 + TIMEOUT_NS {
             return self.finish_change(&self.obstacle(change, now));
+        }
+        if let Some(Err(refused)) = active.guard.map(|it| self.check_guard(change, it, now))
+            && !self.replica.is_sealing()
+        {
+            return self.finish_change(&refused.to_string());
         }
         if let Some(active) = &mut self.change {
             active.repeat_at = now + REPEAT_NS;
@@ -318,68 +309,51 @@ impl Member {
                 if node != own && disk != Some(member.disk) {
                     return Err(format!("node {node} is not there; see GROUP INFO"));
                 }
-                self.choose(node);
+                if self.change.as_ref().is_some_and(|it| it.guard.is_none()) {
+                    self.choose(node);
+                }
                 self.replica.transfer(node, now);
                 return Ok(());
             }
-            Change::Remove(_) => {
-                members.retain(|member| member.node != node);
-                if members.is_empty() {
-                    return Err("the last member of a group cannot be removed".to_owned());
-                }
-                if node == own {
-                    if let Some(next) = self.best_successor(now) {
-                        self.replica.transfer(next, now);
-                    }
-                    return Ok(());
-                }
+            _ => check_members(&configuration, change, self.peers.contains_key(&node))?,
+        }
+        members.retain(|it| ![change.leaver(), change.joiner()].contains(&Some(it.node)));
+        if change.joiner().is_some() {
+            if self.peers.contains_key(&node) && self.replica.level_of(node) < self.next_level() {
+                return Err(format!(
+                    "node {node} runs an older version, which cannot read the group's log; \
+                     upgrade it first"
+                ));
             }
-            Change::Add(_) | Change::Replace(_) => {
-                if let Some(present) = configuration.member(node) {
-                    if matches!(change, Change::Add(_)) && !self.peers.contains_key(&node) {
-                        return Err(format!(
-                            "node {node} is a member already, but cannot be reached; see GROUP INFO"
-                        ));
-                    }
-                    if matches!(change, Change::Add(_)) {
-                        return Err(format!(
-                            "node {node} is a member with another data directory; use GROUP REPLACE"
-                        ));
-                    }
-                    members.retain(|member| *member != present);
-                } else if matches!(change, Change::Replace(_)) {
-                    return Err(format!("node {node} is no member; use GROUP ADD"));
-                } else if members.len() >= GROUP_MEMBERS_MAX {
-                    // The directory could not publish the group any more.
-                    return Err(format!(
-                        "a group has at most {GROUP_MEMBERS_MAX} members; use GROUP REMOVE first"
-                    ));
-                }
-                if self.peers.contains_key(&node) && self.replica.level_of(node) < self.next_level()
-                {
-                    return Err(format!(
-                        "node {node} runs an older version, which cannot read the group's log; \
-                         upgrade it first"
-                    ));
-                }
-                if !self.is_close(node, now) {
-                    self.replica.invite(node);
-                    return Ok(());
-                }
-                let Some(link) = self.peers.get(&node) else {
-                    return Ok(());
-                };
-                members.push(MemberId {
-                    node,
-                    disk: link.disk,
-                });
+            if !self.is_close(node, now) {
+                self.replica.invite(node);
+                return Ok(());
             }
+            let Some(link) = self.peers.get(&node) else {
+                return Ok(());
+            };
+            members.push(MemberId {
+                node,
+                disk: link.disk,
+            });
+        }
+        if change.leaver() == Some(own) {
+            if let Some(next) = self.best_successor(now) {
+                self.replica.transfer(next, now);
+            }
+            return Ok(());
         }
         // An entry proposed without a majority would be decided once there is one again, whatever
         // the operator was told.
         if self.is_too_early(change, now) || !self.sees_majority() {
             return Ok(());
         }
+        let guard = self.change.as_ref().and_then(|active| active.guard);
+        assert!(
+            self.replica.is_sealing()
+                || guard.is_none_or(|it| it.configuration == configuration.id.0),
+            "a change is made in another configuration than it was planned for"
+        );
         members.sort_unstable();
         self.seal(ConfigurationId(configuration.id.0 + 1), &members);
         Ok(())
@@ -389,7 +363,7 @@ impl Member {
     fn is_too_early(&self, change: Change, now: u64) -> bool {
         let is_recent = |active: &ActiveChange| now < active.began + PUBLICATION_NS;
         let waits = match change {
-            Change::Remove(_) | Change::Replace(_) => true,
+            Change::Remove(_) | Change::Replace(_) | Change::Swap { .. } => true,
             Change::Add(_) => self.change.as_ref().is_some_and(is_recent),
             Change::Transfer(_) => false,
         };
@@ -404,11 +378,13 @@ impl Member {
         match change {
             Change::Remove(_) => member.is_none(),
             Change::Transfer(node) => self.replica.leader() == Some(node),
-            Change::Add(node) | Change::Replace(node) => member.is_some_and(|member| {
-                let own = self.replica.member();
-                let disk = self.peers.get(&node).map(|peer| peer.disk);
-                member == own || disk == Some(member.disk)
-            }),
+            Change::Swap { old, .. } if configuration.member(old).is_some() => false,
+            Change::Add(node) | Change::Replace(node) | Change::Swap { new: node, .. } => member
+                .is_some_and(|member| {
+                    let own = self.replica.member();
+                    let disk = self.peers.get(&node).map(|peer| peer.disk);
+                    member == own || disk == Some(member.disk)
+                }),
         }
     }
 
@@ -422,7 +398,11 @@ impl Member {
         {
             active.progress = (now, progress);
         }
-        progress.0.0.saturating_add(CLOSE_ENTRIES) >= self.replica.decided().0
+        // Few entries may be much data.
+        self.change
+            .as_ref()
+            .is_none_or(|it| progress.0 >= it.joins_at)
+            && progress.0.0.saturating_add(CLOSE_ENTRIES) >= self.replica.decided().0
     }
 
     fn obstacle(&self, change: Change, now: u64) -> String {
@@ -434,7 +414,7 @@ impl Member {
                     .to_owned()
             }
             (Change::Transfer(_), _) => format!("node {node} did not take over"),
-            (Change::Add(_) | Change::Replace(_), None) => {
+            (_, None) if change.joiner().is_some() => {
                 format!("node {node} cannot be reached; see CLUSTER LINKS")
             }
             _ => format!("node {node} makes no progress; see its log"),
@@ -448,4 +428,44 @@ impl Member {
             }
         }
     }
+}
+
+fn given_up(is_sealing: bool) -> String {
+    match is_sealing {
+        true => UNDECIDED.to_owned(),
+        false => ChangeRefusal::Unled.to_string(),
+    }
+}
+
+/// Refuses a change that does not fit the members. `is_linked` is about [`Change::node`].
+fn check_members(
+    configuration: &Configuration,
+    change: Change,
+    is_linked: bool,
+) -> Result<(), String> {
+    let (node, size) = (change.node(), configuration.members.len());
+    let is_member = |node| configuration.member(node).is_some();
+    Err(match change {
+        Change::Remove(_) if size == 1 => "the last member of a group cannot be removed".to_owned(),
+        Change::Add(_) if is_member(node) && !is_linked => {
+            format!("node {node} is a member already, but cannot be reached; see GROUP INFO")
+        }
+        Change::Add(_) if is_member(node) => {
+            format!("node {node} is a member with another data directory; use GROUP REPLACE")
+        }
+        // The directory could not publish the group any more.
+        Change::Add(_) if size >= GROUP_MEMBERS_MAX => {
+            format!("a group has at most {GROUP_MEMBERS_MAX} members; use GROUP REMOVE first")
+        }
+        Change::Replace(old) | Change::Swap { old, .. } if !is_member(old) => {
+            format!("node {old} is no member; use GROUP ADD")
+        }
+        Change::Swap { .. } if is_member(node) => {
+            format!("node {node} is a member already; use GROUP REMOVE")
+        }
+        Change::Swap { .. } if size == 1 => {
+            "the only member has to hand over; use GROUP ADD, then GROUP REMOVE".to_owned()
+        }
+        _ => return Ok(()),
+    })
 }

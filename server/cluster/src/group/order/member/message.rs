@@ -9,11 +9,11 @@ use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
 #[cfg(doc)]
 use bailiwick_replication::Level;
 use bailiwick_replication::consensus::Member;
-use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
+use bailiwick_replication::{ConfigurationId, LogIndex};
 use bailiwick_state_machine::configuration::{put_members, take_members};
 use bytes::Bytes;
 
-use super::Change;
+use super::{Change, ChangeGuard};
 use crate::group::memory::MemoryPressure;
 
 /// A message to another member.
@@ -42,7 +42,11 @@ pub(crate) enum Message {
     /// There is no such checkpoint (any more).
     PieceGone { index: LogIndex },
     /// Asks the leader for a change.
-    Ask { request: u64, change: Change },
+    Ask {
+        request: u64,
+        change: Change,
+        guard: Option<ChangeGuard>,
+    },
     /// The outcome of a change: an empty text if it is done.
     Answered { request: u64, error: String },
     /// A member's report on itself. Only sent to members of [`Level::V6`].
@@ -126,9 +130,13 @@ impl Message {
                 out.extend_from_slice(bytes);
             }
             Self::PieceGone { index } => put_tagged(&mut out, PIECE_GONE, &[index.0]),
-            Self::Ask { request, change } => {
-                let (kind, node) = change.parts();
-                put_tagged(&mut out, ASK, &[*request, kind, node.0]);
+            Self::Ask {
+                request,
+                change,
+                guard,
+            } => {
+                put_tagged(&mut out, ASK, &[*request]);
+                change.put(*guard, &mut out);
             }
             Self::Answered { request, error } => {
                 put_tagged(&mut out, ANSWERED, &[*request]);
@@ -196,11 +204,12 @@ impl Message {
             },
             ASK => {
                 let request = reader.varint()?;
-                let malformed = DecodeError::Malformed(reader.at());
-                let kind = reader.varint()?;
-                let node = NodeId(reader.varint()?);
-                let change = Change::of_parts(kind, node).ok_or(malformed)?;
-                Self::Ask { request, change }
+                let (change, guard) = Change::take(&mut reader)?;
+                Self::Ask {
+                    request,
+                    change,
+                    guard,
+                }
             }
             ANSWERED => Self::Answered {
                 request: reader.varint()?,
@@ -242,6 +251,7 @@ fn rest(payload: &Bytes, reader: &Reader<'_>) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bailiwick_replication::NodeId;
     use proptest::prelude::*;
 
     #[test]
@@ -279,6 +289,7 @@ mod tests {
             Message::Ask {
                 request: 5,
                 change: Change::Replace(NodeId(7)),
+                guard: None,
             },
             Message::Answered {
                 request: 5,

@@ -31,6 +31,7 @@
 mod applying;
 mod bootstrap;
 mod catching_up;
+mod change;
 mod changes;
 mod contacts;
 mod copies;
@@ -38,6 +39,7 @@ mod cut_off;
 mod describe;
 mod forwarding;
 mod giving_up;
+mod guard;
 mod healing;
 mod heavy_writes;
 mod in_flight;
@@ -70,8 +72,9 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{Executor, Origin};
 use bytes::Bytes;
 
-pub use changes::Change;
+pub use change::Change;
 pub use describe::{Description, MemberDescription};
+pub use guard::{ChangeGuard, ChangeRefusal};
 pub use quiet::Rest;
 pub use shipping::DownloadProgress;
 pub use survivor::Survey;
@@ -510,7 +513,11 @@ impl Member {
                     self.replica.checkpoint_failed();
                 }
             }
-            Message::Ask { request, change } => self.handle_ask(Some(from), request, change, now),
+            Message::Ask {
+                request,
+                change,
+                guard,
+            } => self.handle_ask(Some(from), request, (change, guard), now),
             Message::Answered { request, error } => self.finish_order(request, &error),
             Message::Report(report) => self.note_report(from, report, now),
             Message::Pressure(pressure) => self.note_pressure(from, pressure, now),

@@ -13,7 +13,7 @@
 //! first ([`Member::tick`]).
 //!
 //! A leader that an operator has chosen by `GROUP TRANSFER` keeps leading, whatever the file says,
-//! until it loses the lead.
+//! until it loses the lead. The planner moves neither such a leader nor one that has a priority.
 
 use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, NodeId};
@@ -115,6 +115,27 @@ impl Member {
             durable,
             node,
         })
+    }
+
+    /// Whether this leader was chosen by the cluster's file, or by an operator whose choice counts.
+    pub(super) fn is_leader_chosen(&self, overrides_choice: bool, now: u64) -> bool {
+        let members = self.replica.configuration().members;
+        let mut others = members.iter().filter_map(|it| self.fitness(it.node, now));
+        self.reports.is_chosen && !overrides_choice
+            || self.replica.priority() > 0
+            || others.any(|it| it.priority > 0)
+    }
+
+    /// Whether another member is up to date, and could lead.
+    pub(super) fn has_caught_up(&self, node: NodeId, now: u64) -> bool {
+        self.fitness(node, now).is_some_and(|it| it.is_close)
+    }
+
+    /// Whether another member could take over, and would not hand over again for being new.
+    pub(super) fn would_keep_lead(&self, node: NodeId, now: u64) -> bool {
+        let is_new = self.serves_ms(now) < NEW_MS;
+        let fitness = self.fitness(node, now);
+        fitness.is_some_and(|it| it.is_close && (it.has_settled || is_new))
     }
 
     /// Whether [`Member::give_way`] may find a reason as time passes.

@@ -22,7 +22,9 @@ use crate::group::checkpoint::recovery::{entropy, load_checkpoint};
 use crate::group::checkpoint::replay_record::ReplayRecord;
 use crate::group::clock::boot_ns;
 use crate::group::host::{Host, read_meta};
-use crate::group::order::member::{Change, Description, Member, MemberOptions, Survey};
+use crate::group::order::member::{
+    Change, ChangeGuard, Description, Member, MemberOptions, Survey,
+};
 use crate::group::{
     Checkpoints, Files, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared,
     Standing, Tuning, stop_process,
@@ -193,13 +195,21 @@ impl GroupReplica {
     ///
     /// # Errors
     /// The reason why it is not done, for the operator.
-    pub fn change(&self, change: Change) -> Result<(), String> {
+    pub fn change(&self, change: Change, guard: Option<ChangeGuard>) -> Result<(), String> {
         let (reply, outcome) = mpsc::channel();
-        self.call(move |member, now| member.order(change, reply, now));
-        let ended = || "the node is shutting down, or its disk does not respond".to_owned();
-        outcome
-            .recv_timeout(CHANGE_TIMEOUT)
-            .unwrap_or_else(|_| Err(ended()))
+        self.call(move |member, now| member.order_guarded(change, guard, reply, now));
+        loop {
+            match outcome.recv_timeout(CHANGE_TIMEOUT) {
+                Ok(outcome) => return outcome,
+                // A large group takes longer to copy.
+                Err(mpsc::RecvTimeoutError::Timeout) if self.survey().is_some() => {}
+                Err(_) => {
+                    return Err(
+                        "the node is shutting down, or its disk does not respond".to_owned()
+                    );
+                }
+            }
+        }
     }
 
     /// Orders a change like [`GroupReplica::change`], without waiting for it.

@@ -1,0 +1,152 @@
+//! The steps that change the nodes of open prefixes.
+//!
+//! A node that is cut off goes on taking writes, and with `WRITE 1` it may be alone in having them.
+//! *Invariant: a silent node is forgotten only if every acknowledged write is also on a node that is
+//! up, if it has come back without its data, or if the operator has drained it.*
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_replication::NodeId;
+
+use super::layout::Layout;
+use super::plan::{PlannerStep, Subject};
+use super::state::{OpenPrefixState, Presence};
+use crate::open::OPEN_NODES_MAX;
+
+/// The next nodes of a prefix.
+struct Rearrangement {
+    weights: BTreeMap<NodeId, u32>,
+    forgotten: Option<NodeId>,
+    reason: String,
+    waits_for: Option<String>,
+}
+
+pub(super) fn propose(layout: &mut Layout<'_>) {
+    for open in &layout.state.open_prefixes {
+        let subject = Subject::OpenPrefix(open.prefix.clone());
+        if open.is_moving || layout.memory.running.contains_key(&subject) {
+            continue;
+        }
+        let name = open.prefix.escape_ascii().to_string();
+        match next(layout, open) {
+            Ok(None) => {}
+            Ok(Some(next)) => {
+                let step = PlannerStep::OpenPrefix {
+                    prefix: open.prefix.clone(),
+                    version: open.version,
+                    weights: next.weights,
+                    forgotten: next.forgotten,
+                };
+                layout.push(step, name, next.reason).waits_for = next.waits_for;
+            }
+            Err(reason) => layout.note_unmet(&name, reason),
+        }
+    }
+}
+
+/// The next change of a prefix, or why one that is needed cannot be made.
+fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangement>, String> {
+    let (state, memory) = (layout.state, layout.memory);
+    let nodes = || open.weights.keys().copied();
+    let down = Vec::from_iter(nodes().filter(|id| !layout.node(*id).is_up()));
+    let gone = down.iter().copied().filter(|id| memory.is_gone(state, *id));
+    if let Some(gone) = gone.max_by_key(|id| layout.node(*id).is_draining) {
+        check_forgettable(layout, open, gone, down.len())?;
+        return Ok(Some(Rearrangement {
+            weights: without(layout, open, gone)?,
+            forgotten: Some(gone),
+            reason: format!("node {gone} is gone"),
+            waits_for: None,
+        }));
+    }
+    let missing = down.first().map(|id| format!("node {id} is missing"));
+    let leaving = nodes().find(|id| open.weights[id] == 0);
+    let waits_for = missing.or(leaving.map(|id| format!("node {id} is handing over its keys")));
+    if let Some(old) = nodes().find(|id| layout.node(*id).is_draining && open.weights[id] > 0) {
+        return Ok(Some(Rearrangement {
+            weights: without(layout, open, old)?,
+            forgotten: None,
+            reason: format!("node {old} is drained"),
+            waits_for,
+        }));
+    }
+    let mut weights = staying(open);
+    let regions = BTreeSet::from_iter(weights.keys().map(|id| layout.region_of(*id)));
+    let new = regions
+        .iter()
+        .find_map(|region| spare(layout, open, region));
+    let Some(new) = new.filter(|_| open.spans_regions && open.weights.len() < OPEN_NODES_MAX)
+    else {
+        return Ok(None);
+    };
+    weights.insert(new, 1);
+    Ok(Some(Rearrangement {
+        weights,
+        forgotten: None,
+        reason: format!("node {new} is new in '{}'", layout.region_of(new)),
+        waits_for: waits_for.or_else(|| memory.unproven(state, new)),
+    }))
+}
+
+fn check_forgettable(
+    layout: &Layout<'_>,
+    open: &OpenPrefixState,
+    gone: NodeId,
+    down: usize,
+) -> Result<(), String> {
+    let prefix = open.prefix.escape_ascii();
+    if down >= open.copies {
+        Err(format!(
+            "node {gone} is gone, and no node that is up may have some of the keys; if they are \
+             lost for good, see PREFIX SET {prefix} FORGET {gone}"
+        ))
+    } else if layout.node(gone).is_draining {
+        Ok(())
+    } else if !open.spans_regions {
+        Err(format!(
+            "node {gone} is gone, but the prefix keeps the nodes that it was given; see CLUSTER \
+             DRAIN {gone}"
+        ))
+    } else if down >= open.write && layout.node(gone).presence != Presence::Superseded {
+        Err(format!(
+            "node {gone} is gone, and with WRITE {} it may have writes that no node that is up \
+             has; CLUSTER DRAIN {gone} gives them up",
+            open.write
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+fn staying(open: &OpenPrefixState) -> BTreeMap<NodeId, u32> {
+    let mut weights = open.weights.clone();
+    weights.retain(|_, weight| *weight > 0);
+    weights
+}
+
+/// The weights when a node has left, and another of its region has its place if there is one.
+fn without(
+    layout: &Layout<'_>,
+    open: &OpenPrefixState,
+    old: NodeId,
+) -> Result<BTreeMap<NodeId, u32>, String> {
+    let (mut weights, region) = (staying(open), layout.region_of(old));
+    let weight = weights.remove(&old);
+    let has_room = open.weights.len() < OPEN_NODES_MAX;
+    weights.extend(spare(layout, open, region).filter(|_| has_room).zip(weight));
+    if weights.len() < open.copies {
+        return Err(format!(
+            "node {old} cannot leave, since COPIES {} needs as many nodes; start another one in \
+             '{region}'",
+            open.copies
+        ));
+    }
+    Ok(weights)
+}
+
+/// The least busy node of a region that has no part in the prefix.
+fn spare(layout: &Layout<'_>, open: &OpenPrefixState, region: &str) -> Option<NodeId> {
+    let nodes = layout.nodes_in(region);
+    let nodes = nodes.filter(|id| layout.node(*id).is_usable() && !open.weights.contains_key(id));
+    nodes.min_by_key(|id| layout.load(*id).members)
+}

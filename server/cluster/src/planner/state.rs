@@ -1,0 +1,101 @@
+//! [`ClusterState`]: what the planner is told about the cluster. Any of it may be out of date.
+
+use std::collections::BTreeMap;
+
+use bailiwick_replication::{GroupId, NodeId};
+
+use crate::cluster_file::GroupRule;
+use crate::directory::record::DirectoryMember;
+
+/// The cluster at one moment.
+///
+/// Invariant: `nodes` has every node that a group or an open prefix names.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterState {
+    /// The time of a monotonic clock, in milliseconds.
+    pub now_ms: u64,
+    /// Time after which a silent node is replaced, in milliseconds.
+    pub replace_after_ms: u64,
+    pub is_paused: bool,
+    pub nodes: BTreeMap<NodeId, NodeState>,
+    pub groups: Vec<GroupState>,
+    pub open_prefixes: Vec<OpenPrefixState>,
+}
+
+/// Whether a node is heard of, and for how long that has been so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Presence {
+    Up {
+        for_ms: u64,
+    },
+    Down {
+        for_ms: u64,
+    },
+    /// It is silent, and a node with a later number has its address.
+    Superseded,
+}
+
+/// A node.
+#[derive(Clone, Debug)]
+pub struct NodeState {
+    pub region: String,
+    /// Empty if it has none; then it shares a zone with no other node.
+    pub zone: String,
+    /// The id of its present data directory.
+    pub disk: u64,
+    pub presence: Presence,
+    pub is_draining: bool,
+}
+
+impl NodeState {
+    pub(super) fn is_up(&self) -> bool {
+        matches!(self.presence, Presence::Up { .. })
+    }
+
+    /// Whether it may be given members, leaders and copies.
+    pub(super) fn is_usable(&self) -> bool {
+        self.is_up() && !self.is_draining
+    }
+}
+
+/// A group.
+#[derive(Clone, Debug)]
+pub struct GroupState {
+    pub id: GroupId,
+    pub name: String,
+    /// The number of the configuration that `members` belong to.
+    pub configuration: u32,
+    pub members: Vec<DirectoryMember>,
+    pub leader: Option<NodeId>,
+    /// A number that changes with each election.
+    pub leadership: u64,
+    /// `None` if only operators change its members.
+    pub rule: Option<GroupRule>,
+}
+
+impl GroupState {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.members.iter().map(|member| member.node)
+    }
+
+    pub(super) fn has(&self, node: NodeId) -> bool {
+        self.nodes().any(|member| member == node)
+    }
+}
+
+/// An open prefix.
+#[derive(Clone, Debug)]
+pub struct OpenPrefixState {
+    pub prefix: Vec<u8>,
+    /// The version of its record.
+    pub version: u64,
+    /// Its nodes with their weights; 0 for those that are leaving.
+    pub weights: BTreeMap<NodeId, u32>,
+    pub copies: usize,
+    /// Number of copies that an acknowledged write has.
+    pub write: usize,
+    /// True if it is meant to be on all nodes of its regions.
+    pub spans_regions: bool,
+    /// True while it is being opened or closed.
+    pub is_moving: bool,
+}

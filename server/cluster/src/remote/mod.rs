@@ -1,0 +1,224 @@
+//! [`RemoteCalls`]: requests that only a certain node can answer, such as a member of a group.
+//!
+//! They are for operators and the planner, so each runs on a thread of its own and may block. The
+//! asking node has checked its client's rights. Nodes below level 7 are not asked.
+//!
+//! ```text
+//! message = REQUEST u8 | number | RESP version u8 | request
+//!         | REPLY u8 | number | reply, which is empty if the node is the wrong one to ask
+//! ```
+
+mod request;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
+
+use bailiwick_frame::{Encoder, Protocol};
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
+use bailiwick_replication::link::{Frame, Hello};
+use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_state_machine::commands::Outcome;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::attention::{Attention, Condition};
+use crate::group::{Host, NodeServices};
+use crate::node_key::PublicKey;
+use crate::service::Service;
+use crate::threads;
+pub use request::RemoteRequest;
+
+const REQUEST: u8 = 1;
+const REPLY: u8 = 2;
+
+/// Maximum number of requests that a node works on for others.
+const SERVED_MAX: usize = 64;
+/// Maximum wait for a link in a large cluster, and for an answer that takes no work.
+const PATIENCE: Duration = Duration::from_millis(2500);
+/// Interval for checking whether this node ends.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// Answers a request. It writes nothing if this node is the wrong one to ask.
+pub type Handler = dyn Fn(RemoteRequest, &mut Encoder<'_>) -> Outcome + Send + Sync;
+
+/// Why a node has not answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unanswered {
+    /// It has done nothing.
+    NotDone,
+    /// The request was sent, and may have been carried out.
+    Lost,
+}
+
+struct Attached {
+    host: Weak<Host>,
+    attention: Arc<Attention>,
+    handler: Box<Handler>,
+    served: AtomicUsize,
+}
+
+/// Sends requests, and answers those of other nodes.
+#[derive(Default)]
+pub struct RemoteCalls {
+    attached: OnceLock<Arc<Attached>>,
+    last: AtomicU64,
+    waiting: Mutex<BTreeMap<(NodeId, u64), Sender<Bytes>>>,
+}
+
+impl RemoteCalls {
+    /// Begins the service.
+    pub fn attach(&self, host: &Arc<Host>, attention: Arc<Attention>, handler: Box<Handler>) {
+        // A late reply to an earlier run of this node must fit no request of this one.
+        self.last.store(host.incarnation() << 32, Ordering::Relaxed);
+        self.attached.get_or_init(|| {
+            Arc::new(Attached {
+                host: Arc::downgrade(host),
+                attention,
+                handler,
+                served: AtomicUsize::new(0),
+            })
+        });
+    }
+
+    /// Has a node, which may be this one, answer a request. Blocks.
+    ///
+    /// # Errors
+    /// There is no reply.
+    pub fn ask(
+        &self,
+        node: NodeId,
+        request: RemoteRequest,
+        protocol: Protocol,
+    ) -> Result<Bytes, Unanswered> {
+        let attached = self.attached.get().ok_or(Unanswered::NotDone)?;
+        let host = attached.host.upgrade().ok_or(Unanswered::NotDone)?;
+        let reply = if node == host.me().node {
+            attached.answer(request, protocol, Vec::new()).into()
+        } else {
+            let hello = host.reach(node, Instant::now() + PATIENCE);
+            hello
+                .filter(|hello| hello.level >= Level::V7)
+                .ok_or(Unanswered::NotDone)?;
+            let number = self.last.fetch_add(1, Ordering::Relaxed);
+            let (sender, receiver) = mpsc::channel();
+            self.waiting.lock().insert((node, number), sender);
+            let mut message = head(REQUEST, number);
+            message.push(if protocol == Protocol::Resp3 { 3 } else { 2 });
+            request.put(&mut message);
+            let until = Instant::now() + PATIENCE;
+            let is_sent = host
+                .links()
+                .send(node, Service::Remote.frame(message.into()));
+            let reply = loop {
+                if !is_sent {
+                    break Err(Unanswered::NotDone);
+                }
+                let goes_on = (request.is_long() || Instant::now() < until)
+                    && !attached.attention.has(Condition::Ended);
+                match receiver.recv_timeout(LOOK) {
+                    Ok(reply) => break Ok(reply),
+                    Err(RecvTimeoutError::Timeout) if goes_on => host.links().need(node),
+                    Err(_) => break Err(Unanswered::Lost),
+                }
+            };
+            self.waiting.lock().remove(&(node, number));
+            reply?
+        };
+        Some(reply)
+            .filter(|reply| !reply.is_empty())
+            .ok_or(Unanswered::NotDone)
+    }
+
+    fn receive(&self, from: NodeId, payload: &Bytes) -> Result<(), DecodeError> {
+        let mut reader = Reader::new(payload);
+        match (reader.array()?, reader.varint()?, self.attached.get()) {
+            ([REPLY], number, _) => {
+                if let Some(sender) = self.waiting.lock().remove(&(from, number)) {
+                    // The caller may have given up.
+                    let _ = sender.send(payload.slice(reader.at()..));
+                }
+            }
+            ([REQUEST], number, Some(attached)) => {
+                let protocol = match reader.array()? {
+                    [3] => Protocol::Resp3,
+                    _ => Protocol::Resp2,
+                };
+                let request = RemoteRequest::take(&mut reader).ok();
+                if !request.is_some_and(|it| attached.serve((from, number), it, protocol)) {
+                    attached.send(from, head(REPLY, number));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Attached {
+    /// Starts a thread that answers; false if there is no room for one.
+    fn serve(
+        self: &Arc<Self>,
+        (from, number): (NodeId, u64),
+        request: RemoteRequest,
+        protocol: Protocol,
+    ) -> bool {
+        let this = self.clone();
+        let answer = move || {
+            this.send(from, this.answer(request, protocol, head(REPLY, number)));
+            this.served.fetch_sub(1, Ordering::Relaxed);
+        };
+        let has_room = self.served.fetch_add(1, Ordering::Relaxed) < SERVED_MAX;
+        let is_started = has_room && threads::spawn("remote-call", answer).is_ok();
+        if !is_started {
+            self.served.fetch_sub(1, Ordering::Relaxed);
+        }
+        is_started
+    }
+
+    /// Appends the reply to `bytes`.
+    fn answer(&self, request: RemoteRequest, protocol: Protocol, mut bytes: Vec<u8>) -> Vec<u8> {
+        let mut out = Encoder::new(&mut bytes, protocol);
+        if let Err(error) = (self.handler)(request, &mut out) {
+            out.error(&error.to_string());
+        }
+        bytes
+    }
+
+    fn send(&self, to: NodeId, message: Vec<u8>) {
+        if let Some(host) = self.host.upgrade() {
+            // If the link is down, the other node has noticed.
+            host.links().send(to, Service::Remote.frame(message.into()));
+        }
+    }
+}
+
+fn head(kind: u8, number: u64) -> Vec<u8> {
+    let mut message = vec![kind];
+    put_varint(&mut message, number);
+    message
+}
+
+impl NodeServices for RemoteCalls {
+    fn admit_key(&self, _: &Hello, _: PublicKey) -> Result<(), PublicKey> {
+        Ok(())
+    }
+
+    fn up(&self, _: &Hello) {}
+
+    fn down(&self, node: NodeId) {
+        self.waiting.lock().retain(|(asked, _), _| *asked != node);
+    }
+
+    fn received(&self, from: NodeId, frames: Vec<Frame>) {
+        for frame in frames {
+            if let Err(error) = self.receive(from, &frame.payload) {
+                tracing::warn!(peer = from.0, %error, "a request of another node cannot be read");
+            }
+        }
+    }
+
+    fn called_for(&self, _: NodeId, _: GroupId) {}
+}

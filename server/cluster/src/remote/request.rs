@@ -1,0 +1,107 @@
+//! [`RemoteRequest`]: what one node can have another do, and its encoding.
+//!
+//! ```text
+//! request = kind u8 | fields, as numbers in LEB128
+//! ```
+
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
+use bailiwick_replication::GroupId;
+
+use crate::group::{Change, ChangeGuard};
+
+/// A request for another node. Its reply is in Redis's protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemoteRequest {
+    /// `GROUP INFO`, for a member.
+    GroupInfo(GroupId),
+    /// A change, for a member.
+    Change(GroupId, Change, Option<ChangeGuard>),
+    /// `GROUP RECOVER`, for a member.
+    Recover { group: GroupId, is_forced: bool },
+    /// `CLUSTER PLAN`, for the root group's leader.
+    Plan,
+    /// The encoded rules, for a member of the root group.
+    Placement,
+    /// Whether a node has room for a group of this many bytes: OK, or an error.
+    Room(u64),
+}
+
+impl RemoteRequest {
+    /// Whether the answer takes as long as the work, which may be to copy a group.
+    pub(super) fn is_long(self) -> bool {
+        matches!(self, Self::Change(..) | Self::Recover { .. })
+    }
+
+    pub(super) fn put(self, out: &mut Vec<u8>) {
+        let (kind, numbers) = match self {
+            Self::GroupInfo(group) => (1, vec![group.0.into()]),
+            Self::Change(group, ..) => (2, vec![group.0.into()]),
+            Self::Recover { group, is_forced } => (3, vec![group.0.into(), is_forced.into()]),
+            Self::Plan => (4, Vec::new()),
+            Self::Placement => (5, Vec::new()),
+            Self::Room(bytes) => (6, vec![bytes]),
+        };
+        out.push(kind);
+        numbers
+            .into_iter()
+            .for_each(|number| put_varint(out, number));
+        if let Self::Change(_, change, guard) = self {
+            change.put(guard, out);
+        }
+    }
+
+    pub(super) fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let group = |reader: &mut Reader<'_>| {
+            let malformed = DecodeError::Malformed(reader.at());
+            let number = u32::try_from(reader.varint()?).map_err(|_| malformed)?;
+            Ok::<_, DecodeError>(GroupId(number))
+        };
+        Ok(match reader.array()? {
+            [1] => Self::GroupInfo(group(reader)?),
+            [2] => {
+                let (group, (change, guard)) = (group(reader)?, Change::take(reader)?);
+                Self::Change(group, change, guard)
+            }
+            [3] => Self::Recover {
+                group: group(reader)?,
+                is_forced: reader.varint()? != 0,
+            },
+            [4] => Self::Plan,
+            [5] => Self::Placement,
+            [6] => Self::Room(reader.varint()?),
+            _ => return Err(DecodeError::Malformed(0)),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bailiwick_replication::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn a_request_is_read_as_it_was_written() {
+        let (group, old, new) = (GroupId(300), NodeId(2), NodeId(700));
+        let guard = ChangeGuard {
+            configuration: u32::MAX,
+            overrides_choice: true,
+        };
+        for request in [
+            RemoteRequest::GroupInfo(group),
+            RemoteRequest::Change(group, Change::Add(new), None),
+            RemoteRequest::Change(group, Change::Swap { old, new }, Some(guard)),
+            RemoteRequest::Recover {
+                group,
+                is_forced: true,
+            },
+            RemoteRequest::Plan,
+            RemoteRequest::Placement,
+            RemoteRequest::Room(1 << 40),
+        ] {
+            let mut bytes = Vec::new();
+            request.put(&mut bytes);
+            assert_eq!(RemoteRequest::take(&mut Reader::new(&bytes)), Ok(request));
+        }
+    }
+}

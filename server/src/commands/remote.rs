@@ -1,0 +1,91 @@
+//! Answers what other nodes ask of this one for their operators and their planner.
+
+use std::sync::Arc;
+
+use bailiwick_cluster::group::{Eviction, Host, ROOT_GROUP};
+use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
+use bailiwick_frame::Encoder;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
+
+use super::cluster::plan;
+use super::group::{change, info, recover};
+use crate::node::Node;
+
+/// Lets the node answer from now on, and returns the service.
+pub fn attach(node: &Arc<Node>, host: &Arc<Host>) -> Arc<RemoteCalls> {
+    let (remote, weak) = (node.core.remote.clone(), Arc::downgrade(node));
+    let handler = move |request, out: &mut Encoder<'_>| {
+        weak.upgrade()
+            .map_or(Ok(()), |node| answer(&node, request, out))
+    };
+    remote.attach(host, node.core.attention.clone(), Box::new(handler));
+    remote
+}
+
+/// Writes the reply; nothing if this node is the wrong one to ask. Blocks.
+fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome {
+    let member_of = |id| {
+        let group = node.core.group_replicas.get(id);
+        group.filter(|group| group.standing().takes_part())
+    };
+    match request {
+        RemoteRequest::GroupInfo(id) => {
+            if let Some(group) = member_of(id) {
+                out.bulk(info::text(node, Some(&group)).as_bytes());
+            }
+        }
+        RemoteRequest::Change(id, wanted, guard) => {
+            if let Some(group) = member_of(id) {
+                change::carry_out(node, &group, wanted, guard)?;
+                out.ok();
+            }
+        }
+        RemoteRequest::Recover { group, is_forced } => {
+            if let Some(group) = member_of(group) {
+                recover::here(&group, is_forced, out)?;
+            }
+        }
+        RemoteRequest::Plan => {
+            if member_of(ROOT_GROUP).is_some_and(|root| root.standing().leads())
+                && let Some(plan) = node.planner.fresh_plan()
+            {
+                plan::write(&plan, out);
+            }
+        }
+        RemoteRequest::Placement => {
+            if let Some(root) = member_of(ROOT_GROUP)
+                && let Some(state) = root.state_unless_held()
+            {
+                out.bulk(&state.authority.placement().encode());
+            }
+        }
+        RemoteRequest::Room(bytes) => {
+            check_room(node, bytes)?;
+            out.ok();
+        }
+    }
+    Ok(())
+}
+
+/// A member without memory would make its whole group refuse writes, and one without disk could not
+/// follow it.
+fn check_room(node: &Node, bytes: u64) -> Outcome {
+    let (replicas, host) = (&node.core.group_replicas, node.core.host());
+    let host = host.ok_or(CommandError::Loading)?;
+    let (tuning, used) = (replicas.tuning(), replicas.memory().used_bytes());
+    let limit = tuning.max_memory_bytes;
+    // A tenth is left for the groups to grow.
+    let lacks_memory = limit > 0 && used.saturating_add(bytes) > limit - limit / 10;
+    let lacking = if lacks_memory && tuning.eviction == Eviction::None {
+        "below maxmemory"
+    } else if !host.has_room_for(bytes) {
+        "on its disk"
+    } else {
+        return Ok(());
+    };
+    Err(CommandError::composed(format!(
+        "ERR node {} has no room {lacking} for the group's {} MB",
+        host.me().node,
+        bytes.div_ceil(1 << 20)
+    )))
+}

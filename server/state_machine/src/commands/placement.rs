@@ -1,0 +1,82 @@
+//! The internal commands with which the root group notes what operators want of the planner.
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::NodeId;
+
+use super::authority::{group_at, number, parse_members};
+use super::command::Arity;
+use super::{Command, DEFAULT, Flag, Handler, Outcome, WriteContext, WriteHandler};
+
+pub(super) static COMMANDS: &[Command] = &[
+    // name rule node:disk... -> the number of the group.
+    row("_ruledgroup", -4, ruled_group),
+    // group rule -> OK. An empty rule is none.
+    row("_rule", 3, rule),
+    // node 0|1 -> OK.
+    row("_nodedrain", 3, drain),
+    // 0|1 -> OK.
+    row("_planpause", 2, pause),
+];
+
+const fn row(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
+    Command {
+        name,
+        arity,
+        flags: Flag::Internal as u32 | Flag::Write as u32 | Flag::Level7 as u32,
+        handler: Handler::Write(handler),
+        ..DEFAULT
+    }
+}
+
+fn ruled_group(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (rule, members) = (
+        String::from_utf8_lossy(args.arg(2)),
+        parse_members(args.from(3))?,
+    );
+    let id = ctx
+        .authority
+        .create_ruled_group(args.arg(1), &rule, &members)?;
+    ctx.authority.note_change();
+    out.integer(id.0.into());
+    Ok(())
+}
+
+fn rule(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let rule = String::from_utf8_lossy(args.arg(2));
+    ctx.authority.set_rule(group_at(args, 1)?, &rule)?;
+    out.ok();
+    Ok(())
+}
+
+fn drain(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let node = NodeId(number(args, 1)?);
+    let is_on = args.arg(2) != b"0" && !ctx.nodes.forgotten().contains(&node.0);
+    ctx.authority.set_draining(node, is_on);
+    out.ok();
+    Ok(())
+}
+
+fn pause(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    ctx.authority.set_paused(args.arg(1) != b"0");
+    out.ok();
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::commands::testing::{Fixture, run};
+
+    #[test]
+    fn a_group_with_a_rule_is_made_once_whatever_members_are_named() {
+        let mut fixture = Fixture::default();
+        assert_eq!(run(&mut fixture, "_RULEDGROUP g eu:1 1:7"), "1");
+        assert_eq!(run(&mut fixture, "_RULEDGROUP g eu:1 2:8"), "1");
+        assert!(run(&mut fixture, "_RULEDGROUP g eu:2 1:7").starts_with("-EXISTS"));
+        assert_eq!(run(&mut fixture, "_RULE 1 eu:2"), "+OK");
+        assert_eq!(run(&mut fixture, "_RULEDGROUP g eu:2 1:7"), "1");
+        assert_eq!(
+            run(&mut fixture, "_RULE 2 eu:2"),
+            "-ERR there is no such group"
+        );
+    }
+}
