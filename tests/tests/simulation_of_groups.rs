@@ -53,6 +53,24 @@ fn a_cluster_that_was_made_by_joining_breaks_no_promise() {
 }
 
 #[test]
+fn the_planner_meets_the_rules_under_faults_and_comes_to_rest() {
+    let total = run(Scenario::Planned(GROUPS), seeds(12, 600));
+    assert!(
+        total.replacements > 0 && total.nodes_replaced > 0 && total.handoffs > 0,
+        "{total}"
+    );
+}
+
+#[test]
+fn the_checkers_find_bugs_of_the_planner() {
+    find(
+        Scenario::Planned(GROUPS),
+        &InjectedBug::OF_PLANNER,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
     let runs = [(); 2].map(|()| run(Scenario::Groups(GROUPS), 5..6).to_string());
     assert_eq!(runs[0], runs[1]);

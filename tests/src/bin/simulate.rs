@@ -32,6 +32,9 @@ struct Arguments {
     /// Let nodes begin with builds of different levels, and upgrade them
     #[arg(long, conflicts_with = "joined")]
     mixed_levels: bool,
+    /// Give groups rules, and let the planner keep them; with two groups at least
+    #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open"])]
+    planner: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -68,6 +71,7 @@ impl Arguments {
     fn scenario(&self) -> Scenario {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
+            Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
             Self { joined: true, .. } => Scenario::Joined(self.groups.max(2)),
             Self {
                 mixed_levels: true, ..

@@ -82,6 +82,19 @@ impl InjectedBug {
         ("flush-forgotten", Self::Server(Rule::FlushForgotten)),
     ];
 
+    /// Bugs that clusters with the planner show soon, with their names.
+    pub const OF_PLANNER: [(&str, Self); 6] = [
+        (
+            "removed-before-added",
+            Self::Server(Rule::RemovedBeforeAdded),
+        ),
+        ("replaced-at-once", Self::Server(Rule::ReplacedAtOnce)),
+        ("never-halts", Self::Server(Rule::NeverHalts)),
+        ("balanced-too-finely", Self::Server(Rule::BalancedTooFinely)),
+        ("copies-not-limited", Self::Server(Rule::CopiesNotLimited)),
+        ("guard-not-checked", Self::Server(Rule::GuardNotChecked)),
+    ];
+
     /// Bugs that a node alone shows soon, with their names.
     pub const OF_NODE_ALONE: [(&str, Self); 1] = [(
         "refused-entry-applied",
@@ -108,6 +121,7 @@ impl InjectedBug {
         let all = Self::OF_ONE_GROUP
             .into_iter()
             .chain(Self::OF_NODE_ALONE)
+            .chain(Self::OF_PLANNER)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);
         all.find(|(known, _)| *known == name).map(|(_, bug)| bug)

@@ -105,6 +105,8 @@ pub enum Scenario {
     MixedLevels(u32),
     /// A cluster of several groups that begins with one node, which the others join.
     Joined(u32),
+    /// A cluster of several groups with rules, which the planner keeps.
+    Planned(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -112,7 +114,7 @@ pub enum Scenario {
 /// # Errors
 /// An invariant is broken.
 pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Summary, Violation> {
-    use several::plan::{draw, draw_joined};
+    use several::plan::{draw, draw_joined, draw_planned};
     let one_group = |rng: &mut Rng| one_group::plan::draw(rng, bug);
     injected_bug::inject(bug);
     let result = match scenario {
@@ -124,6 +126,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         }
         Scenario::MixedLevels(groups) => {
             Simulation::<Several>::run(seed, |rng| levels::mix(draw(rng, groups), rng))
+        }
+        Scenario::Planned(groups) => {
+            Simulation::<Several>::run(seed, |rng| draw_planned(rng, groups))
         }
         Scenario::Joined(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))

@@ -19,6 +19,8 @@ pub(super) struct Plan {
     pub(super) groups: Vec<Vec<u64>>,
     /// True if node 1 founds the cluster alone, and the others join it.
     pub(super) joins: bool,
+    /// Number of regions, over which the planner spreads the groups; 0 if there is no planner.
+    pub(super) regions: u64,
     pub(super) clients: u64,
     /// Number of additional clients that only push elements and wait for them.
     pub(super) waiting_clients: u64,

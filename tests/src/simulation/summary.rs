@@ -84,6 +84,12 @@ summary! {
     held_up: "commits held up",
     /// Changes of members and leaders that were carried out.
     changes: "changes of members and leaders",
+    /// Steps that planners have begun.
+    planned_steps: "steps of the planner",
+    /// Those that put one member in the place of another.
+    replacements: "members swapped",
+    /// Nodes that stayed away, and were replaced in all their groups.
+    nodes_replaced: "nodes replaced",
     /// Requests that a node could not submit, since it had left the group.
     passed_on: "requests passed on",
     /// Checkpoints that were received from another node.

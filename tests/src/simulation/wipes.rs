@@ -63,6 +63,10 @@ impl<C: Case> Simulation<C> {
         self.network.forget_late(id);
         let at = self.now + self.rng.u64(1..300) * MS;
         self.agenda.at(at, Event::Start(id));
+        if self.plan.regions > 0 {
+            // The planner does the rest.
+            return;
+        }
         for group in self.groups() {
             if self.newest_known(group).member(NodeId(id)).is_some() {
                 let by = self.leader_of(group).unwrap_or(id);
@@ -127,7 +131,7 @@ impl<C: Case> Simulation<C> {
     }
 
     /// Whether enough members have the directories that their group knows.
-    fn has_quorum(&self, group: GroupId) -> bool {
+    pub(super) fn has_quorum(&self, group: GroupId) -> bool {
         let configuration = self.newest_known(group);
         let members = configuration.members.iter();
         let strangers = members.filter(|member| self.is_stranger(member.node.0, &configuration));

@@ -105,6 +105,9 @@ impl World {
         };
         self.run_until(2 * REQUEST_TIMEOUT_NS + 4 * SECOND, is_answered);
         self.demand("a client is not answered", is_answered);
+        if self.plan.regions > 0 {
+            self.check_planner();
+        }
         if !self.replace_strangers() {
             self.counts.lost += 1;
             return self.check_history();

@@ -53,7 +53,7 @@ impl World {
         self.order(node, source, Change::Transfer(successor));
     }
 
-    fn any_group(&mut self) -> GroupId {
+    pub(super) fn any_group(&mut self) -> GroupId {
         GroupId(self.rng.u32(..self.plan.groups.len() as u32))
     }
 

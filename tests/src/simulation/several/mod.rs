@@ -5,7 +5,7 @@
 //! forwards requests to other groups, a proxy server that serves them (`cluster_node`), and the
 //! drivers that move prefixes (`drivers`). Operators create, move and drop nested prefixes, and
 //! change the members of groups (`internal_requests`, `faults`); clients ask any node for any key
-//! (`clients`, `listings`).
+//! (`clients`, `listings`). In some runs the planner changes members and leaders, too (`planner`).
 //!
 //! The invariants beside those of every group (`checks`):
 //!
@@ -39,6 +39,8 @@ mod listings;
 mod mail;
 mod places;
 pub(super) mod plan;
+mod planner;
+mod planner_end;
 mod queues;
 mod residency;
 mod services;
@@ -88,6 +90,8 @@ pub(super) enum ClusterEvent {
     Operate,
     /// The next record that is forged or replayed.
     Forge,
+    /// The next turn of the planners.
+    Plan,
 }
 
 /// The decided state of a group, as far as any of its replicas has applied it.
@@ -115,6 +119,7 @@ pub(super) struct Several {
     rosters: BTreeMap<u64, RosterExchange>,
     forger: forger::Forger,
     rush: Option<faults::Rush>,
+    planning: planner::Planning,
 }
 
 impl Case for Several {
@@ -134,6 +139,9 @@ impl Case for Several {
         world.agenda.own_at(100 * MS, ClusterEvent::Operate);
         world.agenda.at(600 * MS, agenda::Event::Fault);
         world.agenda.own_at(600 * MS, ClusterEvent::Forge);
+        if world.plan.regions > 0 {
+            world.begin_planning();
+        }
     }
 
     fn happen(world: &mut World, event: ClusterEvent) {
@@ -148,6 +156,7 @@ impl Case for Several {
             ClusterEvent::Call => world.make_calls(),
             ClusterEvent::Operate => world.operate(),
             ClusterEvent::Forge => world.forge(),
+            ClusterEvent::Plan => world.plan(),
         }
     }
 

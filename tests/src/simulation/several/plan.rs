@@ -19,6 +19,16 @@ pub(in crate::simulation) fn draw_joined(rng: &mut Rng, groups: u32) -> Plan {
     plan
 }
 
+/// Draws a plan with the planner, and with nodes to spare.
+pub(in crate::simulation) fn draw_planned(rng: &mut Rng, groups: u32) -> Plan {
+    let mut plan = draw(rng, groups);
+    plan.nodes = rng.u64(5..=MAX_NODES + 1).max(plan.nodes);
+    plan.regions = rng.u64(1..=3);
+    // In one of four runs, operators work against the planner.
+    plan.weights.change = if rng.u32(..4) == 0 { 4 } else { 0 };
+    plan
+}
+
 /// Draws the plan of a seed for this many groups.
 pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
     let nodes = rng.u64(3..=MAX_NODES);
