@@ -123,7 +123,8 @@ fn across_nodes(
             let good = groups.iter().copied().filter(|at| is_good(*at, old, new));
             // Clients notice least when a follower moves.
             let at = good.min_by_key(|at| layout.groups[*at].leader == Some(old))?;
-            let which = if by_homes { " led in its region" } else { "" };
+            let is_part = count(old) < layout.load(old).members;
+            let which = if is_part { " led in its region" } else { "" };
             let (more, fewer) = (count(old), count(new));
             Some(Move {
                 at,

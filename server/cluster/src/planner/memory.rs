@@ -13,6 +13,8 @@ use crate::group::{Change, ChangeRefusal};
 
 /// Number of doublings of the pause after repeated failures.
 const DOUBLINGS_MAX: u32 = 5;
+/// Number of times that a step is put off before the pause doubles.
+const RETRIES: u32 = 16;
 
 /// The times that the planner goes by, in milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -50,10 +52,29 @@ pub(super) struct Running {
     done_at_ms: Option<u64>,
 }
 
+/// The steps of a subject that have to pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum BackoffScope {
+    Members,
+    Leader,
+    /// Those that give something to this node.
+    Node(NodeId),
+}
+
+impl BackoffScope {
+    fn of_kind(step: &PlannerStep) -> Self {
+        match step.moves_leader() {
+            true => Self::Leader,
+            false => Self::Members,
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct StepBackoff {
     until_ms: u64,
     failures: u32,
+    retries: u32,
     error: String,
 }
 
@@ -70,8 +91,7 @@ pub(super) struct PinnedLeader {
 pub(super) struct PlannerMemory {
     pub(super) timing: PlannerTiming,
     pub(super) running: BTreeMap<Subject, Running>,
-    /// By subject, and by the node that is to be left alone, if not the whole subject.
-    backoffs: BTreeMap<(Subject, Option<NodeId>), StepBackoff>,
+    backoffs: BTreeMap<(Subject, BackoffScope), StepBackoff>,
     pinned: BTreeMap<GroupId, PinnedLeader>,
     /// Until this time, no silent node counts as gone.
     pub(super) patient_until_ms: u64,
@@ -149,15 +169,15 @@ impl PlannerMemory {
 
     /// The error for which a node is not tried for a group at present.
     pub(super) fn failure(&self, state: &ClusterState, id: GroupId, node: NodeId) -> Option<&str> {
-        self.backoff(state, &(Subject::Group(id), Some(node)))
+        self.backoff(state, &(Subject::Group(id), BackoffScope::Node(node)))
     }
 
-    /// The error for which a subject is left alone at present.
-    pub(super) fn pause(&self, state: &ClusterState, subject: Subject) -> Option<&str> {
-        self.backoff(state, &(subject, None))
+    /// The error for which steps like this one are not tried at present.
+    pub(super) fn pause(&self, state: &ClusterState, step: &PlannerStep) -> Option<&str> {
+        self.backoff(state, &(step.subject(), BackoffScope::of_kind(step)))
     }
 
-    fn backoff(&self, state: &ClusterState, key: &(Subject, Option<NodeId>)) -> Option<&str> {
+    fn backoff(&self, state: &ClusterState, key: &(Subject, BackoffScope)) -> Option<&str> {
         let backoff = self.backoffs.get(key)?;
         (state.now_ms < backoff.until_ms).then_some(&backoff.error)
     }
@@ -185,7 +205,8 @@ impl PlannerMemory {
         };
         let (step, leadership) = (running.proposed.step.clone(), running.leadership);
         self.running.remove(&subject);
-        let (node, is_failure) = match (ChangeRefusal::of(&error), step) {
+        let kind = BackoffScope::of_kind(&step);
+        let (scope, is_failure) = match (ChangeRefusal::of(&error), step) {
             (Some(ChangeRefusal::Chosen), PlannerStep::Group { group, guard, .. }) => {
                 let is_firm = guard.overrides_choice;
                 let pinned = PinnedLeader {
@@ -195,20 +216,21 @@ impl PlannerMemory {
                 self.pinned.insert(group, pinned);
                 return;
             }
-            (Some(_), _) => (None, false),
+            (Some(_), _) => (kind, false),
             (None, PlannerStep::Group { change, .. }) => match change {
-                Change::Remove(_) | Change::Replace(_) => (None, true),
+                Change::Remove(_) | Change::Replace(_) => (kind, true),
                 // Another node may do better.
-                _ => (Some(change.node()), true),
+                _ => (BackoffScope::Node(change.node()), true),
             },
-            (None, PlannerStep::OpenPrefix { .. }) => (None, true),
+            (None, PlannerStep::OpenPrefix { .. }) => (kind, true),
         };
-        let backoff = self.backoffs.entry((subject, node)).or_default();
+        let backoff = self.backoffs.entry((subject, scope)).or_default();
         let pause_ms = match is_failure {
             true => self.timing.failure_ms << backoff.failures.min(DOUBLINGS_MAX),
-            false => self.timing.retry_ms,
+            false => self.timing.retry_ms << (backoff.retries / RETRIES).min(DOUBLINGS_MAX),
         };
         backoff.failures += u32::from(is_failure);
+        backoff.retries += u32::from(!is_failure);
         (backoff.until_ms, backoff.error) = (now_ms + pause_ms, error);
     }
 }

@@ -114,7 +114,7 @@ impl Planner {
         repair::propose(&mut members);
         open_prefixes::propose(&mut members);
         let can_go = |it: &&ProposedStep| {
-            let is_paused = self.memory.pause(state, it.step.subject()).is_some();
+            let is_paused = self.memory.pause(state, &it.step).is_some();
             it.waits_for.is_none() && !is_paused && !is_halted
         };
         if !is_halted && !members.proposed.iter().any(|it| can_go(&it)) {
@@ -145,7 +145,7 @@ impl Planner {
         let (mut begun, mut passed, mut regions) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for mut next in proposed {
             let (subject, moves_leader) = (next.step.subject(), next.step.moves_leader());
-            let obstacle = match self.memory.pause(state, subject.clone()) {
+            let obstacle = match self.memory.pause(state, &next.step) {
                 _ if state.is_paused => Some("the planner is paused"),
                 _ if is_halted && !moves_leader => Some("the planner is halted"),
                 error => error,

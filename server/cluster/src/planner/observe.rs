@@ -10,6 +10,7 @@ use super::state::{ClusterState, GroupState, NodeState, OpenPrefixState, Presenc
 use crate::cluster_node::ClusterNode;
 use crate::directory::View;
 use crate::directory::membership::{Liveness, MemberStatus};
+use crate::group::Host;
 use crate::group::clock::boot_ns;
 use crate::open::OpenSettings;
 
@@ -38,7 +39,7 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
     for entry in &cluster.nodes {
         let mut state = heard
             .get(&entry.id)
-            .map_or_else(|| unheard.clone(), |it| of_gossip(it));
+            .map_or_else(|| unheard.clone(), |it| of_gossip(it, node.host()));
         state.region.clone_from(&entry.region);
         if state.is_up() {
             let newest = newest_at.entry(entry.peer.to_string()).or_insert(entry.id);
@@ -81,16 +82,23 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
     }
 }
 
-fn of_gossip(status: &MemberStatus) -> NodeState {
-    let is_up = status.liveness == Liveness::Alive && status.silent_ms < DOWN_AFTER_MS;
+fn of_gossip(status: &MemberStatus, host: &Host) -> NodeState {
+    // A node that has just come is linked before its heartbeats can be judged.
+    let link = host.linked(status.node);
+    let is_up = match link {
+        Some(_) => status.silent_ms < DOWN_AFTER_MS || !host.links().is_mesh(),
+        None => status.liveness == Liveness::Alive && status.silent_ms < DOWN_AFTER_MS,
+    };
+    let up_ms = match status.liveness {
+        Liveness::Alive => status.liveness_ms,
+        _ => 0,
+    };
     NodeState {
         region: status.facts.region.clone(),
         zone: status.facts.zone.clone(),
-        disk: status.facts.disk,
+        disk: link.map_or(status.facts.disk, |hello| hello.disk),
         presence: match is_up {
-            true => Presence::Up {
-                for_ms: status.liveness_ms,
-            },
+            true => Presence::Up { for_ms: up_ms },
             false => Presence::Down {
                 for_ms: status.silent_ms,
             },
