@@ -2,8 +2,9 @@
 //!
 //! This crate serves clients on top of a node's groups. Its modules form layers, from the bottom:
 //!
-//! 1. `config`, `acl`, `tls` and `clients`; then `pubsub` and `notifications`, which deliver what
-//!    clients receive without a request, and `follow`, which replicates a Redis server.
+//! 1. `config`, `cluster_table`, `acl`, `tls` and `clients`; then `pubsub` and `notifications`,
+//!    which deliver what clients receive without a request, and `follow`, which replicates a Redis
+//!    server.
 //! 2. `node` is the state that all connections share, and `session` the state of one.
 //! 3. `commands` are those about the node or the session; `worker` is a thread with its sockets.
 //! 4. `connection` runs a client's requests, and `listener` accepts clients.
@@ -26,6 +27,7 @@ pub mod acl;
 pub mod backup;
 pub mod clients;
 pub mod clock;
+mod cluster_table;
 pub mod commands;
 pub mod config;
 pub mod connection;

@@ -72,6 +72,13 @@ fn reload_settings(node: &Node) -> bool {
                     "these settings were changed in the file, but flags override them"
                 );
             }
+            if !reloaded.hidden.is_empty() {
+                tracing::warn!(
+                    %file,
+                    settings = reloaded.hidden.join(" "),
+                    "these settings were changed in the file, but the cluster's values override them"
+                );
+            }
         }
         Err(error) => {
             let error = error.to_string();

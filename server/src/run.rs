@@ -33,7 +33,8 @@ use bailiwick_cluster::open;
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
 
-use crate::acl;
+use crate::acl::{self, ClusterUsers};
+use crate::cluster_table::TableThread;
 use crate::config::{self, Settings, Storage, tuning};
 use crate::daemon::Daemon;
 use crate::follow::FollowError;
@@ -208,6 +209,13 @@ impl Running {
         let node = Arc::new_cyclic(|this| {
             Node::new(this.clone(), settings, addresses, tls, run_id, logging)
         });
+        if let Some(data) = data.as_ref().filter(|_| membership.is_some()) {
+            let users = ClusterUsers::new(node.users.clone(), node.core.clone(), data.path());
+            node.cluster_users.get_or_init(|| Arc::new(users));
+            node.keep_cluster_settings(data.path());
+        }
+        // The cluster's settings may have replaced some.
+        let now = node.settings.load_full();
         load_users(&node, &now, data.as_deref())?;
         status.attach(&node);
         greeting::greet(&node, &now);
@@ -341,21 +349,20 @@ fn start_member(
     let core = &node.core;
     let is_loaded = core.group().is_some();
     let is_founder = !is_loaded && host.cluster().root().nodes.contains(&host.me().node);
-    // Clients are let in once the node has loaded and knows its users and, on a founder, the root
-    // group can serve.
+    // Clients are let in once the node has loaded and knows its users and settings and, on a
+    // founder, the root group can serve.
     let open = opener(node, if is_founder { 3 } else { 2 });
-    let users = node
-        .cluster_users
-        .get()
-        .cloned()
-        .expect("the node has a cluster");
-    let (user_service, exchange_users) = users.service(&host, Box::new(open.clone()));
+    let keepers = node.cluster_users.get().zip(node.cluster_settings.get());
+    let (users, settings) = keepers.expect("the node has a cluster");
+    let mut tables = TableThread::new(core.clone());
     let cluster_node = ClusterNode::new(
         &host,
         vec![
             (Service::PubSub, node.pubsub.clone()),
             (Service::Roster, membership.start_roster(node, &host)),
-            (Service::Users, user_service),
+            // Users first: a copy of the settings must not count as proof that there are none.
+            tables.add(users.clone(), &host),
+            tables.add(settings.clone(), &host),
             (Service::Status, status),
             (Service::Remote, commands::remote::attach(node, &host)),
             (Service::Open, node.core.open_prefixes.clone()),
@@ -384,7 +391,10 @@ fn start_member(
     threads.push(open_prefixes);
     threads.extend([node.reporter.start(core), node.handoffs.start(core)]);
     threads.push(node.planner.start(core, now.replace_after_s));
-    threads.push(threads::spawn_early("users", exchange_users));
+    let on_ready = open.clone();
+    threads.push(threads::spawn_early("cluster-tables", || {
+        tables.run(on_ready)
+    }));
     node.core.group_replicas.keep(threads);
     open();
     Ok(())

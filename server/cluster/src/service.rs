@@ -32,6 +32,8 @@ pub enum Service {
     Incarnation = 16,
     /// The heartbeats that quiet groups share.
     Heartbeat = 17,
+    /// The settings of the cluster.
+    Settings = 20,
     /// Requests of operators and of the planner for a certain node.
     Remote = 24,
 }
@@ -55,6 +57,7 @@ impl Service {
             12 => Self::Neighbour,
             16 => Self::Incarnation,
             17 => Self::Heartbeat,
+            20 => Self::Settings,
             24 => Self::Remote,
             _ => return None,
         })
@@ -96,7 +99,7 @@ mod tests {
                 Class::Ordered
             };
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
-            let is_known = matches!(number, 1..=12 | 16 | 17 | 24);
+            let is_known = matches!(number, 1..=12 | 16 | 17 | 20 | 24);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));
         }
     }

@@ -20,7 +20,7 @@ use bailiwick_state_machine::commands::CommandError;
 use parking_lot::Mutex;
 
 pub use change::UserChange;
-pub use cluster::{ClusterUsers, UserService};
+pub use cluster::ClusterUsers;
 pub use definitions::{Definitions, of as definitions_of};
 pub use file::{AclFileError, read as read_file};
 pub use log::{AclLog, AclLogContext, AclLogEntry};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::cluster_file::Secret;
-use bailiwick_state_machine::commands::{CommandError, glob_matches};
+use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::acl::UserChange;
@@ -91,6 +91,56 @@ fn use_peer_certificates(node: &Node) {
             error,
             "links keep their certificates until the new ones can be used"
         );
+    }
+}
+
+/// CONFIG CLUSTER SET, UNSET and GET.
+pub(super) fn cluster(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let (node, args) = (context.node.clone(), context.args);
+    if is_option(args, 2, "get") {
+        check_rights(context, "get")?;
+        let values = node.settings.cluster_values().matching(args.from(3));
+        let mut out = context.encoder();
+        out.map(values.len());
+        for (name, value) in values {
+            out.bulk(name.as_bytes());
+            out.bulk(value.as_bytes());
+        }
+        return Ok(Flow::Continue);
+    }
+    let is_set = is_option(args, 2, "set");
+    if !is_set && !is_option(args, 2, "unset") {
+        return Err(CommandError::Syntax);
+    }
+    check_rights(context, "set")?;
+    let words = RequestBuf::of(args.from(3).iter());
+    context.blocking(move |out| {
+        if is_set {
+            node.change_cluster_settings(|values, revision| {
+                values.set(words.get(0), &node.settings.load_full(), revision)
+            })?;
+            out.ok();
+        } else {
+            let mut removed = 0;
+            node.change_cluster_settings(|values, _| {
+                removed = values.unset(words.get(0))?;
+                Ok(())
+            })?;
+            out.integer(removed as i64);
+        }
+        Ok(())
+    })
+}
+
+/// Refuses for all nodes what the user may not do on one, as with `+config -config|set`.
+fn check_rights(context: &NodeContext<'_>, subcommand: &str) -> Result<(), CommandError> {
+    let request = RequestBuf::of([b"config", subcommand.as_bytes(), b"name", b"value"]);
+    let command = lookup(request.get(0)).expect("it is a command");
+    match context.session.user.denies(command, request.get(0)) {
+        None => Ok(()),
+        Some(_) => Err(CommandError::composed(format!(
+            "NOPERM this user has no permissions to run the 'config|{subcommand}' command"
+        ))),
     }
 }
 

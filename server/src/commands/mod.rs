@@ -263,6 +263,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         | C::CommandGetkeysandflags => docs::command(which, context),
         C::ConfigGet => config::get(context),
         C::ConfigSet => config::set(context),
+        C::ConfigCluster => config::cluster(context),
         C::ConfigResetstat => config::reset_statistics(context),
         C::ConfigRewrite => config::rewrite(context),
         C::Time => server::time(context),

@@ -54,7 +54,7 @@ pub use http::{HttpSettings, HttpTls};
 pub use import_export::{ExportArgs, FollowArgs, ImportArgs};
 pub use import_export_tls::TlsArgs;
 pub use joining::{JoinSettings, SECRET_VARIABLE};
-pub use parameter::{Changes, Get, Parameter, Section, Set, all, find};
+pub use parameter::{Changes, Get, Parameter, Section, Set, all, find, is_secret};
 pub use process::ProcessSettings;
 pub use redis_conf::{Directives, Ignored, Renamed, Renames};
 pub use sentinel::SentinelSettings;
@@ -63,7 +63,7 @@ pub use settings::{
     OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
 pub use storage::is_writable;
-pub use store::{Reloaded, Store};
+pub use store::{ClusterValues, Deviations, Reloaded, Store};
 pub use tls::{CertificateUser, ClientAuth, TlsSettings};
 pub use traces::{Ratio, TraceEndpoint};
 pub use tuning::tuning;

@@ -18,6 +18,18 @@ const VALKEY_NAMES: &[(&str, &str)] = &[
     ("slowlog-max-len", "commandlog-slow-execution-max-len"),
 ];
 
+/// Names of the parameters whose values are secret.
+const SECRET_PARAMETERS: &[&[u8]] = &[
+    b"requirepass",
+    b"masterauth",
+    b"masteruser",
+    b"primaryauth",
+    b"primaryuser",
+    b"sentinel-password",
+    b"tls-key-file-pass",
+    b"tls-client-key-file-pass",
+];
+
 /// Reads a parameter's value out of the settings, as `CONFIG GET` shows it.
 pub type Get = fn(&Settings, &Parameter) -> String;
 /// Sets a parameter from its text; leaves the settings unchanged if it refuses.
@@ -233,6 +245,14 @@ pub fn all() -> impl Iterator<Item = &'static Parameter> {
         declared().filter(is_shown).collect()
     });
     ROWS.iter().copied()
+}
+
+/// Whether this is the name of a parameter whose value is secret.
+#[must_use]
+pub fn is_secret(name: &[u8]) -> bool {
+    SECRET_PARAMETERS
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(name))
 }
 
 fn declared() -> impl Iterator<Item = &'static Parameter> {

@@ -1,5 +1,7 @@
 //! The settings of a running node: many readers, changed as a whole.
 
+mod cluster_values;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,6 +20,8 @@ use super::error::ConfigError;
 use super::parameter::{Changes, Parameter, Section, all, find};
 use super::{Settings, cluster_flags, file, redis_conf, tls};
 use crate::open_files;
+use cluster_values::ClusterLayer;
+pub use cluster_values::{ClusterValues, Deviations};
 
 /// The node's settings and the file they came from.
 ///
@@ -32,6 +36,7 @@ pub struct Store {
     writer: Mutex<()>,
     file: Option<PathBuf>,
     origin: Mutex<Origin>,
+    layer: Mutex<ClusterLayer>,
     cluster: ArcSwapOption<(Arc<Cluster>, NodeId)>,
     cluster_file: Option<PathBuf>,
 }
@@ -53,6 +58,8 @@ pub struct Reloaded {
     pub at_start: Vec<&'static str>,
     /// Parameters that stay as flags set them.
     pub overruled: Vec<&'static str>,
+    /// Parameters that stay as the cluster sets them.
+    pub hidden: Vec<&'static str>,
 }
 
 impl Store {
@@ -67,6 +74,7 @@ impl Store {
             current: ArcSwap::from_pointee(settings),
             version: AtomicU64::new(0),
             writer: Mutex::new(()),
+            layer: Mutex::default(),
             file,
             cluster: ArcSwapOption::empty(),
             cluster_file: None,
@@ -233,18 +241,12 @@ impl Store {
                 .map_err(|reason| failed(name, &reason.to_string()))?;
         }
         if let Some((_, name, _)) = changes.iter().find(|(row, ..)| row.name == "max-clients") {
-            let room = open_files::make_room(settings.max_clients);
-            if room < settings.max_clients {
-                let reason = format!(
-                    "the system's limit on open files leaves room for {room} clients; raise it \
-                     (ulimit -n, or LimitNOFILE= of the service) and start again"
-                );
-                return Err(failed(name, &reason));
-            }
+            make_room_for_clients(&settings).map_err(|reason| failed(name, &reason))?;
         }
         let rows: Vec<_> = changes.into_iter().map(|(row, _, _)| row).collect();
         last(&settings, &rows).map_err(|(name, reason)| failed(name, &reason))?;
         settings.log_ignored_among(&rows.iter().map(|row| row.name).collect::<Vec<_>>());
+        self.layer.lock().override_here(&rows);
         self.current.store(Arc::new(settings));
         self.version.fetch_add(1, Ordering::Release);
         Ok(rows)
@@ -274,11 +276,14 @@ impl Store {
         }
         let _writer = self.writer.lock();
         let mut origin = self.origin.lock();
+        let mut layer = self.layer.lock().clone();
         let mut settings = Settings::clone(&self.load());
         for row in all().filter(|row| row.view_of.is_none()) {
             let wanted = row.value_bytes(&mut read);
+            let hidden = layer.hidden_value(row);
+            let own = hidden.as_deref().cloned();
             if wanted == row.value_bytes(&mut origin.read)
-                || wanted == row.value_bytes(&mut settings)
+                || wanted == own.unwrap_or_else(|| row.value_bytes(&mut settings))
             {
                 continue;
             }
@@ -286,6 +291,9 @@ impl Store {
                 &mut reloaded.overruled
             } else if row.changes == Changes::AtStart || self.is_fixed_by_cluster(row) {
                 &mut reloaded.at_start
+            } else if let Some(own) = hidden {
+                *own = wanted;
+                &mut reloaded.hidden
             } else {
                 row.apply_bytes(&mut settings, &wanted)
                     .expect("a parameter takes what it shows, as the tests check");
@@ -298,6 +306,7 @@ impl Store {
             .at_start
             .extend(origin.read.directives.changed_in(&read.directives));
         origin.read = read;
+        *self.layer.lock() = layer;
         self.current.store(Arc::new(settings));
         self.version.fetch_add(1, Ordering::Release);
         Ok(reloaded)
@@ -361,7 +370,8 @@ impl Store {
             ));
         };
         let _writer = self.writer.lock();
-        let settings = self.load();
+        // A value of the cluster would outlast its UNSET in the file.
+        let settings = self.layer.lock().own_settings(&self.load());
         let is_toml = !settings.directives.is_redis_conf;
         // A node of a cluster listens where the cluster's file says, also when that changes.
         let is_elsewhere: &[&str] = match self.cluster_file() {
@@ -390,10 +400,7 @@ fn changes<'a>(args: Args<'a>, settings: &Settings) -> Result<Vec<Change<'a>>, C
     for place in (0..args.len()).step_by(2) {
         let spelled = args.arg(place);
         let Some((row, name)) = std::str::from_utf8(spelled).ok().and_then(find) else {
-            return Err(CommandError::composed(format!(
-                "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
-                String::from_utf8_lossy(spelled)
-            )));
+            return Err(unknown(spelled));
         };
         if changes.iter().any(|(_, known, _)| *known == name) {
             return Err(failed(name, "duplicate parameter"));
@@ -425,6 +432,24 @@ fn is_so(row: &Parameter, value: &[u8], settings: &Settings) -> bool {
     let applied = row.apply_bytes(&mut copy, value).is_ok();
     let wanted = row.value(&copy);
     applied && (wanted == row.value(settings) || wanted == row.value(&in_force(settings)))
+}
+
+/// Raises the limit on open files for `max-clients`, or says why that is not possible.
+fn make_room_for_clients(settings: &Settings) -> Result<(), String> {
+    match open_files::make_room(settings.max_clients) {
+        room if room < settings.max_clients => Err(format!(
+            "the system's limit on open files leaves room for {room} clients; raise it (ulimit -n, \
+             or LimitNOFILE= of the service) and start again"
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn unknown(name: &[u8]) -> CommandError {
+    CommandError::composed(format!(
+        "ERR Unknown option or number of arguments for CONFIG SET - '{}'",
+        String::from_utf8_lossy(name)
+    ))
 }
 
 fn failed(name: &str, reason: &str) -> CommandError {

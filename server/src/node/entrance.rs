@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Adds what a node has from its start if it is started in a cluster.
-    pub fn take_place(&self, host: &Host) {
+    pub fn take_place(self: &Arc<Self>, host: &Host) {
         let (cluster, id, settings) = (host.cluster(), host.me().node, self.settings.load());
         let users = ClusterUsers::new(self.users.clone(), self.core.clone(), host.data().path());
         let file = acl::read_file(Path::new(&settings.aclfile), settings.default_channels);
@@ -79,6 +79,7 @@ impl Node {
             self.cluster_users.set(Arc::new(users)).is_ok(),
             "a node enters one cluster"
         );
+        self.keep_cluster_settings(host.data().path());
         self.core.set_place(self.addresses.place(&cluster, id));
         self.settings.set_cluster(cluster, id);
     }

@@ -4,6 +4,7 @@
 //! and latency events, and the order to shut down. It does not own sockets (`worker`), commands
 //! (`commands`) or data (`group`).
 
+mod cluster_settings;
 mod entrance;
 mod error_counts;
 mod following;
@@ -40,6 +41,7 @@ use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub use cluster_settings::ClusterSettings;
 pub use entrance::ClusterEntrance;
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
@@ -162,6 +164,8 @@ pub struct Node {
     pub users: Arc<Users>,
     /// Keeps `users` the same on all nodes; unset without a cluster.
     pub cluster_users: OnceLock<Arc<ClusterUsers>>,
+    /// Keeps the settings of the cluster; unset without one.
+    pub cluster_settings: OnceLock<Arc<ClusterSettings>>,
     /// Keeps the list of nodes; unset without a cluster.
     pub roster: OnceLock<Arc<RosterService>>,
     /// Takes the node into a cluster.
@@ -266,10 +270,6 @@ impl Node {
         let users = Arc::new(Users::new(Box::new(move |revoked| {
             users::revoke(&affected, revoked)
         })));
-        let cluster_users = core.place().map(|_| {
-            let data = &settings.load().data;
-            Arc::new(ClusterUsers::new(users.clone(), core.clone(), data))
-        });
         let node = Self {
             key_sizes: KeySizes::default(),
             slowlog: Mutex::default(),
@@ -305,7 +305,8 @@ impl Node {
             workers: Mutex::new(vec![script_stats.clone()]),
             script_stats: Mutex::new(script_stats),
             users,
-            cluster_users: cluster_users.map_or_else(OnceLock::new, OnceLock::from),
+            cluster_users: OnceLock::new(),
+            cluster_settings: OnceLock::new(),
             roster: OnceLock::new(),
             entrance: OnceLock::new(),
             tls,

@@ -7,20 +7,10 @@ use bailiwick_frame::{ArgRange, Args};
 
 use bailiwick_state_machine::commands::{CommandRef, Handler, MigrateOptions, NodeCommand};
 
+use crate::config;
+
 /// Text that replaces a secret.
 const REDACTED: &[u8] = b"(redacted)";
-
-/// Parameters of CONFIG SET whose values are secret.
-const SECRET_PARAMETERS: &[&[u8]] = &[
-    b"requirepass",
-    b"masterauth",
-    b"masteruser",
-    b"primaryauth",
-    b"primaryuser",
-    b"sentinel-password",
-    b"tls-key-file-pass",
-    b"tls-client-key-file-pass",
-];
 
 /// Calls `show` with the redacted arguments.
 pub fn with_shown(command: &CommandRef, args: Args<'_>, show: impl FnOnce(Args<'_>)) {
@@ -49,15 +39,21 @@ fn is_secret(command: &CommandRef, args: Args<'_>, index: usize) -> bool {
         NodeCommand::AclSetuser => index > 1,
         NodeCommand::Migrate => MigrateOptions::is_secret(args, index),
         NodeCommand::Hello => is_credential(args, index),
-        NodeCommand::ConfigSet => {
-            let is_value = index >= 3 && index % 2 == 1;
-            is_value
-                && SECRET_PARAMETERS
-                    .iter()
-                    .any(|name| name.eq_ignore_ascii_case(&args[index - 1]))
+        NodeCommand::ConfigSet => is_secret_value(args, 2, index),
+        NodeCommand::ConfigCluster
+            if args
+                .get(2)
+                .is_some_and(|it| it.eq_ignore_ascii_case(b"set")) =>
+        {
+            is_secret_value(args, 3, index)
         }
         _ => false,
     }
+}
+
+/// Whether the argument is the value of a secret parameter, in pairs that begin at `first`.
+fn is_secret_value(args: Args<'_>, first: usize, index: usize) -> bool {
+    index > first && (index - first) % 2 == 1 && config::is_secret(&args[index - 1])
 }
 
 /// Whether the argument is one of the two that follow AUTH in HELLO's options.
@@ -120,6 +116,10 @@ mod tests {
         assert_eq!(
             shown("CONFIG SET maxmemory 1 RequirePass p"),
             "CONFIG SET maxmemory 1 RequirePass (redacted)"
+        );
+        assert_eq!(
+            shown("CONFIG CLUSTER SET masterauth p timeout 1"),
+            "CONFIG CLUSTER SET masterauth (redacted) timeout 1"
         );
     }
 

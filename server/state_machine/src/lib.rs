@@ -4,7 +4,7 @@
 //! included; [`state`] applies the entries of the group's log; [`authority`] records which prefixes
 //! the group owns; [`acl`] has the users and their permissions; [`withhold`] keeps the keys of other
 //! groups out of the log.
-//! [`configuration`], [`copies`], [`user_table`] and [`waiters`] are parts of the state that commands
+//! [`configuration`], [`copies`], [`cluster_table`] and [`waiters`] are parts of the state that commands
 //! use as well.
 //!
 //! Modules use each other without circles, with one exception: the rules of [`acl`] name commands,
@@ -24,6 +24,7 @@
 pub mod acl;
 pub mod author;
 pub mod authority;
+pub mod cluster_table;
 pub mod commands;
 pub mod configuration;
 pub mod copies;
@@ -31,6 +32,5 @@ pub mod node_numbers;
 mod record;
 pub mod state;
 pub mod upstream;
-pub mod user_table;
 pub mod waiters;
 pub mod withhold;

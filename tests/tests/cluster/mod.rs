@@ -12,6 +12,7 @@
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
 //! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
 //! `distance` members that are far apart, `quiet` groups that are idle, `planner` rules.
+//! `settings` tests those that are set for the whole cluster.
 
 mod blocking;
 mod caching;
@@ -39,6 +40,7 @@ mod ring;
 mod sentinel;
 mod sentinel_clients;
 mod serving;
+mod settings;
 mod spread;
 mod starting;
 mod survivor;

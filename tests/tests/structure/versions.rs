@@ -29,7 +29,7 @@ const CONSTANTS: [(&str, &str); 19] = [
     ("`IDENTITY`", "identity::IDENTITY_VERSION"),
     ("`INCARNATION`", "identity::INCARNATION_VERSION"),
     ("`NODEKEY`", "node_key::FILE_HEAD"),
-    ("`USERS`", "cache::FORMAT"),
+    ("`USERS`, and from level 7 `SETTINGS`", "cache::FORMAT"),
     ("`ROSTER`", "codec::FORMAT"),
     ("progress of following Redis", "progress::VERSION"),
     ("open prefixes: settings", "settings::FORMAT"),

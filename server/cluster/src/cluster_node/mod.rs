@@ -209,6 +209,7 @@ impl NodeServices for ClusterNode {
                 Service::Heartbeat => {}
                 Service::PubSub
                 | Service::Users
+                | Service::Settings
                 | Service::Status
                 | Service::Open
                 | Service::OpenReport

@@ -15,6 +15,7 @@ use bailiwick_state_machine::acl::Rules;
 use super::{ClusterUsers, UsersState};
 use crate::acl::change::apply_edits;
 use crate::acl::definitions::{self, Definitions};
+use crate::cluster_table::TableKeeper as _;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -22,12 +23,12 @@ impl ClusterUsers {
     /// Takes note of the file's present content. Its edits are imported in the background; if the
     /// cluster has no users, it replaces those of this node.
     pub fn read_file(&self, file: &BTreeMap<String, Rules>) {
-        let mut state = self.state.lock();
-        state.file = definitions::of(file);
+        let mut state = self.copy.state.lock();
+        state.local.file = definitions::of(file);
         if state.exchange.table().exists() {
             self.enforce(&mut state, false);
         } else {
-            state.imported = state.file.clone();
+            state.local.imported = state.local.file.clone();
             self.users.replace(file);
             self.announce_own_users(&mut state);
         }
@@ -36,20 +37,20 @@ impl ClusterUsers {
     /// Begins with the users that a node has while it enters a cluster, and this content of its file.
     pub fn take_over(&self, file: &BTreeMap<String, Rules>) {
         self.note_imported(definitions::of(file));
-        self.announce_own_users(&mut self.state.lock());
+        self.announce_own_users(&mut self.copy.state.lock());
     }
 
     /// Whether this node has users to offer to a cluster that has none yet.
     #[must_use]
     pub fn has_own_users(&self) -> bool {
-        !self.state.lock().own.is_empty()
+        !self.copy.state.lock().local.own.is_empty()
     }
 
     /// Records that the file has this content, and no edits to import: after `ACL LOAD` or `ACL SAVE`.
     pub fn note_imported(&self, file: Definitions) {
-        let mut state = self.state.lock();
-        state.imported = file.clone();
-        state.file = file;
+        let mut state = self.copy.state.lock();
+        state.local.imported = file.clone();
+        state.local.file = file;
         if state.exchange.table().exists() {
             self.enforce(&mut state, false);
         }
@@ -59,27 +60,28 @@ impl ClusterUsers {
     /// Whether edits of the file wait for the root group.
     #[must_use]
     pub fn has_pending_edits(&self) -> bool {
-        let state = self.state.lock();
-        state.file != state.imported
+        let state = self.copy.state.lock();
+        state.local.file != state.local.imported
     }
 
     /// Starts a thread for edits that wait: it may take long, and tables must be passed on meanwhile.
     pub(super) fn start_import(self: &Arc<Self>, state: &mut UsersState) {
-        if !state.is_importing && state.file != state.imported {
+        if !state.local.is_importing && state.local.file != state.local.imported {
             let this = self.clone();
-            state.is_importing = threads::spawn("users-import", move || this.import()).is_ok();
+            state.local.is_importing =
+                threads::spawn("users-import", move || this.import()).is_ok();
         }
     }
 
     fn import(&self) {
         let mut has_warned = false;
-        while !self.is_closing() {
-            let mut state = self.state.lock();
-            if state.file == state.imported {
-                state.is_importing = false;
+        while !self.copy.is_closing() {
+            let mut state = self.copy.state.lock();
+            if state.local.file == state.local.imported {
+                state.local.is_importing = false;
                 return;
             }
-            let (before, after) = (state.imported.clone(), state.file.clone());
+            let (before, after) = (state.local.imported.clone(), state.local.file.clone());
             drop(state);
             let edit = |users: &mut Definitions| {
                 apply_edits(users, &before, &after);
@@ -92,9 +94,9 @@ impl ClusterUsers {
                 thread::sleep(RETRY_INTERVAL);
                 continue;
             }
-            let mut state = self.state.lock();
-            if state.imported == before {
-                state.imported = after;
+            let mut state = self.copy.state.lock();
+            if state.local.imported == before {
+                state.local.imported = after;
                 self.enforce(&mut state, false);
                 self.save(&mut state);
             }

@@ -424,6 +424,12 @@ pub(crate) fn cluster(node: &Node, port: Port, lines: &mut Lines) {
     lines.field("cluster_links", links.len());
     lines.field("cluster_links_up", up.count());
     lines.field("cluster_links_rejected", host.links().rejected());
+    let deviations = node.settings.deviations();
+    lines.field("cluster_settings_failed", deviations.failed.join(" "));
+    lines.field(
+        "cluster_settings_overridden",
+        deviations.overridden.join(" "),
+    );
     if let Some(cluster_node) = node.core.cluster_node() {
         directory(cluster_node, lines);
     }

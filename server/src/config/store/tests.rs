@@ -222,6 +222,7 @@ fn a_file_that_is_read_again_changes_what_it_says_anew_and_nothing_else() {
         changed: vec!["maxmemory"],
         at_start: vec!["port"],
         overruled: vec!["hz"],
+        hidden: Vec::new(),
     };
     assert_eq!(store.reload(|_| Ok(())).unwrap(), expected);
     let settings = store.load_full();

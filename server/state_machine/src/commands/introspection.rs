@@ -135,6 +135,20 @@ static COMMAND_SUBCOMMANDS: &[Command] = &[
 
 static CONFIG_SUBCOMMANDS: &[Command] = &[
     Command {
+        name: "cluster",
+        arity: -4,
+        flags: ADMIN,
+        group: Group::Server,
+        since: super::cluster::SINCE,
+        complexity: "O(N) where N is the number of parameters",
+        summary: "Sets, shows or removes the values of parameters for all nodes of the cluster.",
+        syntax: "<SET parameter value [parameter value ...] | GET pattern [pattern ...] | UNSET \
+                 parameter [parameter ...]>",
+        parent: "config",
+        handler: Handler::Node(NodeCommand::ConfigCluster),
+        ..DEFAULT
+    },
+    Command {
         name: "get",
         arity: -3,
         flags: ADMIN,

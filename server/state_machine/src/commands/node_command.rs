@@ -122,6 +122,7 @@ pub enum NodeCommand {
     CommandGetkeysandflags,
     ConfigGet,
     ConfigSet,
+    ConfigCluster,
     ConfigResetstat,
     ConfigRewrite,
     Time,

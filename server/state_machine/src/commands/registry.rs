@@ -85,7 +85,7 @@ static TABLES: &[&[Command]] = &[
     super::thresholds::COMMANDS,
     super::nodes::COMMANDS,
     super::placement::COMMANDS,
-    super::users::COMMANDS,
+    super::cluster_tables::COMMANDS,
     super::block::COMMANDS,
 ];
 

@@ -14,9 +14,9 @@ use super::{
     Command, Counters, Handler, Outcome, ReadContext, Scripts, WriteContext, lookup_logged,
 };
 use crate::authority::Authority;
+use crate::cluster_table::ClusterTable;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
-use crate::user_table::UserTable;
 use crate::waiters::Waiters;
 
 /// Start time of tests. It is not a round number, so that errors in calculations with it are
@@ -29,7 +29,8 @@ pub(super) struct Fixture {
     pub(super) authority: Authority,
     pub(super) upstream: Upstream,
     pub(super) scripts: Scripts,
-    pub(super) users: UserTable,
+    pub(super) users: ClusterTable,
+    pub(super) settings: ClusterTable,
     pub(super) nodes: NodeNumbers,
     pub(super) database: usize,
     pub(super) now_ms: i64,
@@ -54,7 +55,8 @@ impl Default for Fixture {
             authority: Authority::new(GroupId(0)),
             upstream: Upstream::default(),
             scripts: Scripts::default(),
-            users: UserTable::default(),
+            users: ClusterTable::default(),
+            settings: ClusterTable::default(),
             nodes: NodeNumbers::default(),
             database: 0,
             now_ms: START_MS,
@@ -176,6 +178,7 @@ pub(super) fn execute(
                 upstream: &mut fixture.upstream,
                 scripts: &mut fixture.scripts,
                 users: &mut fixture.users,
+                settings: &mut fixture.settings,
                 nodes: &mut fixture.nodes,
                 database: fixture.database,
                 now_ms: fixture.now_ms,

@@ -13,9 +13,9 @@ use super::context::{held, next_random};
 use super::key_change::{ChangeKind, class};
 use super::{CommandError, Counters, ReadContext, ScriptInput, Scripts, StringRef, expired};
 use crate::authority::Authority;
+use crate::cluster_table::ClusterTable;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
-use crate::user_table::UserTable;
 use crate::waiters::Waiters;
 
 /// The context of a command that may change the keyspace.
@@ -29,7 +29,9 @@ pub struct WriteContext<'a> {
     /// Scripts known to the group.
     pub scripts: &'a mut Scripts,
     /// The cluster's users, if this is the root group.
-    pub users: &'a mut UserTable,
+    pub users: &'a mut ClusterTable,
+    /// The cluster's settings, if this is the root group.
+    pub settings: &'a mut ClusterTable,
     /// The numbers of nodes, if this is the root group.
     pub nodes: &'a mut NodeNumbers,
     /// The connection's database.
@@ -93,6 +95,7 @@ impl WriteContext<'_> {
             upstream: self.upstream,
             scripts: self.scripts,
             users: self.users,
+            settings: self.settings,
             nodes: self.nodes,
             waiters: self.waiters,
             growth_left: self.growth_left,

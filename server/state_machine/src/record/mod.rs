@@ -55,6 +55,8 @@ pub(crate) const LAST_ENTRY: u8 = KIND_MASK - 3;
 pub(crate) const UPSTREAM: u8 = KIND_MASK - 14;
 /// First byte of an item that stands in place of a record and holds the cluster's users.
 pub(crate) const USERS: u8 = KIND_MASK - 4;
+/// First byte of an item that stands in place of a record and holds the cluster's settings.
+pub(crate) const SETTINGS: u8 = KIND_MASK - 9;
 /// First byte of an item that stands in place of a record and holds the numbers of nodes.
 pub(crate) const NODES: u8 = KIND_MASK - 5;
 

@@ -191,6 +191,7 @@ impl<'a> Applier<'a> {
             upstream: &mut self.state.upstream,
             scripts: &mut self.state.scripts,
             users: &mut self.state.users,
+            settings: &mut self.state.settings,
             nodes: &mut self.state.nodes,
             database,
             now_ms: self.head.time_ms,

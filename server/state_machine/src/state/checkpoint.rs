@@ -6,7 +6,8 @@
 //!         | authority bytes u32 | authority | scripts bytes u32 | scripts
 //!         | [LAST_ENTRY u8 | mark of the last entry u64] | [THRESHOLDS u8 | threshold i64 *]
 //!         | [UPSTREAM u8 | upstream]
-//!         | [USERS u8 | version u64 | users] | [NODES u8 | numbers of nodes] | record* | staged*
+//!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
+//!         | [NODES u8 | numbers of nodes] | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -44,14 +45,15 @@ use super::digest::Digests;
 use super::origins::Origins;
 use super::{MAX_DATABASES, State, empty_keyspace};
 use crate::authority::Authority;
+use crate::cluster_table::ClusterTable;
 use crate::commands::Scripts;
 use crate::configuration::{Configuration, put_members, take_members};
 use crate::node_numbers::NodeNumbers;
 use crate::record::{
-    LAST_ENTRY, NODES, PARTITION, Stop, THRESHOLDS, UPSTREAM, USERS, take, take_bytes, take_record,
+    LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, take, take_bytes,
+    take_record,
 };
 use crate::upstream::Upstream;
-use crate::user_table::UserTable;
 use crate::waiters::Waiters;
 use writer::BLOCK_BYTES;
 pub use writer::ContentWriter;
@@ -89,7 +91,8 @@ pub struct FrozenState {
     authority: Authority,
     upstream: Upstream,
     scripts: Scripts,
-    users: UserTable,
+    users: ClusterTable,
+    settings: ClusterTable,
     nodes: NodeNumbers,
     tables: FrozenKeyspace,
 }
@@ -119,6 +122,7 @@ impl FrozenState {
             upstream: state.upstream.clone(),
             scripts: state.scripts.clone(),
             users: state.users.clone(),
+            settings: state.settings.clone(),
             nodes: state.nodes.clone(),
             tables: state.keyspace.freeze(),
         }
@@ -185,10 +189,12 @@ impl FrozenState {
             out.push(UPSTREAM);
             put_bytes(&mut out, &self.upstream.encode());
         }
-        if self.users.exists() {
-            out.push(USERS);
-            out.extend_from_slice(&self.users.version.to_le_bytes());
-            put_bytes(&mut out, &self.users.users);
+        for (kind, table) in [(USERS, &self.users), (SETTINGS, &self.settings)] {
+            if table.exists() {
+                out.push(kind);
+                out.extend_from_slice(&table.version.to_le_bytes());
+                put_bytes(&mut out, &table.content);
+            }
         }
         if !self.nodes.is_empty() {
             out.push(NODES);
@@ -395,7 +401,8 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
         authority,
         upstream: Upstream::default(),
         scripts,
-        users: UserTable::default(),
+        users: ClusterTable::default(),
+        settings: ClusterTable::default(),
         nodes: NodeNumbers::default(),
         applied,
         last_entry: Mark::Unknown,
@@ -514,11 +521,14 @@ fn read_record(
         state.upstream = upstream.map_err(|_| Stop::Malformed)?;
         return Ok(());
     }
-    if rest.first() == Some(&USERS) {
-        let [_] = take(rest)?;
-        state.users = UserTable {
+    if let Some(&(USERS | SETTINGS)) = rest.first() {
+        let table = match take(rest)? {
+            [USERS] => &mut state.users,
+            _ => &mut state.settings,
+        };
+        *table = ClusterTable {
             version: u64::from_le_bytes(take(rest)?),
-            users: take_bytes(rest)?.to_vec().into(),
+            content: take_bytes(rest)?.to_vec().into(),
         };
         return Ok(());
     }

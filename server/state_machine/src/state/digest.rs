@@ -153,6 +153,9 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
     if state.users.exists() {
         put_varint(out, state.users.version);
     }
+    if state.settings.exists() {
+        put_varint(out, state.settings.version);
+    }
     if let Some(configuration) = &state.configuration {
         put_members(out, configuration.id, &configuration.members);
         put_varint(out, configuration.sealed_at.0);
@@ -361,8 +364,9 @@ mod tests {
             incarnation: 1,
         };
         let plain = digest(&state(1024));
-        let changes: [fn(&mut State); 7] = [
+        let changes: [fn(&mut State); 8] = [
             |state| state.users.version += 1,
+            |state| state.settings.version += 1,
             |state| state.time_ms += 1,
             |state| state.applied.0 += 1,
             |state| assert!(!state.keyspace.set_expiry(0, b"absent", None)),

@@ -60,6 +60,7 @@ pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::is_removal;
 
 use crate::authority::{Authority, NotServed};
+use crate::cluster_table::ClusterTable;
 use crate::commands::{
     Command, CommandError, Counters, Outcome, ReadContext, ScriptInput, Scripts, not_served_of,
 };
@@ -67,7 +68,6 @@ use crate::configuration::Configuration;
 use crate::copies::Copies;
 use crate::node_numbers::NodeNumbers;
 use crate::upstream::Upstream;
-use crate::user_table::UserTable;
 use crate::waiters::Waiters;
 use applier::Applier;
 use digest::Digests;
@@ -90,7 +90,9 @@ pub struct State {
     /// Scripts known to the group.
     pub scripts: Scripts,
     /// The cluster's users, if this is the root group.
-    pub users: UserTable,
+    pub users: ClusterTable,
+    /// The cluster's settings, if this is the root group.
+    pub settings: ClusterTable,
     /// The numbers of nodes, if this is the root group.
     pub nodes: NodeNumbers,
     /// Index of the last applied entry.
@@ -193,7 +195,8 @@ impl State {
             authority: Authority::new(GroupId(0)),
             upstream: Upstream::default(),
             scripts: Scripts::default(),
-            users: UserTable::default(),
+            users: ClusterTable::default(),
+            settings: ClusterTable::default(),
             nodes: NodeNumbers::default(),
             applied: LogIndex(0),
             last_entry: Mark::Unknown,

@@ -535,16 +535,24 @@ fn thresholds_come_back_with_what_is_beyond_the_present_ones() {
 }
 
 #[test]
-fn users_come_back_however_the_content_is_cut() {
+fn users_and_settings_come_back_however_the_content_is_cut() {
     let mut state = state(3);
     state.level = Level::CURRENT;
-    state.users = UserTable {
+    state.users = ClusterTable {
         version: 7,
-        users: vec![b'u'; 50_000].into(),
+        content: vec![b'u'; 50_000].into(),
+    };
+    state.settings = ClusterTable {
+        version: 9,
+        content: vec![b's'; 2000].into(),
     };
     let mut restorer = Restorer::new();
     for block in content(&state).chunks(999) {
         restorer.block(block).expect("well formed");
     }
-    assert_eq!(restorer.finish().expect("complete").users, state.users);
+    let restored = restorer.finish().expect("complete");
+    assert_eq!(
+        (restored.users, restored.settings),
+        (state.users, state.settings)
+    );
 }

@@ -1,21 +1,21 @@
-//! [`TableExchange`]: how nodes pass on the newest table of users. It has no I/O and no clock.
+//! [`TableExchange`]: how nodes pass on the newest version of a table. It has no I/O and no clock.
 //!
 //! A node tells its peers which version it has, when a link comes up and after each change. Whoever
 //! has a newer one sends it. So a table reaches every node that is linked to any other that has it,
 //! and an idle cluster sends nothing.
 //!
 //! ```text
-//! message = kind u8 | version | users
+//! message = kind u8 | version | content
 //! ```
 //!
-//! While there is no table, a status carries the node's own users, from which the first table is
-//! made. Unknown kinds are ignored.
+//! While there is no table, a status carries the node's *offer*, from which the first table is
+//! made: its own users. Unknown kinds are ignored.
 
 use std::collections::BTreeMap;
 
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::NodeId;
-use bailiwick_state_machine::user_table::UserTable;
+use bailiwick_state_machine::cluster_table::ClusterTable;
 use bytes::Bytes;
 
 /// The status of a node that has yet to learn whether there is a table.
@@ -28,9 +28,9 @@ const TABLE: u8 = 3;
 ///
 /// Invariant: the version of `table` never falls.
 #[derive(Default)]
-pub(super) struct TableExchange {
-    table: UserTable,
-    own_users: Bytes,
+pub(crate) struct TableExchange {
+    table: ClusterTable,
+    offer: Bytes,
     /// False on a new node: that it has no table does not mean that the cluster has none.
     is_informed: bool,
     /// True if a peer had a newer table when its link came up.
@@ -41,7 +41,7 @@ pub(super) struct TableExchange {
 /// The state of one session with a peer.
 #[derive(Default)]
 struct PeerTable {
-    status: Option<UserTable>,
+    status: Option<ClusterTable>,
     is_informed: bool,
     has_our_status: bool,
     sent_version: u64,
@@ -54,48 +54,48 @@ impl PeerTable {
 }
 
 impl TableExchange {
-    pub(super) fn table(&self) -> &UserTable {
+    pub(crate) fn table(&self) -> &ClusterTable {
         &self.table
     }
 
     /// Takes a table that is newer than the present one.
-    pub(super) fn set_table(&mut self, table: UserTable) {
+    pub(crate) fn set_table(&mut self, table: ClusterTable) {
         assert!(table.version > self.table.version, "tables only get newer");
         self.table = table;
         self.has_missed = false;
         self.set_informed();
     }
 
-    pub(super) fn set_own_users(&mut self, users: Bytes) {
-        self.own_users = users;
+    pub(crate) fn set_offer(&mut self, offer: Bytes) {
+        self.offer = offer;
         self.announce();
     }
 
-    pub(super) fn has_missed(&self) -> bool {
+    pub(crate) fn has_missed(&self) -> bool {
         self.has_missed
     }
 
-    pub(super) fn is_informed(&self) -> bool {
+    pub(crate) fn is_informed(&self) -> bool {
         self.is_informed
     }
 
-    pub(super) fn set_informed(&mut self) {
+    pub(crate) fn set_informed(&mut self) {
         self.is_informed = true;
         self.announce();
     }
 
-    pub(super) fn link_up(&mut self, node: NodeId) {
+    pub(crate) fn link_up(&mut self, node: NodeId) {
         self.peers.insert(node, PeerTable::default());
     }
 
-    pub(super) fn link_down(&mut self, node: NodeId) {
+    pub(crate) fn link_down(&mut self, node: NodeId) {
         self.peers.remove(&node);
     }
 
     /// Handles a message, and returns the table that it carries, if any.
-    pub(super) fn receive(&mut self, from: NodeId, message: &[u8]) -> Option<UserTable> {
+    pub(crate) fn receive(&mut self, from: NodeId, message: &[u8]) -> Option<ClusterTable> {
         let (&kind, rest) = message.split_first()?;
-        let table = UserTable::take(&mut Reader::new(rest)).ok()?;
+        let table = ClusterTable::take(&mut Reader::new(rest)).ok()?;
         if let (NEW_STATUS | STATUS, Some(peer)) = (kind, self.peers.get_mut(&from)) {
             // A node that is starting drops messages, so its first status is answered.
             peer.has_our_status &= peer.status.is_some();
@@ -108,12 +108,12 @@ impl TableExchange {
     }
 
     /// Returns the messages that are due. Tables are only sent if `with_tables`.
-    pub(super) fn take_messages(&mut self, with_tables: bool) -> Vec<(NodeId, Bytes)> {
+    pub(crate) fn take_messages(&mut self, with_tables: bool) -> Vec<(NodeId, Bytes)> {
         let (version, mut table) = (self.table.version, None);
-        let status = UserTable {
+        let status = ClusterTable {
             version,
-            users: if version == 0 {
-                self.own_users.clone()
+            content: if version == 0 {
+                self.offer.clone()
             } else {
                 Bytes::new()
             },
@@ -135,24 +135,22 @@ impl TableExchange {
     }
 
     /// Whether an informed peer has reported, and no peer is known to have a newer table.
-    pub(super) fn is_confirmed(&self) -> bool {
+    pub(crate) fn is_confirmed(&self) -> bool {
         let is_ahead = |peer: &PeerTable| peer.version() > Some(self.table.version);
         self.peers.values().any(|peer| peer.is_informed) && !self.peers.values().any(is_ahead)
     }
 
     /// Whether all linked peers have this version or a later one.
-    pub(super) fn has_spread(&self, version: u64) -> bool {
+    pub(crate) fn has_spread(&self, version: u64) -> bool {
         self.peers
             .values()
             .all(|peer| peer.version() >= Some(version))
     }
 
-    /// Returns the own users of the peers that have no table, and then those of this node.
-    pub(super) fn own_users_of_all(&self) -> impl Iterator<Item = &Bytes> {
+    /// Returns the offers of the peers that have no table, and then that of this node.
+    pub(crate) fn offers(&self) -> impl Iterator<Item = &Bytes> {
         let statuses = self.peers.values().filter_map(|peer| peer.status.as_ref());
-        statuses
-            .map(|status| &status.users)
-            .chain([&self.own_users])
+        statuses.map(|status| &status.content).chain([&self.offer])
     }
 
     fn announce(&mut self) {
@@ -162,7 +160,7 @@ impl TableExchange {
     }
 }
 
-fn encode(kind: u8, table: &UserTable) -> Bytes {
+fn encode(kind: u8, table: &ClusterTable) -> Bytes {
     let mut out = vec![kind];
     table.put(&mut out);
     out.into()
@@ -227,10 +225,10 @@ mod tests {
         }
     }
 
-    fn table(version: u64) -> UserTable {
-        UserTable {
+    fn table(version: u64) -> ClusterTable {
+        ClusterTable {
             version,
-            users: version.to_string().into(),
+            content: version.to_string().into(),
         }
     }
 

@@ -1,25 +1,25 @@
-//! The file `USERS`: a node's copy of the cluster's users, so that they hold from its first
-//! connection on, also while it reaches nobody.
+//! The files `USERS` and `SETTINGS`: a node's copy of a table, so that it holds from the first
+//! connection on, also while the node reaches nobody.
 //!
 //! ```text
-//! file = format u8 | table | the aclfile as last imported | xxh3 u64
+//! file = format u8 | table | appendix | xxh3 u64
 //! ```
+//!
+//! The appendix of `USERS` is the `aclfile` as last imported; that of `SETTINGS` is empty.
 
 use std::path::Path;
 use std::{fs, io};
 
 use bailiwick_keyspace::codec::{Reader, put_bytes};
-use bailiwick_state_machine::user_table::UserTable;
+use bailiwick_state_machine::cluster_table::ClusterTable;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::acl::definitions::{self, Definitions};
 use crate::config;
 
-pub(super) const FILE_NAME: &str = "USERS";
 const FORMAT: u8 = 1;
 
-/// Returns the table and the imported users; `None` if there is no file.
-pub(super) fn read(path: &Path) -> io::Result<Option<(UserTable, Definitions)>> {
+/// Returns the table and the appendix; `None` if there is no file.
+pub(super) fn read(path: &Path) -> io::Result<Option<(ClusterTable, Vec<u8>)>> {
     let bytes = match fs::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => read?,
@@ -28,22 +28,22 @@ pub(super) fn read(path: &Path) -> io::Result<Option<(UserTable, Definitions)>> 
     decode(&bytes).map(Some).ok_or_else(damaged)
 }
 
-pub(super) fn write(path: &Path, table: &UserTable, imported: &Definitions) -> io::Result<()> {
+pub(super) fn write(path: &Path, table: &ClusterTable, appendix: &[u8]) -> io::Result<()> {
     let mut out = vec![FORMAT];
     table.put(&mut out);
-    put_bytes(&mut out, &definitions::encode(imported));
+    put_bytes(&mut out, appendix);
     out.extend(xxh3_64(&out).to_le_bytes());
     config::replace_file(path, &out)
 }
 
-fn decode(bytes: &[u8]) -> Option<(UserTable, Definitions)> {
+fn decode(bytes: &[u8]) -> Option<(ClusterTable, Vec<u8>)> {
     let (content, checksum) = bytes.split_last_chunk()?;
     if xxh3_64(content) != u64::from_le_bytes(*checksum) {
         return None;
     }
     let mut reader = Reader::new(content.strip_prefix(&[FORMAT])?);
-    let table = UserTable::take(&mut reader).ok()?;
-    Some((table, definitions::decode(reader.string().ok()?)?))
+    let table = ClusterTable::take(&mut reader).ok()?;
+    Some((table, reader.string().ok()?.to_vec()))
 }
 
 #[cfg(test)]
@@ -53,12 +53,12 @@ mod tests {
     #[test]
     fn a_copy_is_read_whole_or_not_at_all() {
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(FILE_NAME);
+        let path = directory.path().join("USERS");
         assert_eq!(read(&path).unwrap(), None);
-        let imported = Definitions::from([("app".to_owned(), "on".to_owned())]);
-        let table = UserTable {
+        let imported = b"\x03app\x02on".to_vec();
+        let table = ClusterTable {
             version: 7,
-            users: definitions::encode(&imported),
+            content: imported.clone().into(),
         };
         write(&path, &table, &imported).unwrap();
         assert_eq!(read(&path).unwrap(), Some((table, imported)));
