@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use crate::durable;
 use crate::identity::{self, Identity, Membership, Reason};
+use crate::memory_dir::MemoryDir;
 use crate::{Error, GroupId, checkpoint, place, sys};
 
 const LOCK: &str = "LOCK";
@@ -35,6 +36,7 @@ pub struct DataDir {
     path: PathBuf,
     identity: Identity,
     lock: Lock,
+    memory: Option<MemoryDir>,
 }
 
 impl DataDir {
@@ -86,6 +88,7 @@ impl DataDir {
             path: path.to_owned(),
             identity,
             lock,
+            memory: None,
         };
         for sub in [dir.log_path(), dir.checkpoint_path()] {
             fs::create_dir_all(&sub).map_err(Error::io("cannot create", &sub))?;
@@ -93,6 +96,28 @@ impl DataDir {
         sys::sync_dir(path).map_err(Error::io("cannot sync", path))?;
         remove_leftovers(&dir.checkpoint_path())?;
         Ok(dir)
+    }
+
+    /// Creates a directory with a new identity in `parent`, on a file system in memory. It is
+    /// removed when it is released, and never opened again.
+    ///
+    /// # Errors
+    /// `parent` cannot be written, or has less than `needed_bytes` free.
+    pub fn in_memory(
+        parent: &Path,
+        needed_bytes: u64,
+        membership: Option<Membership>,
+    ) -> Result<DataDir, Error> {
+        let memory = MemoryDir::create(parent, needed_bytes);
+        let memory = memory.map_err(Error::io("cannot keep files in", parent))?;
+        let mut dir = DataDir::open_for(memory.path(), membership)?;
+        dir.memory = Some(memory);
+        Ok(dir)
+    }
+
+    /// Whether it was made by [`in_memory`](Self::in_memory).
+    pub fn is_in_memory(&self) -> bool {
+        self.memory.is_some()
     }
 
     /// The directory itself.
@@ -205,6 +230,7 @@ impl DataDir {
         // creates a new file. If this one cannot be removed, that engine reports it.
         let _ = fs::remove_file(self.log_path().join(ENGINE_LOCK));
         sys::unlock(&self.lock);
+        self.memory.iter().for_each(MemoryDir::remove);
     }
 
     /// A share of the lock, for values that must not outlive it.

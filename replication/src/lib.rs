@@ -40,6 +40,7 @@ mod identity;
 mod ids;
 mod level;
 pub mod link;
+mod memory_dir;
 mod place;
 mod sys;
 mod version;

@@ -30,7 +30,14 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         threads = settings.worker_threads(),
         "Bailiwick starts"
     );
-    if settings.storage == Storage::Memory {
+    let is_member = node.settings.cluster().is_some() || settings.joining.is_on();
+    if settings.storage == Storage::Memory && is_member {
+        tracing::warn!(
+            memory_dir = %settings.memory_dir.display(),
+            "storage memory: this node begins empty, as one that has lost its data directory; a \
+             group loses its data if all members restart at once"
+        );
+    } else if settings.storage == Storage::Memory {
         let directives = &settings.directives;
         let reason = (directives.is_redis_conf && !directives.has_storage)
             .then_some("save \"\" and appendonly no, in a directory that cannot be written");

@@ -26,7 +26,7 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::cluster_file::{Cluster, SecretError};
 use bailiwick_cluster::cluster_node::{ClusterNode, OwnPorts};
 use bailiwick_cluster::group::{
-    self, Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
+    Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
 };
 use bailiwick_cluster::joining::JoinError;
 use bailiwick_cluster::open;
@@ -54,6 +54,8 @@ use membership::Membership;
 
 /// Number of other nodes for whose links a node without a cluster file reserves file descriptors.
 const EXPECTED_LINKS: usize = 24;
+/// Space above the reserve without which a log in memory would soon refuse writes.
+const MEMORY_DIR_MIN_BYTES: u64 = 16 << 20;
 
 /// Reason why the node did not start.
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +66,11 @@ pub enum StartError {
     /// The data directory of a node that runs alone may not be written.
     #[error("{0}; name a directory that can be written, or keep no data with --storage memory")]
     ReadOnly(bailiwick_replication::Error),
+    /// A node of a cluster with `storage memory` has no place for its log.
+    #[error(
+        "storage memory: {0}; name another tmpfs with --memory-dir, or enlarge it (docker run --shm-size)"
+    )]
+    MemoryDir(bailiwick_replication::Error),
     /// The data cannot be loaded.
     #[error(transparent)]
     Recover(#[from] RecoverError),
@@ -178,13 +185,7 @@ impl Running {
             .as_ref()
             .map_or(expected, |host| host.cluster.nodes.len() - 1);
         let open_files = open_files::claim(descriptors(&now, others));
-        let data = match &host {
-            Some(host) => Some(group::open_data(host, &now.data)?),
-            None if now.joining.has_joined => Some(DataDir::open_existing(&now.data)?),
-            None if now.storage == Storage::Memory => None,
-            None => Some(DataDir::open(&now.data).map_err(StartError::of_data)?),
-        };
-        let data = data.map(Arc::new);
+        let data = open_data(&now, host.as_ref())?.map(Arc::new);
         let tls = Tls::default();
         if now.needs_certificate() {
             tls.reload(&now.tls)?;
@@ -287,6 +288,22 @@ impl Running {
         }
         finish(&self.node);
     }
+}
+
+/// Opens the directory of the log; a node that runs alone with `storage memory` has none.
+fn open_data(now: &Settings, host: Option<&HostConfig>) -> Result<Option<DataDir>, StartError> {
+    let membership = host.map(HostConfig::membership);
+    Ok(Some(match now.storage {
+        Storage::Memory if host.is_none() && !now.joining.is_on() => return Ok(None),
+        Storage::Memory => {
+            let needed = now.disk_reserve_bytes.saturating_add(MEMORY_DIR_MIN_BYTES);
+            DataDir::in_memory(&now.memory_dir, needed, membership)
+                .map_err(StartError::MemoryDir)?
+        }
+        Storage::Disk if host.is_some() => DataDir::open_for(&now.data, membership)?,
+        Storage::Disk if now.joining.has_joined => DataDir::open_existing(&now.data)?,
+        Storage::Disk => DataDir::open(&now.data).map_err(StartError::of_data)?,
+    }))
 }
 
 fn load_users(node: &Node, now: &Settings, data: Option<&DataDir>) -> Result<(), StartError> {
@@ -541,7 +558,10 @@ fn finish(node: &Node) {
     GroupReplica::hand_over_all(&of_cluster);
     if *node.shutdown_orders().borrow() == Shutdown::Save {
         let begin = |group: &Arc<Group>| (group.clone(), group.checkpoints().request().0);
-        let begun: Vec<_> = group_replicas.values().map(begin).collect();
+        // No start would read a checkpoint in memory.
+        let is_on_disk = node.settings.load().storage == Storage::Disk;
+        let lasting = group_replicas.values().filter(|_| is_on_disk);
+        let begun: Vec<_> = lasting.map(begin).collect();
         node.saves
             .write_last(&node.core, &node.settings.load_full());
         for (group, ticket) in begun {

@@ -154,7 +154,8 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
                     --cluster and --node, or leave the port out";
         return Err(ConfigError::Usage(text.to_owned()));
     }
-    storage::settle(&mut settings, is_member)?;
+    let entry = place.as_ref().and_then(|(cluster, id)| cluster.node(*id));
+    storage::settle(&mut settings, is_member, entry)?;
     tls::settle_ports(&mut settings, is_member)?;
     redis_conf::check(&settings)?;
     let store = Store::new(settings, path).read_from(read, overruled);

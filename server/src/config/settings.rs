@@ -81,6 +81,8 @@ pub struct Settings {
 
     /// Where the data is kept.
     pub storage: Storage,
+    /// Where a node of a cluster has its files with `storage memory`.
+    pub memory_dir: PathBuf,
     /// The data directory, as it was given.
     pub data: PathBuf,
     /// RDB file in the data directory that SAVE writes.
@@ -257,6 +259,7 @@ impl Settings {
             http: HttpSettings::default(),
             joining: JoinSettings::default(),
             storage: Storage::Disk,
+            memory_dir: PathBuf::new(),
             data: PathBuf::new(),
             dbfilename: String::new(),
             rdb: true,

@@ -6,13 +6,18 @@ use std::ffi::CString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{self, Path};
 
+use bailiwick_cluster::cluster_file::NodeEntry;
 use bailiwick_replication::DataDir;
 
 use super::{ConfigError, Settings, Storage};
 
 /// Chooses `storage memory` for a redis.conf that keeps nothing and has nowhere to write, and
-/// refuses it where it cannot work.
-pub(super) fn settle(settings: &mut Settings, is_member: bool) -> Result<(), ConfigError> {
+/// refuses it where it cannot work. `entry` is the node in a cluster's file.
+pub(super) fn settle(
+    settings: &mut Settings,
+    is_member: bool,
+    entry: Option<&NodeEntry>,
+) -> Result<(), ConfigError> {
     let (directives, has_log) = (&mut settings.directives, DataDir::exists(&settings.data));
     let keeps_nothing = directives.is_redis_conf
         && directives.appendonly == Some(false)
@@ -25,10 +30,19 @@ pub(super) fn settle(settings: &mut Settings, is_member: bool) -> Result<(), Con
         return Ok(());
     }
     directives.ignored.remove("appendonly");
-    let fault = if is_member {
-        "only a node that runs alone can do without a log; leave it out, or the settings of the \
-         cluster"
+    let fault = if !settings.joining.found.is_empty() {
+        "with --found, each restart would begin a second cluster of the same name; found it on a \
+         node with a disk, or use a cluster file"
             .to_owned()
+    } else if entry.is_some_and(|entry| entry.key.is_some()) {
+        "the node has a new key at each start; remove its key from the cluster's file, and give the \
+         cluster a secret or certificates"
+            .to_owned()
+    } else if has_log && is_member {
+        format!(
+            "{} has the log of a node, whose data would be missing; name another directory",
+            settings.data.display()
+        )
     } else if has_log {
         format!(
             "{} has the log of a node, whose data would be missing; name another directory. To \

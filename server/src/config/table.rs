@@ -74,8 +74,11 @@ pub(super) static WORKING: &[Parameter] = rows! {
     }
     Section::Data.row() => {
         storage "storage": Storage::WORDS.kind(), "disk", AtStart,
-            "Where data is kept: disk, or only in memory, for a cache that runs alone and needs no \
-             disk; then a restart loses all that is not in the file of SAVE";
+            "Where data is kept: disk, or only in memory, for a cache that needs no disk; then a \
+             restart loses all that is neither on other nodes nor in the file of SAVE";
+        memory_dir "memory-dir": DIRECTORY, "/dev/shm", AtStart,
+            "Directory on a tmpfs where a node of a cluster with storage memory has its log and \
+             checkpoints while it runs";
         data "data": DIRECTORY, "./data", AtStart,
             "Directory of the log and the checkpoints; created if absent, one node each";
         data "dir": DIRECTORY, "./data", AtStart,

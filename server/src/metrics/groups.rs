@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::group::{Description, Group};
 
 use super::exposition::{Exposition, Metric};
+use crate::config::Storage;
 use crate::node::Node;
 
 /// Time after which no further replica is asked. They share a disk, so if one of them does not
@@ -154,6 +155,15 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
             write_lag(name, description, out);
         }
     }
+    out.family(
+        "bailiwick_storage_info",
+        "Always 1; the label says where the node keeps its data: disk or memory.",
+    );
+    let storage = match node.settings.load().storage {
+        Storage::Disk => "disk",
+        Storage::Memory => "memory",
+    };
+    out.sample(&[("storage", storage)], 1.0);
     if let Some(disk) = node.core.group().and_then(|group| group.disk_bytes()) {
         out.table(DISK, &disk);
     }

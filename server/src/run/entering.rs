@@ -30,6 +30,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 
+const IN_MEMORY: &str = "this node has storage memory, so it would forget its cluster at a restart; \
+                         start it with --join, or run SAVE and start it with storage disk";
+
 /// Carries out the orders to enter a cluster, one at a time.
 pub(super) struct Entrance {
     status: Arc<StatusService>,
@@ -87,6 +90,9 @@ impl Entrance {
         applicant: Applicant,
         name: Option<&str>,
     ) -> Result<(), JoinError> {
+        if node.settings.load().storage == Storage::Memory {
+            return Err(JoinError::refused(IN_MEMORY));
+        }
         let key = applicant.key.public();
         internal_request::run(&node.core, ROOT_GROUP, &[b"_NODEJOIN", key.bytes(), b"0"])?;
         let unique = format!("cluster-{}", &key.to_string()[..8]);
@@ -202,14 +208,12 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
             cluster.name
         )));
     }
-    if node.settings.load().storage == Storage::Memory {
-        let text = "this node has storage memory, and a node of a cluster needs a log; run SAVE, \
-                    and start it with storage disk";
-        return Err(JoinError::Refused(text.to_owned()));
+    let group = node.core.group();
+    let group = group.ok_or_else(|| JoinError::Unavailable("this node is loading".to_owned()))?;
+    match group.has_files() {
+        true => Ok(group),
+        false => Err(JoinError::refused(IN_MEMORY)),
     }
-    node.core
-        .group()
-        .ok_or_else(|| JoinError::Unavailable("this node is loading".to_owned()))
 }
 
 fn applicant(node: &Arc<Node>, others: Vec<Address>) -> Result<Applicant, JoinError> {

@@ -12,7 +12,8 @@
 //! faults at random. `joining` has clusters without a file, `memory` the limit of a node,
 //! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
 //! `distance` members that are far apart, `quiet` groups that are idle, `planner` rules.
-//! `settings` tests those that are set for the whole cluster.
+//! `settings` tests those that are set for the whole cluster, `storage_memory` members without a
+//! disk.
 
 mod blocking;
 mod caching;
@@ -43,6 +44,7 @@ mod serving;
 mod settings;
 mod spread;
 mod starting;
+mod storage_memory;
 mod survivor;
 mod upgrade;
 mod users;

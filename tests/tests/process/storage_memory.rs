@@ -65,9 +65,9 @@ fn save_points_write_the_file_at_the_shutdown() {
 }
 
 #[test]
-fn a_node_of_a_cluster_needs_a_log() {
+fn it_founds_no_cluster_that_a_restart_would_found_again() {
     let launch = in_memory(&directory().unwrap()).args(["--found", "c"]);
-    assert!(refusal(&launch).contains("only a node that runs alone"));
+    assert!(refusal(&launch).contains("a second cluster"));
 }
 
 #[test]

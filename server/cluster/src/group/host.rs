@@ -26,7 +26,7 @@ use bailiwick_replication::link::{
     Certificates, Frame, Gate, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
-use bailiwick_replication::{DataDir, Error, GroupId, Level, NodeId, Wal, WalOptions};
+use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal, WalOptions};
 use parking_lot::{Mutex, RwLock};
 
 use super::checkpoint::recovery::report_cuts;
@@ -779,14 +779,13 @@ fn open_key(
     Ok(key)
 }
 
-/// Opens the data directory of a cluster node, which belongs to the node that created it.
-///
-/// # Errors
-/// It cannot be used, or belongs to another node.
-pub fn open_data(config: &HostConfig, path: &std::path::Path) -> Result<DataDir, Error> {
-    let membership = bailiwick_replication::Membership {
-        cluster_id: config.cluster.id(),
-        node_id: config.node,
-    };
-    DataDir::open_for(path, Some(membership))
+impl HostConfig {
+    /// The node to which its data directory must belong.
+    #[must_use]
+    pub fn membership(&self) -> Membership {
+        Membership {
+            cluster_id: self.cluster.id(),
+            node_id: self.node,
+        }
+    }
 }

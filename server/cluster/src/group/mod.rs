@@ -57,7 +57,7 @@ pub use checkpoint::rests::Rests;
 pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
 pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
-pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings, open_data};
+pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
 pub use order::local::commit::is_suspendable;
@@ -318,7 +318,8 @@ impl Group {
         &self.checkpoints
     }
 
-    /// Whether the group has a log and checkpoints; false with `storage memory`.
+    /// Whether the group has a log and checkpoints; false on a node that runs alone with `storage
+    /// memory`.
     #[must_use]
     pub fn has_files(&self) -> bool {
         self.files.is_some()

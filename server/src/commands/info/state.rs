@@ -17,6 +17,7 @@ use crate::commands::basic::{REDIS_VERSION, mode_name};
 use crate::commands::group::overview::Overview;
 use crate::commands::memory::committed_bytes;
 use crate::config::EvictionPolicy;
+use crate::config::Storage;
 use crate::node::{Node, system};
 use crate::{clock, open_files};
 
@@ -305,6 +306,7 @@ fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     // As for LASTSAVE, checkpoints count until there is a file.
     let unsaved = match node.saves.last_ms() {
         Some(_) => node.saves.unsaved_changes(&node.core),
+        None if node.settings.load().storage == Storage::Memory => changes,
         None => changes.saturating_sub(saved),
     };
     lines.field("rdb_changes_since_last_save", unsaved);
@@ -314,9 +316,9 @@ fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     lines.field("rdb_last_bgsave_status", outcome);
     lines.field("rdb_last_bgsave_time_sec", last_s);
     lines.field("rdb_current_bgsave_time_sec", current_s);
-    let saves = match group.has_files() {
-        true => status.completed,
-        false => node.saves.completed(),
+    let saves = match node.settings.load().storage {
+        Storage::Disk => status.completed,
+        Storage::Memory => node.saves.completed(),
     };
     lines.field("rdb_saves", saves);
     lines.field("rdb_last_cow_size", 0);
@@ -330,9 +332,14 @@ pub(crate) fn last_save_ms(node: &Node, group: &Group) -> i64 {
     if let Some(at_ms) = node.saves.last_ms() {
         return at_ms;
     }
-    match group.checkpoints().status().last_time_ms {
-        0 => clock::now_ms() - node.started.elapsed().as_millis() as i64,
-        at_ms => at_ms,
+    match (
+        group.checkpoints().status().last_time_ms,
+        node.settings.load().storage,
+    ) {
+        (0, _) | (_, Storage::Memory) => {
+            clock::now_ms() - node.started.elapsed().as_millis() as i64
+        }
+        (at_ms, Storage::Disk) => at_ms,
     }
 }
 
@@ -345,8 +352,9 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
     let refused = load(&totals.refused_commits) > 0;
     let since = load(&totals.log_bytes)
         - load(&totals.log_bytes_at_checkpoint).min(load(&totals.log_bytes));
-    lines.field("storage", if group.has_files() { "disk" } else { "memory" });
-    lines.field("aof_enabled", u8::from(group.has_files()));
+    let is_on_disk = node.settings.load().storage == Storage::Disk;
+    lines.field("storage", if is_on_disk { "disk" } else { "memory" });
+    lines.field("aof_enabled", u8::from(is_on_disk));
     lines.field("aof_rewrite_in_progress", u8::from(status.in_progress));
     lines.field("aof_rewrite_scheduled", 0);
     lines.field("aof_last_rewrite_time_sec", -1);

@@ -8,6 +8,9 @@
 //! 2. if that is not enough, has the groups that keep old log files alive write a checkpoint, one
 //!    after the other, and trims the log to these.
 //!
+//! Files [in memory](bailiwick_replication::DataDir::in_memory) are dear however much is free, so
+//! there space is also short once the log is larger than the checkpoints.
+//!
 //! No other member is asked or waited for: one that needs trimmed entries gets a checkpoint.
 //!
 //! A checkpoint or RDB file [claims](SpaceClaim) its size before it is written. Writers that find
@@ -35,6 +38,8 @@ const STEP_BYTES: u64 = 1 << 20;
 /// The part of the reserve that no claimed file takes: one in this many, up to a maximum.
 const FLOOR_PART: u64 = 8;
 const MAX_FLOOR_BYTES: u64 = 8 << 20;
+/// Size that a log in memory may reach however little data there is: two of its files.
+const MEMORY_LOG_BYTES: u64 = 64 << 20;
 
 /// The free space of a node, which all of its groups share.
 #[derive(Default)]
@@ -155,9 +160,12 @@ impl DiskSpace {
         };
         let wal = first.wal();
         let is_short = || {
-            let needed = checkpoint_bytes(groups) + wal.size_bytes() + extra_bytes;
-            let needed = wal.reserve_bytes().saturating_add(needed);
-            wal.free_bytes().is_some_and(|free| free < needed)
+            let (checkpoints, log) = (checkpoint_bytes(groups), wal.size_bytes());
+            let needed = wal
+                .reserve_bytes()
+                .saturating_add(checkpoints + log + extra_bytes);
+            first.data().is_in_memory() && log > checkpoints.max(MEMORY_LOG_BYTES)
+                || wal.free_bytes().is_some_and(|free| free < needed)
         };
         if !is_short() {
             return false;
