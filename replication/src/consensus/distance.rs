@@ -5,7 +5,8 @@
 //! hinder each other.
 //!
 //! Round trips are timed by the heartbeats of the election. Only the fastest recent one counts:
-//! load makes some of them slow, and must not make a group look far.
+//! load makes some of them slow, and must not make a group look far. But load delays them unevenly,
+//! so a few in a row that take about the same time are the link's own, and replace all before them.
 
 use super::Replica;
 use crate::NodeId;
@@ -17,17 +18,21 @@ const FAR_NS: u64 = 2_000_000;
 const FAR_WRITES: u64 = 4;
 /// A sample is forgotten after at least this many further ones, and at most twice as many.
 const WINDOW_SAMPLES: u32 = 64;
+/// This many round trips in a row are steady if they differ by at most one part in
+/// [`STEADY_PARTS`].
+const STEADY_SAMPLES: usize = 4;
+const STEADY_PARTS: u64 = 8;
 
 /// The lowest of the recent samples.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct RecentMinimum {
+struct RecentMinimum {
     earlier: Option<u64>,
     present: Option<u64>,
     samples: u32,
 }
 
 impl RecentMinimum {
-    pub(super) fn add(&mut self, sample: u64) {
+    fn add(&mut self, sample: u64) {
         if self.samples == WINDOW_SAMPLES {
             (self.earlier, self.samples) = (self.present.take(), 0);
         }
@@ -37,6 +42,36 @@ impl RecentMinimum {
 
     fn get(&self) -> Option<u64> {
         self.earlier.into_iter().chain(self.present).min()
+    }
+}
+
+/// The round trips to one member.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RoundTrips {
+    fastest: RecentMinimum,
+    /// The last samples, newest first; 0 where there is none yet.
+    last: [u64; STEADY_SAMPLES],
+}
+
+impl RoundTrips {
+    fn add(&mut self, sample: u64) {
+        self.last.rotate_right(1);
+        self.last[0] = sample;
+        let least = self.last.into_iter().fold(sample, u64::min);
+        if self
+            .last
+            .iter()
+            .all(|it| it - least <= least / STEADY_PARTS)
+        {
+            self.fastest = RecentMinimum::default();
+            self.fastest.add(least);
+        } else {
+            self.fastest.add(sample);
+        }
+    }
+
+    fn get(&self) -> Option<u64> {
+        self.fastest.get()
     }
 }
 
@@ -98,5 +133,24 @@ mod tests {
         }
         minimum.add(95);
         assert_eq!(minimum.get(), Some(90));
+    }
+
+    fn fastest_after_each<const N: usize>(samples: [u64; N]) -> [u64; N] {
+        let mut round_trips = RoundTrips::default();
+        samples.map(|sample| {
+            round_trips.add(sample);
+            round_trips.get().unwrap()
+        })
+    }
+
+    #[test]
+    fn a_slower_link_is_noticed_after_four_heartbeats_and_a_faster_one_at_once() {
+        let fastest = fastest_after_each([3, 104, 100, 109, 102, 150, 4]);
+        assert_eq!(fastest, [3, 3, 3, 3, 100, 100, 4]);
+    }
+
+    #[test]
+    fn uneven_delays_do_not_make_a_link_slow() {
+        assert_eq!(fastest_after_each([3, 90, 70, 95, 91, 120, 99, 92]), [3; 8]);
     }
 }

@@ -9,7 +9,7 @@ use omnipaxos::ballot_leader_election::Ballot;
 use omnipaxos::messages::Message as CrateMessage;
 use omnipaxos::messages::sequence_paxos::{Accepted, PaxosMessage, PaxosMsg};
 
-use super::distance::RecentMinimum;
+use super::distance::RoundTrips;
 use super::engine::Engine;
 use super::entry::LogSlot;
 use super::flow::Backlog;
@@ -64,7 +64,7 @@ pub(crate) struct PeerSession {
     /// Messages to it that wait for others.
     pub(crate) held: HeldMessages,
     pub(crate) backlog: Backlog,
-    pub(crate) round_trips: RecentMinimum,
+    pub(crate) round_trips: RoundTrips,
 }
 
 impl PeerSession {
@@ -88,7 +88,7 @@ impl Replica {
     pub fn link_down(&mut self, node: NodeId) {
         self.note_link(node, false);
         if let Some(peer) = self.peers.get_mut(&node) {
-            peer.round_trips = RecentMinimum::default();
+            peer.round_trips = RoundTrips::default();
         }
         self.judge_distance();
     }
