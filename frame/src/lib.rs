@@ -45,4 +45,4 @@ pub use limits::Limits;
 pub use parser::Parser;
 pub use reply_ref::ReplyRef;
 pub use request_buf::{RequestBuf, put_request};
-pub use splices::{LARGE_BYTES, Splices};
+pub use splices::{LARGE_BYTES, LARGE_PADDING_BYTES, Splices, copy_large};

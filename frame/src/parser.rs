@@ -23,6 +23,7 @@
 use bytes::Bytes;
 use memchr::memchr;
 
+use crate::splices::{LARGE_PADDING_BYTES, without_padding};
 use crate::{ArgRange, LARGE_BYTES, Limits, ProtocolError, Requests, fast, inline};
 
 /// Capacity for the ranges of an incomplete request that is kept after the request is complete.
@@ -70,21 +71,29 @@ struct LargeArgument {
     /// Where it begins in the request.
     from: usize,
     len: usize,
-    /// Its first bytes, which are not in the buffer any more.
+    /// Its first bytes, which are not in the buffer any more, behind [`LARGE_PADDING_BYTES`].
+    /// Empty until there is room for some.
     bytes: Vec<u8>,
 }
 
 impl LargeArgument {
+    fn arrived(&self) -> usize {
+        self.bytes.len().saturating_sub(LARGE_PADDING_BYTES)
+    }
+
     fn missing(&self) -> usize {
-        self.len - self.bytes.len()
+        self.len - self.arrived()
     }
 
     /// Makes room for `more` bytes, and never for more than are missing.
     fn reserve(&mut self, more: usize) {
-        let (len, capacity) = (self.bytes.len(), self.bytes.capacity());
-        if capacity - len < more {
+        let arrived = self.arrived();
+        let capacity = self.bytes.capacity().saturating_sub(LARGE_PADDING_BYTES);
+        if capacity - arrived < more {
             let grown = (LARGE_GROWTH * capacity).max(FIRST_LARGE_BYTES);
-            (self.bytes).reserve_exact(grown.max(len + more).min(self.len) - len);
+            let padded = LARGE_PADDING_BYTES + grown.max(arrived + more).min(self.len);
+            self.bytes.reserve_exact(padded - self.bytes.len());
+            self.bytes.resize(LARGE_PADDING_BYTES + arrived, 0);
         }
     }
 }
@@ -154,14 +163,14 @@ impl Parser {
             return None;
         }
         large.reserve(1);
-        assert!(large.bytes.capacity() <= large.len);
+        assert!(large.bytes.capacity() <= LARGE_PADDING_BYTES + large.len);
         Some(&mut large.bytes)
     }
 
     /// Number of bytes of the request in progress that were set aside.
     #[inline]
     pub fn aside_bytes(&self) -> usize {
-        self.shared_bytes + self.large.as_ref().map_or(0, |it| it.bytes.len())
+        self.shared_bytes + self.large.as_ref().map_or(0, LargeArgument::arrived)
     }
 
     /// Minimum size of the request in progress, including what is set aside; 0 if unknown. It helps to size the buffer, but a
@@ -292,10 +301,10 @@ impl Parser {
         start: usize,
         limits: &Limits,
     ) -> Result<Option<(ArgRange, usize)>, ProtocolError> {
-        if let Some(large) = self.large.take_if(|it| !it.bytes.is_empty()) {
+        if let Some(large) = self.large.take_if(|it| it.arrived() > 0) {
             assert!(large.missing() == 0, "an argument is partly set aside");
             self.shared_bytes += large.len;
-            self.shared.push(large.bytes.into());
+            self.shared.push(without_padding(large.bytes));
             return Ok(Some((ArgRange::shared(self.shared.len() - 1), large.from)));
         }
         self.large = None;

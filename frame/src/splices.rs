@@ -2,11 +2,32 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 
 /// From this size on, a value has a buffer of its own, which is shared on its way. Below it, a copy
 /// is cheaper than the system call that sharing takes.
 pub const LARGE_BYTES: usize = 32 << 10;
+
+/// Unused bytes before a large value in its buffer.
+///
+/// The kernel copies with `rep movsb`, which takes four times as long on AMD's Zen 3 if, within
+/// their pages, the destination is 1 to 31 bytes ahead of the source. Large blocks and the kernel's
+/// buffers both begin at a page, so the head of a reply would put each value there. This is longer
+/// than that head, and shorter than what precedes a value in a request.
+pub const LARGE_PADDING_BYTES: usize = 16;
+
+/// Copies a large value into a buffer of its own.
+#[must_use]
+pub fn copy_large(value: &[u8]) -> Bytes {
+    without_padding([&[0; LARGE_PADDING_BYTES], value].concat())
+}
+
+/// The value in a buffer that begins with the padding.
+pub(crate) fn without_padding(buffer: Vec<u8>) -> Bytes {
+    let mut value = Bytes::from(buffer);
+    value.advance(LARGE_PADDING_BYTES);
+    value
+}
 
 /// Values with the positions in a buffer at which they are left out.
 ///
@@ -97,6 +118,17 @@ impl Splices {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_copy_lies_behind_the_padding_of_its_buffer() {
+        let value: Vec<u8> = (0..=u8::MAX).cycle().take(LARGE_BYTES).collect();
+        let copy = copy_large(&value);
+        assert_eq!(copy, value);
+        assert_eq!(
+            Vec::from(copy).capacity(),
+            LARGE_PADDING_BYTES + LARGE_BYTES
+        );
+    }
 
     #[test]
     fn buffer_and_values_make_the_whole() {

@@ -478,7 +478,7 @@ fn an_announced_length_takes_little_memory() {
     parser.set_aside(&mut buf);
     assert_eq!(
         parser.large_buffer(&buf).unwrap().capacity(),
-        FIRST_LARGE_BYTES
+        LARGE_PADDING_BYTES + FIRST_LARGE_BYTES
     );
     assert_eq!(parser.held_bytes(), 1);
 }

@@ -13,6 +13,9 @@
 
 use std::sync::Arc;
 
+use bailiwick_frame::{LARGE_PADDING_BYTES, copy_large};
+use bytes::Bytes;
+
 /// Work of one step, in blocks that are looked at: a few tenths of a millisecond.
 const STEP_WORK: usize = 2000;
 /// Copying this many bytes counts like looking at a block.
@@ -82,6 +85,15 @@ impl<'a> Mover<'a> {
             moved.append(items);
             *items = moved;
             self.moved(from, items.as_ptr().addr(), bytes);
+        }
+    }
+
+    /// Moves the buffer of a large value.
+    pub(crate) fn large(&mut self, value: &mut Bytes) {
+        let (from, bytes) = (value.as_ptr().addr(), LARGE_PADDING_BYTES + value.len());
+        if self.is_misplaced(from, bytes) {
+            *value = copy_large(value);
+            self.moved(from, value.as_ptr().addr(), bytes);
         }
     }
 

@@ -36,8 +36,8 @@ pub enum Object {
     /// A string that was edited in place (APPEND, SETRANGE, SETBIT) and keeps spare capacity for
     /// the next edit.
     String(Vec<u8>),
-    /// A large string, whose buffer requests and replies may share. It is all of that buffer. The
-    /// box keeps other objects small.
+    /// A large string, whose buffer requests and replies may share. It is all of that buffer but
+    /// the padding. The box keeps other objects small.
     SharedString(Box<Bytes>),
     /// A string with a fencing token; see [`Fenced`].
     Fenced(Box<Fenced>),
@@ -114,11 +114,7 @@ impl Object {
     pub(crate) fn defragment(&mut self, piece: usize, mover: &mut Mover<'_>) -> bool {
         match self {
             Self::String(bytes) => mover.vec(bytes),
-            Self::SharedString(bytes) if bytes.is_unique() => {
-                let mut owned = Vec::from(std::mem::take(&mut **bytes));
-                mover.vec(&mut owned);
-                **bytes = owned.into();
-            }
+            Self::SharedString(bytes) if bytes.is_unique() => mover.large(bytes),
             Self::SharedString(_) => {}
             Self::Fenced(fenced) => mover.slice(&mut fenced.value),
             Self::List(list) => return list.defragment(piece, mover),

@@ -6,13 +6,17 @@
 
 use std::sync::Arc;
 
-use bailiwick_frame::LARGE_BYTES;
+use bailiwick_frame::{LARGE_BYTES, copy_large};
+use smallvec::SmallVec;
 
 use super::block::{Block, Stored};
 use super::shape::{KIND_HASH, KIND_INT, KIND_SORTED_SET, KIND_STRING};
 use super::{Entry, Stamp};
 use crate::embedded::{self, EMBEDDED_MAX_BYTES};
 use crate::{Hash, NewValue, Object, SortedSet};
+
+/// A value up to this size is cheaper to copy twice than to give a new block.
+const COPIED_BYTES: usize = 256;
 
 impl Entry {
     /// Creates an unshared entry.
@@ -43,6 +47,23 @@ impl Entry {
         if !self.0.overwrite(KIND_INT, &bytes, stamp) {
             self.replace(NewValue::Int(number), self.expires_at_ms(), stamp);
         }
+    }
+
+    /// Replaces the expiry, and keeps the value.
+    pub(crate) fn set_expiry(&mut self, expires_at_ms: Option<i64>, stamp: Stamp) {
+        let copy: SmallVec<[u8; COPIED_BYTES]>;
+        let value = match self.0.stored() {
+            Stored::Object(object) => Stored::Object(object),
+            Stored::Inline(kind, bytes) if bytes.len() <= COPIED_BYTES => {
+                copy = SmallVec::from_slice(bytes);
+                Stored::Inline(kind, &copy)
+            }
+            long @ Stored::Inline(..) => {
+                self.0 = Block::new(self.key(), long, expires_at_ms, stamp);
+                return;
+            }
+        };
+        self.0.replace(value, expires_at_ms, stamp);
     }
 
     /// Edits the value, without effect on clones. If `change` returns true, the entry gets this
@@ -88,9 +109,9 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
             Stored::Inline(KIND_INT, word)
         }
         NewValue::String(bytes) if bytes.len() < LARGE_BYTES => Stored::Inline(KIND_STRING, bytes),
-        NewValue::String(bytes) => Stored::Object(Arc::new(Object::SharedString(Box::new(
-            bytes.to_vec().into(),
-        )))),
+        NewValue::String(bytes) => {
+            Stored::Object(Arc::new(Object::SharedString(Box::new(copy_large(bytes)))))
+        }
         NewValue::Object(mut object) => match as_embedded(&mut object) {
             Some((kind, bytes)) => Stored::Inline(kind, buffer.insert(std::mem::take(bytes))),
             None => Stored::Object(Arc::new(object)),

@@ -281,7 +281,10 @@ impl WriteContext<'_> {
             |object| matches!(object, ObjectRef::String(_)),
             |object| {
                 if let Object::SharedString(bytes) = object {
-                    *object = Object::String(std::mem::take(&mut **bytes).into());
+                    let mut owned = Vec::from(std::mem::take(&mut **bytes));
+                    // The capacity is counted, so it must not depend on whether it was shared.
+                    owned.shrink_to_fit();
+                    *object = Object::String(owned);
                 }
                 let Object::String(bytes) = object else {
                     return (None, false);
