@@ -10,6 +10,10 @@ use std::ops::Index;
 
 use bytes::Bytes;
 
+/// Room with which a composed request begins, so that its buffers need not grow step by step.
+const USUAL_REQUEST_BYTES: usize = 128;
+const USUAL_ARGS: usize = 16;
+
 /// Capacity that [`Requests`] keeps over [`Requests::clear`]. One huge request must not pin
 /// its megabytes for as long as the connection lives.
 const KEPT_RANGES: usize = 16 * 1024;
@@ -264,6 +268,10 @@ impl Requests {
     /// # Panics
     /// If the buffer would reach 4 GiB.
     pub fn push<'a>(&mut self, buf: &mut Vec<u8>, args: impl IntoIterator<Item = &'a [u8]>) {
+        if buf.capacity() == 0 {
+            buf.reserve(USUAL_REQUEST_BYTES);
+            self.ranges.reserve(USUAL_ARGS);
+        }
         for arg in args {
             let start = buf.len();
             buf.extend_from_slice(arg);

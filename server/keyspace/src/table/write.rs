@@ -49,7 +49,7 @@ impl Table {
             return false;
         };
         let before = (entry.memory_bytes(), entry.expires_at_ms());
-        *entry = Entry::new(key, NewValue::Same(entry), expires_at_ms, stamp);
+        entry.set_expiry(expires_at_ms, stamp);
         self.heap_bytes = self.heap_bytes - before.0 + entry.memory_bytes();
         self.move_expiry(hash, before.1, expires_at_ms);
         true

@@ -275,6 +275,11 @@ impl Connection {
                 }
                 continue;
             }
+            // Most clients send nothing while they wait, and so need no buffer.
+            let is_readable = poll_fn(|context| stream.poll_read_ready(context));
+            if is_readable.await.is_err() {
+                return;
+            }
             proposal.request.buffer.reserve(READ_BYTES);
             let buffer = &mut proposal.request.buffer;
             match poll_fn(|context| stream.poll_receive(context, buffer)).await {

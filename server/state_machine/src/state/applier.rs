@@ -275,7 +275,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Ends the entry and takes a digest of the state if one is due.
-    pub(super) fn finish(self) {
+    pub(super) fn finish(self, takes_digests: bool) {
         if self.counters.effects.is_on() {
             let effects = self.counters.effects.take();
             self.state.outlet.end_entry(&self.state.authority, &effects);
@@ -283,7 +283,7 @@ impl<'a> Applier<'a> {
         let index = self.state.applied;
         let is_wanted = std::mem::take(&mut self.state.digests.is_wanted);
         let is_due = is_wanted || index.0.is_multiple_of(DIGEST_EVERY);
-        if is_due && self.state.level > Level::V5 {
+        if takes_digests && is_due && self.state.level > Level::V5 {
             let digest = digest::digest(self.state);
             self.state.digests.remember(index, digest);
         }

@@ -8,8 +8,6 @@
 //! id      = node | incarnation | number
 //! ```
 
-use std::collections::BTreeMap;
-
 use bailiwick_frame::Protocol;
 use bailiwick_keyspace::Awaited;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
@@ -59,9 +57,8 @@ impl Waiters {
                 return Err(malformed);
             }
         }
-        let places: usize = waiters.queues.values().map(BTreeMap::len).sum();
         let keys = waiters.waiting.values().map(|waiter| waiter.keys.len());
-        if places != keys.sum::<usize>() {
+        if waiters.places() != keys.sum::<usize>() {
             return Err(DecodeError::Malformed(reader.at()));
         }
         Ok(waiters)

@@ -41,12 +41,13 @@ type Queue = BTreeMap<QueuePosition, WaiterId>;
 /// All waiters of a group.
 ///
 /// Invariants: `queues` has each key of each member of `waiting` at its place, and nothing else; no
-/// queue is empty; no waiter is in both `waiting` and `served`; places differ, and their ordinals
+/// queue or map of queues is empty; no waiter is in both `waiting` and `served`; places differ, and their ordinals
 /// are below `next_ordinal`. `woken` is empty between entries if the node takes it.
 #[derive(Debug, Default)]
 pub struct Waiters {
     waiting: BTreeMap<WaiterId, Waiter>,
-    queues: BTreeMap<(usize, Box<[u8]>), Queue>,
+    /// By database and key, so that a key can be looked up without a copy.
+    queues: BTreeMap<usize, BTreeMap<Box<[u8]>, Queue>>,
     /// Replies that can be fetched.
     served: BTreeMap<WaiterId, Bytes>,
     next_ordinal: u64,
@@ -130,7 +131,7 @@ impl Waiters {
         key: &[u8],
         after: Option<QueuePosition>,
     ) -> Option<(QueuePosition, WaiterId)> {
-        let queue = self.queues.get(&(database, key.into()))?;
+        let queue = self.queues.get(&database)?.get(key)?;
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let next = queue.range((from, Bound::Unbounded)).next();
         next.map(|(place, id)| (*place, *id))
@@ -290,22 +291,33 @@ impl Waiters {
             assert!(!self.served.contains_key(id), "{id:?} waits and was served");
             assert!(waiter.place.ordinal < self.next_ordinal, "{waiter:?}");
             for key in &waiter.keys {
-                let queue = &self.queues[&(waiter.database, key.clone())];
+                let queue = &self.queues[&waiter.database][key];
                 assert_eq!(queue.get(&waiter.place), Some(id));
             }
             places += waiter.keys.len();
         }
-        let queued = self.queues.values().map(BTreeMap::len);
-        assert_eq!(queued.sum::<usize>(), places);
-        assert!(self.queues.values().all(|queue| !queue.is_empty()));
+        assert_eq!(self.places(), places);
+        for queues in self.queues.values() {
+            assert!(!queues.is_empty() && queues.values().all(|queue| !queue.is_empty()));
+        }
         let or_absent = self.waiting.values().filter(|waiter| waiter.or_absent);
         assert_eq!(or_absent.count(), self.or_absent);
     }
 
+    /// The number of places in all queues.
+    fn places(&self) -> usize {
+        let queues = self.queues.values().flat_map(BTreeMap::values);
+        queues.map(BTreeMap::len).sum()
+    }
+
     fn insert(&mut self, id: WaiterId, waiter: Waiter, awaited: &mut Awaited) {
         for key in &waiter.keys {
-            let queue = self.queues.entry((waiter.database, key.clone()));
-            queue.or_default().insert(waiter.place, id);
+            let queues = self.queues.entry(waiter.database).or_default();
+            let queue = match queues.get_mut(key) {
+                Some(queue) => queue,
+                None => queues.entry(key.clone()).or_default(),
+            };
+            queue.insert(waiter.place, id);
             awaited.add(waiter.database, key, waiter.watches_changes());
         }
         self.or_absent += usize::from(waiter.or_absent);
@@ -317,13 +329,18 @@ impl Waiters {
         let waiter = self.waiting.remove(&id)?;
         self.or_absent -= usize::from(waiter.or_absent);
         for key in &waiter.keys {
-            let at = (waiter.database, key.clone());
-            let Some(queue) = self.queues.get_mut(&at) else {
+            let Some(queues) = self.queues.get_mut(&waiter.database) else {
+                continue;
+            };
+            let Some(queue) = queues.get_mut(key) else {
                 continue;
             };
             queue.remove(&waiter.place);
             if queue.is_empty() {
-                self.queues.remove(&at);
+                queues.remove(key);
+            }
+            if queues.is_empty() {
+                self.queues.remove(&waiter.database);
             }
             awaited.remove(waiter.database, key, waiter.watches_changes());
         }

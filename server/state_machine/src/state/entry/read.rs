@@ -56,6 +56,7 @@ pub(crate) struct LoggedCall {
     end_arg: u32,
 }
 
+#[derive(Default)]
 pub(crate) struct LoggedTransaction<'a> {
     pub(crate) watched: Vec<Watched>,
     pub(crate) steps: Vec<LoggedStep<'a>>,
@@ -106,6 +107,8 @@ pub(crate) struct ItemReader<'a> {
     peeked_to: usize,
     ranges: Vec<ArgRange>,
     splices: &'a Splices,
+    /// A transaction that is done with, whose memory the next one gets.
+    spare: Option<Box<LoggedTransaction<'a>>>,
 }
 
 impl<'a> ItemReader<'a> {
@@ -144,6 +147,7 @@ impl<'a> ItemReader<'a> {
             items_left: 0,
             item_at: 0,
             peeked_to: 0,
+            spare: None,
             ranges: Vec::with_capacity(USUAL_ARGS),
             splices: &NO_SPLICES,
         })
@@ -300,6 +304,13 @@ impl<'a> ItemReader<'a> {
         self.ranges.clear();
     }
 
+    /// Takes back an item that is done with, to use its memory again.
+    pub(crate) fn recycle(&mut self, item: LoggedItem<'a>) {
+        if let LoggedItem::Transaction(transaction, _) = item {
+            self.spare = Some(transaction);
+        }
+    }
+
     #[inline(never)]
     fn other_item(&mut self, tag: u8) -> Result<LoggedItem<'a>, DecodeError> {
         let malformed = DecodeError::Malformed(self.items.at() - 1);
@@ -340,7 +351,10 @@ impl<'a> ItemReader<'a> {
     }
 
     fn transaction(&mut self, has_tags: bool) -> Result<Box<LoggedTransaction<'a>>, DecodeError> {
-        let (mut watched, mut steps) = (Vec::new(), Vec::new());
+        let mut transaction = self.spare.take().unwrap_or_default();
+        let LoggedTransaction { watched, steps } = &mut *transaction;
+        watched.clear();
+        steps.clear();
         for _ in 0..self.items.length()? {
             watched.push(Watched {
                 database: self.items.length()?,
@@ -357,7 +371,7 @@ impl<'a> ItemReader<'a> {
                 Some(_) => return Err(malformed),
             });
         }
-        Ok(Box::new(LoggedTransaction { watched, steps }))
+        Ok(transaction)
     }
 
     #[inline(always)]

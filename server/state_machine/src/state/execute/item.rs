@@ -5,6 +5,7 @@ use std::iter::once;
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::LogIndex;
+use smallvec::SmallVec;
 
 use super::error::EntryFault;
 use super::sink::{Ran, ReplySink};
@@ -21,6 +22,9 @@ const SKIPPED: CommandError = CommandError::text(
     "ERR the operator has skipped the log entry of this command, so it had no effect",
 );
 
+/// A transaction of up to this many commands is run without an allocation.
+const USUAL_STEPS: usize = 8;
+
 /// An entry while it is executed.
 pub(super) struct Execution<'a> {
     pub(super) applier: Applier<'a>,
@@ -28,6 +32,7 @@ pub(super) struct Execution<'a> {
     pub(super) script: ScriptInput<'a>,
     /// Steps that scripts may take until the entry is suspended.
     pub(super) steps_left: Option<u64>,
+    pub(super) takes_digests: bool,
     pub(super) is_skipped: bool,
     /// The last entry whose digest was found to be the leader's.
     pub(super) confirmed: Option<LogIndex>,
@@ -70,6 +75,7 @@ impl<'a> Execution<'a> {
             }
             if let Some(item) = other {
                 self.other_item(&item, sink)?;
+                self.reader.recycle(item);
                 at += 1;
             }
         }
@@ -83,7 +89,7 @@ impl<'a> Execution<'a> {
     ) -> Result<Option<LoggedItem<'a>>, EntryFault> {
         self.reader.forget_args();
         batch.clear();
-        let (mut total, mut other) = (0, None);
+        let (mut total, mut other, mut has_scripts) = (0, None, false);
         while total < LOOK_AHEAD && other.is_none() {
             let (first, protocol) = match self.reader.next_item()? {
                 Some(LoggedItem::Command(call, protocol)) if !self.is_skipped => (call, protocol),
@@ -113,6 +119,7 @@ impl<'a> Execution<'a> {
                 protocol,
             });
             total += count;
+            has_scripts |= command.runs_script();
         }
         if total > 1 {
             let (mut keys, mut len) = ([(0, &[][..]); LOOK_AHEAD], 0);
@@ -127,8 +134,23 @@ impl<'a> Execution<'a> {
                 .state
                 .keyspace
                 .prefetch(keys[..len].iter().copied());
+            if has_scripts {
+                self.prefetch_second_keys(batch);
+            }
         }
         Ok(other)
+    }
+
+    /// A script fetches its further keys when it begins, but has to wait for that.
+    #[inline(never)]
+    fn prefetch_second_keys(&self, batch: &[RepeatedCalls]) {
+        let scripts = batch.iter().filter(|it| it.command.runs_script());
+        let keys = scripts.filter_map(|script| {
+            let args = self.reader.args(script.first);
+            let index = script.command.keys.indexes(args).nth(1)?;
+            Some((script.first.database, args.get(index)?))
+        });
+        self.applier.state.keyspace.prefetch(keys);
     }
 
     /// Runs single commands; false if the entry has to be suspended before them.
@@ -244,7 +266,7 @@ impl<'a> Execution<'a> {
         if len > 1 {
             (self.applier.state.keyspace).prefetch(keys[..len].iter().copied());
         }
-        let mut commands = Vec::with_capacity(transaction.steps.len());
+        let mut commands = SmallVec::<[_; USUAL_STEPS]>::new();
         for step in &transaction.steps {
             if let LoggedStep::Command(call) = *step {
                 self.check_database(call.database)?;
@@ -268,7 +290,7 @@ impl<'a> Execution<'a> {
             return Ok(());
         }
         sink.begin_transaction(transaction.steps.len());
-        let mut commands = commands.into_iter();
+        let mut commands = commands.iter().copied();
         for step in &transaction.steps {
             match *step {
                 LoggedStep::Answered(reply) => sink.answered_step(reply),

@@ -69,6 +69,8 @@ pub struct Environment<'a> {
     /// Steps of all scripts after which the entry is suspended, as it is at a single long script.
     /// Only for entries whose scripts are single commands of this node's clients.
     pub suspends_after: Option<u64>,
+    /// False on a node that runs alone, which has nobody to compare digests with.
+    pub takes_digests: bool,
 }
 
 impl<'a> Environment<'a> {
@@ -80,6 +82,7 @@ impl<'a> Environment<'a> {
             counters,
             script: ScriptInput::NONE,
             suspends_after: None,
+            takes_digests: true,
         }
     }
 }
@@ -174,6 +177,7 @@ impl Executor {
                 reader,
                 script: environment.script,
                 steps_left: environment.suspends_after,
+                takes_digests: environment.takes_digests,
                 is_skipped,
                 confirmed: None,
             };
@@ -234,7 +238,7 @@ impl Executor {
             self.unconfirmed = None;
             tracing::info!("after the skipped entry, this node's data agrees with the leader's");
         }
-        execution.applier.finish();
+        execution.applier.finish(execution.takes_digests);
         Ok(())
     }
 }

@@ -178,6 +178,24 @@ fn a_replica_that_differs_stops() {
 }
 
 #[test]
+fn a_node_alone_takes_no_digest() {
+    for takes_digests in [false, true] {
+        let (mut state, counters) = (begun(), Counters::default());
+        state.applied.0 = DIGEST_EVERY - 1;
+        let environment = Environment {
+            takes_digests,
+            ..Environment::new(AccessPolicy::default(), &counters)
+        };
+        let bytes = entry(&[2], |out| command(out, 0, "SET key v"));
+        let index = LogIndex(DIGEST_EVERY);
+        Executor::default()
+            .execute(&mut state, index, &bytes, environment, &mut NoClients)
+            .expect("applies");
+        assert_eq!(state.last_digest().is_some(), takes_digests);
+    }
+}
+
+#[test]
 fn a_digest_of_before_the_checkpoint_tells_nothing() {
     let mut leader = begun();
     advance_to_digest(&mut leader);

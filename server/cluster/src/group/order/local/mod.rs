@@ -242,6 +242,7 @@ impl LocalOrder {
     ) -> Result<Committed, ExecuteError> {
         let environment = Environment {
             suspends_after,
+            takes_digests: false,
             ..shared.environment(&entry.counters)
         };
         // After a suspension, some have their replies.
