@@ -106,6 +106,9 @@ impl CheckpointWriter {
         if self.bytes - self.synced >= SYNC_BYTES {
             self.file().sync_data()?;
             self.synced = self.bytes;
+            // As for the log: the rest of the file can have these pages, instead of new ones. A
+            // failure only costs that saving.
+            let _ = sys::forget_cached(self.file(), None);
         }
         Ok(())
     }

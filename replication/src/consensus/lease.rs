@@ -86,12 +86,13 @@ impl Lease {
 
     /// Time until which `majority` members, this one included, keep still; 0 if they do not.
     pub(crate) fn until(&self, majority: usize) -> u64 {
-        let mut ends: Vec<u64> = self.received.values().copied().collect();
-        ends.sort_unstable_by(|a, b| b.cmp(a));
-        match majority {
-            0 | 1 => u64::MAX,
-            _ => ends.get(majority - 2).copied().unwrap_or(0),
+        if majority <= 1 {
+            return u64::MAX;
         }
+        // Members are few, and this runs for each quiet group with each heartbeat.
+        let ends = || self.received.values().copied();
+        let is_reached = |end: &u64| 1 + ends().filter(|other| other >= end).count() >= majority;
+        ends().filter(is_reached).max().unwrap_or(0)
     }
 }
 

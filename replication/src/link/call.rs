@@ -19,13 +19,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use tokio_rustls::TlsStream;
 
 use super::handshake::HEAD_BYTES;
 use super::hub::Hub;
 use super::key::KEY_BYTES;
 use super::policy::Policy;
 use super::secure::{CallPartner, HAS_CERTIFICATE, Insecure, PROVES_PASSWORDS, Security, Side};
+use super::tls::EncryptedStream;
 use super::types::LinkSecurity;
 
 /// What a caller sends in place of the head of a handshake.
@@ -123,7 +123,7 @@ pub fn call(address: &str, own: &LinkSecurity, request: &[u8]) -> Result<CallMes
 async fn open(
     address: &str,
     own: &LinkSecurity,
-) -> Result<(TlsStream<TcpStream>, CallPartner), CallError> {
+) -> Result<(EncryptedStream, CallPartner), CallError> {
     let mut stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     stream.write_all(OPENING).await?;
@@ -171,13 +171,13 @@ pub(super) async fn answer(
     Ok(exchange.await.map_err(io::Error::from)??)
 }
 
-async fn write(stream: &mut TlsStream<TcpStream>, payload: &[u8]) -> io::Result<()> {
+async fn write(stream: &mut EncryptedStream, payload: &[u8]) -> io::Result<()> {
     stream.write_u32_le(payload.len() as u32).await?;
     stream.write_all(payload).await?;
     stream.flush().await
 }
 
-async fn read(stream: &mut TlsStream<TcpStream>) -> io::Result<Vec<u8>> {
+async fn read(stream: &mut EncryptedStream) -> io::Result<Vec<u8>> {
     let length = stream.read_u32_le().await?;
     if length > MESSAGE_BYTES_MAX {
         return Err(io::Error::other("the message is too long"));

@@ -28,7 +28,7 @@ use super::certificates::Certificates;
 use super::gate::{self, Gate, PasswordDigest};
 use super::key::{self, CLAIM_BYTES, KEY_BYTES, OwnKey};
 use super::policy::{PeerEncryption, Policy, Protection};
-use super::tls::{self, Endpoint};
+use super::tls::{self, EncryptedStream, Endpoint};
 use super::types::{Hello, LinkEvents, LinkSecurity};
 use crate::Level;
 
@@ -86,7 +86,7 @@ impl From<io::Error> for Insecure {
 /// A connection whose handshake is over.
 pub(super) enum Stream {
     Plain(TcpStream),
-    Encrypted(Box<TlsStream<TcpStream>>),
+    Encrypted(Box<EncryptedStream>),
 }
 
 /// The outcome of a handshake in which both sides have accepted.
@@ -181,7 +181,7 @@ impl Security {
         side: Side,
         own: Option<&Certificates>,
         offers: [u8; 2],
-    ) -> Result<(TlsStream<TcpStream>, CallPartner), Insecure> {
+    ) -> Result<(EncryptedStream, CallPartner), Insecure> {
         let certificates = own.filter(|_| offers == [HAS_CERTIFICATE; 2]);
         let (mut stream, key) = self.prove(stream, side, certificates, &offers).await?;
         let tells = offers.iter().all(|offer| offer & PROVES_PASSWORDS != 0);
@@ -204,7 +204,7 @@ impl Security {
     /// asks for. Only if it `tells` its passwords are they compared.
     async fn pass_gate(
         &self,
-        stream: &mut TlsStream<TcpStream>,
+        stream: &mut EncryptedStream,
         side: Side,
         tells: bool,
     ) -> io::Result<bool> {
@@ -212,7 +212,7 @@ impl Security {
             return Ok(true);
         }
         let rules = self.gate.rules();
-        let is_spared = rules.demand.spares(is_near(stream.get_ref().0));
+        let is_spared = rules.demand.spares(is_near(stream.get_ref().0.get_ref()));
         if !tells {
             return Ok(is_spared);
         }
@@ -238,7 +238,7 @@ impl Security {
         side: Side,
         certificates: Option<&Certificates>,
         seen: &[u8],
-    ) -> Result<(TlsStream<TcpStream>, Result<[u8; KEY_BYTES], String>), Insecure> {
+    ) -> Result<(EncryptedStream, Result<[u8; KEY_BYTES], String>), Insecure> {
         let endpoint = certificates.map_or(&self.endpoint, |it| &it.endpoint);
         let mut stream = match side {
             Side::Dialer => endpoint.connect(stream).await?,
@@ -274,7 +274,7 @@ impl Security {
 
     fn proof(
         &self,
-        stream: &TlsStream<TcpStream>,
+        stream: &EncryptedStream,
         side: Side,
         seen: &[u8],
     ) -> io::Result<[u8; PROOF_BYTES]> {
@@ -285,11 +285,7 @@ impl Security {
 }
 
 /// A number that follows from `context`, and belongs to one side of this connection alone.
-fn export(
-    stream: &TlsStream<TcpStream>,
-    side: Side,
-    context: &[u8],
-) -> io::Result<[u8; PROOF_BYTES]> {
+fn export(stream: &EncryptedStream, side: Side, context: &[u8]) -> io::Result<[u8; PROOF_BYTES]> {
     let (proof, context) = ([0; PROOF_BYTES], Some(context));
     let exported = match stream {
         TlsStream::Client(stream) => {
@@ -311,14 +307,14 @@ fn is_near(stream: &TcpStream) -> bool {
 }
 
 /// The certificates or the raw key of the other side.
-fn shown(stream: &TlsStream<TcpStream>) -> &[CertificateDer<'static>] {
+fn shown(stream: &EncryptedStream) -> &[CertificateDer<'static>] {
     let (_, session) = stream.get_ref();
     session.peer_certificates().unwrap_or_default()
 }
 
 /// Tells the other side this node's verdict, and hears its verdict in turn.
 async fn conclude(
-    stream: &mut TlsStream<TcpStream>,
+    stream: &mut EncryptedStream,
     verdict: Result<(), String>,
 ) -> Result<(), Insecure> {
     let own = verdict.as_ref().err().map_or("", String::as_str);
@@ -332,7 +328,7 @@ async fn conclude(
     }
 }
 
-async fn exchange_reasons(stream: &mut TlsStream<TcpStream>, own: &str) -> io::Result<Vec<u8>> {
+async fn exchange_reasons(stream: &mut EncryptedStream, own: &str) -> io::Result<Vec<u8>> {
     let own = &own.as_bytes()[..own.len().min(MAX_REASON_BYTES)];
     let length = u16::try_from(own.len()).expect("it is cut").to_le_bytes();
     stream.write_all(&[&length[..], own].concat()).await?;

@@ -21,8 +21,15 @@ use rustls::version::TLS13;
 use rustls::{
     ClientConfig, DigitallySignedStruct, DistinguishedName, ServerConfig, SignatureScheme,
 };
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+
+/// Size of one read from the socket. By itself, rustls reads as little as 4 KiB at a time.
+const READ_BYTES: usize = 32 << 10;
+
+/// A connection after the handshake of TLS.
+pub(super) type EncryptedStream = TlsStream<BufReader<TcpStream>>;
 
 /// Both roles of this node in TLS, with what it shows to others.
 pub(super) struct Endpoint {
@@ -74,13 +81,15 @@ impl Endpoint {
         })
     }
 
-    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<EncryptedStream> {
         // This name is neither sent nor compared.
         let name = ServerName::try_from("node").expect("it is a valid name");
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         Ok(self.connector.connect(name, stream).await?.into())
     }
 
-    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<EncryptedStream> {
+        let stream = BufReader::with_capacity(READ_BYTES, stream);
         Ok(self.acceptor.accept(stream).await?.into())
     }
 }
