@@ -8,6 +8,7 @@
 //! so such a page soon counts as full and keeps its blocks, while others run empty.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasherDefault, Hasher};
 
 use bailiwick_keyspace::Placement;
 
@@ -27,7 +28,7 @@ const SPARSE: usize = 8;
 #[derive(Default)]
 pub(super) struct Census {
     /// By the page's address.
-    pages: HashMap<usize, PageUse>,
+    pages: HashMap<usize, PageUse, BuildHasherDefault<AddressHasher>>,
     is_moving: bool,
     moved_blocks: u64,
 }
@@ -37,6 +38,25 @@ struct PageUse {
     blocks: usize,
     capacity: usize,
     block_bytes: usize,
+}
+
+/// Every block is looked up, and clients do not choose addresses: so one multiplication will do.
+#[derive(Default)]
+struct AddressHasher(u64);
+
+impl Hasher for AddressHasher {
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|it| self.write_usize((*it).into()));
+    }
+
+    fn write_usize(&mut self, address: usize) {
+        self.0 = (self.0 ^ address as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn finish(&self) -> u64 {
+        // The low bits of a page's address are zero, and so are those of the product.
+        self.0 ^ self.0 >> 32
+    }
 }
 
 impl Census {

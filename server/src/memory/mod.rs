@@ -2,7 +2,7 @@
 //!
 //! * It returns free pages to the system. Otherwise the allocator does that on whichever thread
 //!   allocates when it is due, which stalls connections: for 15 ms a second after a million keys
-//!   were flushed.
+//!   were flushed. Pages that clients would take again at once are left for a while ([`Purges`]).
 //! * It defragments. A page holds blocks of one size, so when values change their size, or most keys
 //!   are removed, the remaining ones keep many pages. A *pass* walks over all groups twice: first it
 //!   counts the blocks of each page ([`Census`]), then it moves those of sparse pages.
@@ -12,6 +12,8 @@
 //! Not done here: moving the values of open prefixes.
 
 mod census;
+mod purges;
+mod remainder;
 
 use std::ffi::c_long;
 use std::io;
@@ -26,19 +28,26 @@ use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 
 use crate::node::{Node, system};
 use census::Census;
+use purges::{Purges, Usage};
+use remainder::Remainder;
 
 /// Interval for returning free pages, and for looking at a node whose memory is not short.
 const CALM: Duration = Duration::from_secs(1);
 /// Interval for looking at a node that uses more than half of `maxmemory`.
 const WATCHFUL: Duration = Duration::from_millis(100);
-/// After a pass that found little to move, the next one waits for more waste, or for this long.
-const RECOUNT: Duration = Duration::from_secs(60);
 /// Waste below one part in this many of the data is tolerated.
 const TOLERATED: u64 = 10;
 /// The process is pressed from 1.3 times `maxmemory` and this many bytes.
 const PRESSED_BYTES: u64 = 64 << 20;
-/// The rest after a step of a pass as a multiple of the step, unless the process is pressed.
-const REST_FACTOR: u32 = 3;
+/// The rest after a step of a pass as a multiple of the step: while the process is pressed, usually,
+/// and at most.
+const PRESSED_REST: f64 = 0.5;
+const USUAL_REST: f64 = 1.5;
+const LONGEST_REST: f64 = 24.0;
+/// Below this waste, as a share of the data, a pass gives way to clients.
+const URGENT_WASTE: f64 = 0.5;
+/// A step that took longer has waited for the lock or the processor.
+const LONGEST_STEP: Duration = Duration::from_millis(1);
 /// The rest after a step that found the keys in use by a checkpoint or a script.
 const SHARED_REST: Duration = Duration::from_millis(2);
 /// A pass goes on to the next group if it makes no progress for this long.
@@ -90,11 +99,14 @@ struct Keeper {
     node: Arc<Node>,
     looked: Instant,
     purged: Instant,
+    purges: Purges,
     is_pressed: bool,
-    /// Resident memory beyond the data and the empty process.
+    used_bytes: u64,
+    /// Resident memory beyond the data and the empty process, after the last purge.
     waste_bytes: u64,
-    /// The waste that the last pass could not remove, and its end.
-    remainder: Option<(u64, Instant)>,
+    remainder: Remainder,
+    /// End of the last pass, or the start of the node.
+    passed: Instant,
 }
 
 impl Keeper {
@@ -103,17 +115,18 @@ impl Keeper {
             node,
             looked: Instant::now(),
             purged: Instant::now(),
+            purges: Purges::default(),
             is_pressed: false,
+            used_bytes: 0,
             waste_bytes: 0,
-            remainder: None,
+            remainder: Remainder::default(),
+            passed: Instant::now(),
         }
     }
 
     fn run(mut self) {
         loop {
-            let limit = self.node.settings.load().maxmemory_bytes;
-            let is_short = limit > 0 && self.node.used_memory_bytes() > limit / 2;
-            thread::sleep(if is_short { WATCHFUL } else { CALM });
+            thread::sleep(if self.is_short() { WATCHFUL } else { CALM });
             self.look();
             if self.is_due() {
                 self.pass();
@@ -121,26 +134,47 @@ impl Keeper {
         }
     }
 
+    /// Whether the node uses more than half of `maxmemory`.
+    fn is_short(&self) -> bool {
+        let limit = self.node.settings.load().maxmemory_bytes;
+        limit > 0 && self.node.used_memory_bytes() > limit / 2
+    }
+
     /// Returns free pages if that is due, and measures the process.
     fn look(&mut self) {
         self.looked = Instant::now();
-        if self.is_pressed || self.purged.elapsed() >= CALM {
+        if self.is_pressed || self.purged.elapsed() >= CALM && !self.puts_off_purge() {
             self.purge();
         }
-        let (resident, used) = (system::resident_bytes(), self.node.used_memory_bytes());
+        let resident = system::resident_bytes();
         let limit = self.node.settings.load().maxmemory_bytes;
         self.is_pressed = limit > 0 && resident.saturating_sub(PRESSED_BYTES) / 13 * 10 > limit;
         Rests::suspend(self.is_pressed);
-        self.waste_bytes = resident.saturating_sub(used + self.node.startup_bytes);
-        if let Some((remainder, _)) = &mut self.remainder {
-            *remainder = self.waste_bytes.min(*remainder);
-        }
     }
 
+    fn puts_off_purge(&mut self) -> bool {
+        let groups = self.node.core.group_replicas.all();
+        let usage = Usage {
+            resident_bytes: system::resident_bytes(),
+            used_bytes: self.node.used_memory_bytes(),
+            accesses: groups.values().map(|it| it.totals().accesses()).sum(),
+        };
+        self.purges.puts_off(usage, self.purged.elapsed()) && !self.is_short()
+    }
+
+    /// Returns free pages, and measures the waste that remains.
     fn purge(&mut self) {
         self.purged = Instant::now();
+        let before = system::resident_bytes();
         // SAFETY: the allocator allows this at any time, from any thread.
         unsafe { mi_collect(true) };
+        let (resident, used) = (system::resident_bytes(), self.node.used_memory_bytes());
+        self.purges.note(before, resident, used);
+        self.used_bytes = used;
+        self.waste_bytes = resident.saturating_sub(used + self.node.startup_bytes);
+        let expects_rounding = !self.is_short();
+        self.remainder
+            .follow(self.waste_bytes, used, expects_rounding);
     }
 
     /// Returns the waste that is worth a pass.
@@ -150,8 +184,7 @@ impl Keeper {
     }
 
     fn is_due(&self) -> bool {
-        let recent = self.remainder.filter(|(_, at)| at.elapsed() < RECOUNT);
-        let known = recent.map_or(0, |(bytes, _)| bytes);
+        let known = self.remainder.bytes_after(self.passed.elapsed());
         let enough = known.saturating_add(self.worthwhile_bytes());
         self.node.settings.load().activedefrag && self.waste_bytes > enough
     }
@@ -177,11 +210,13 @@ impl Keeper {
         self.purge();
         self.look();
         let has_helped = is_worthwhile && self.waste_bytes + self.worthwhile_bytes() / 8 < before;
-        self.remainder = (!has_helped).then(|| (self.waste_bytes, Instant::now()));
+        self.remainder.note_pass(self.waste_bytes, has_helped);
+        self.passed = Instant::now();
     }
 
     fn walk(&mut self, group: &Group, census: &mut Census) {
         let (mut cursor, mut progress) = (DefragCursor::default(), Instant::now());
+        let (mut accesses, mut busy_until) = (group.totals().accesses(), progress);
         while self.node.settings.load().activedefrag {
             let began = Instant::now();
             let rest = match group.defragment(&mut cursor, census) {
@@ -190,9 +225,16 @@ impl Keeper {
                 DefragStep::Shared => SHARED_REST,
                 DefragStep::More => {
                     progress = Instant::now();
-                    let factor = if self.is_pressed { 1 } else { REST_FACTOR };
-                    // A step that took longer has waited for the lock or the processor.
-                    (began.elapsed() * factor / 2).min(SHARED_REST)
+                    let before = std::mem::replace(&mut accesses, group.totals().accesses());
+                    if accesses != before {
+                        busy_until = progress + CALM;
+                    }
+                    let factor = match (self.is_pressed, progress >= busy_until) {
+                        (true, _) => PRESSED_REST,
+                        (false, true) => USUAL_REST,
+                        (false, false) => rest_beside_clients(self.waste_bytes, self.used_bytes),
+                    };
+                    began.elapsed().min(LONGEST_STEP).mul_f64(factor)
                 }
             };
             thread::sleep(rest);
@@ -200,5 +242,24 @@ impl Keeper {
                 self.look();
             }
         }
+    }
+}
+
+/// The rest as a multiple of the step, while clients use the group. A pass costs as much whatever
+/// it gains, and after each checkpoint under load there is a little to gain again.
+fn rest_beside_clients(waste_bytes: u64, used_bytes: u64) -> f64 {
+    let leisure = URGENT_WASTE * used_bytes as f64 / waste_bytes.max(1) as f64;
+    (USUAL_REST * leisure * leisure).clamp(USUAL_REST, LONGEST_REST)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pass_gives_way_to_clients_while_little_is_wasted() {
+        let rests = [0, 100, 250, 500, 9000].map(|waste| rest_beside_clients(waste, 1000));
+        assert_eq!(rests, [24.0, 24.0, 6.0, 1.5, 1.5]);
+        assert_eq!(rest_beside_clients(0, 0), USUAL_REST);
     }
 }
