@@ -23,6 +23,9 @@ use crate::{interrupt, procfs};
 
 /// Time for what a change sets off, and for each worker's first timeout.
 const SETTLING: Duration = Duration::from_secs(3);
+/// Further time until groups that were used have ended their threads, and the node has returned
+/// the memory of these.
+const GROUPS_SETTLING: Duration = Duration::from_secs(7);
 
 /// The arguments of `idle`.
 #[derive(Debug, clap::Args)]
@@ -35,8 +38,8 @@ pub(crate) struct IdleArgs {
     /// Groups besides the root group
     #[arg(long, default_value_t = 200)]
     groups: usize,
-    /// For how long each situation is watched
-    #[arg(long, default_value_t = 6.0)]
+    /// For how long each situation is watched; quiet groups take a turn every ten seconds
+    #[arg(long, default_value_t = 10.0)]
     seconds: f64,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]
@@ -97,6 +100,7 @@ fn measure(args: &IdleArgs, cluster: &mut Cluster) -> Result<Vec<Row>> {
         for group in 0..args.groups {
             admin.ask(&["SET", &format!("idle-{group}:key"), "value"])?;
         }
+        sleep(GROUPS_SETTLING)?;
         rows.push(watch(
             cluster,
             format!("{} groups", args.groups),
