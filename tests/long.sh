@@ -35,7 +35,7 @@ long_upgrade() {
     fi
     program=$(realpath -e "$program")
     build
-    BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade::
+    BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade:: monitoring::status::
 }
 
 long_planner() {

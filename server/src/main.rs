@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use bailiwick::config::{self, Startup};
 use bailiwick::daemon::Daemon;
 use bailiwick::import_export::{self, Completion};
+use bailiwick::status_command::{self, Verdict};
 use bailiwick::{demo, logging, run};
 
 /// Small allocations and releases make up much of a write. The system's allocator is slower at them
@@ -20,6 +21,10 @@ const EXIT_CONFIGURATION: u8 = 2;
 
 /// Exit code of an import or export that left something out.
 const EXIT_PARTIAL: u8 = 3;
+
+/// Exit codes of `bailiwick status`.
+const EXIT_DEGRADED: u8 = 3;
+const EXIT_OUTAGE: u8 = 4;
 
 fn main() -> ExitCode {
     abort_on_panic();
@@ -36,6 +41,15 @@ fn main() -> ExitCode {
         Ok(Startup::Import(args)) => report("import", import_export::import(&args)),
         Ok(Startup::Follow(args)) => report("follow", import_export::follow(&args)),
         Ok(Startup::Export(args)) => report("export", import_export::export(&args)),
+        Ok(Startup::Status(args)) => match status_command::run(&args) {
+            Ok(Verdict::Healthy) => ExitCode::SUCCESS,
+            Ok(Verdict::Degraded) => ExitCode::from(EXIT_DEGRADED),
+            Ok(Verdict::Outage) => ExitCode::from(EXIT_OUTAGE),
+            Err(error) => {
+                eprintln!("bailiwick status: {error}");
+                ExitCode::FAILURE
+            }
+        },
         Ok(Startup::Print(text)) => {
             // A reader that closes the pipe early, such as `head`, is not a failure.
             let _ = io::stdout().write_all(text.as_bytes());

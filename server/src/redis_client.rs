@@ -1,5 +1,5 @@
 //! [`RedisClient`]: a blocking connection to a server that speaks Redis's protocol, for import,
-//! export, following a master and the demo.
+//! export, status, following a master and the demo.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};

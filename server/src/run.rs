@@ -132,7 +132,6 @@ pub fn run(
 /// A running node. Several may run in one process and share its log output.
 pub struct Running {
     pub node: Arc<Node>,
-    status: Arc<StatusService>,
     workers: Vec<thread::JoinHandle<()>>,
     /// File descriptors reserved for its clients and for itself.
     _open_files: open_files::Share,
@@ -194,10 +193,9 @@ impl Running {
                 "tls-cert-file has no effect without tls-port; clients are served without TLS"
             );
         }
-        let status = Arc::<StatusService>::default();
         let mut listeners = Listeners::bind(&now)?;
         if now.http.port > 0 {
-            listeners.add_http(&now, &http::acceptor(status.clone()))?;
+            listeners.add_http(&now, &http::acceptor())?;
         }
         if now.sentinel.port > 0 {
             listeners.add_sentinel(&now, &crate::sentinel_port::acceptor())?;
@@ -218,13 +216,11 @@ impl Running {
         // The cluster's settings may have replaced some.
         let now = node.settings.load_full();
         load_users(&node, &now, data.as_deref())?;
-        status.attach(&node);
         greeting::greet(&node, &now);
         traces::start(&node);
         let workers = spawn_workers(&node, listeners)?;
         let running = Self {
             node,
-            status,
             workers,
             _open_files: open_files,
         };
@@ -249,14 +245,14 @@ impl Running {
             Some(data) => Takeover::prepare(data, now)?,
             None => Takeover::without_log(now)?,
         };
-        let entrance = Arc::new(Entrance::new(self.status.clone()));
+        let entrance = Arc::<Entrance>::default();
         self.node.entrance.get_or_init(|| entrance.clone());
         match (membership, data) {
             (Some(mut membership), Some(data)) => {
                 membership.host.gate = gate::gate_of(&self.node);
                 let (config, listener) = (membership.host.clone(), membership.listener.take());
                 let host = Host::open(data, config, random_bytes()?, listener)?;
-                start_member(&self.node, host, &membership, self.status.clone(), now)?;
+                start_member(&self.node, host, &membership, now)?;
             }
             (_, data) => start_alone(&self.node, data, takeover, now)?,
         }
@@ -360,7 +356,6 @@ fn start_member(
     node: &Arc<Node>,
     host: Arc<Host>,
     membership: &Membership,
-    status: Arc<StatusService>,
     now: &Settings,
 ) -> Result<(), StartError> {
     let core = &node.core;
@@ -380,7 +375,7 @@ fn start_member(
             // Users first: a copy of the settings must not count as proof that there are none.
             tables.add(users.clone(), &host),
             tables.add(settings.clone(), &host),
-            (Service::Status, status),
+            (Service::Status, Arc::new(StatusService::of(node))),
             (Service::Remote, commands::remote::attach(node, &host)),
             (Service::Open, node.core.open_prefixes.clone()),
             (Service::OpenReport, node.core.open_prefixes.clone()),

@@ -233,6 +233,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         | C::ClusterCountfailurereports
         | C::ClusterRefused => cluster::cluster(which, context),
         C::ClusterSlotStats => cluster::slot_stats::slot_stats(context),
+        C::ClusterStatus => cluster::status::status(context),
         C::Sentinel => sentinel::sentinel(context),
         C::RouteExplain => route::explain(context),
         C::RouteMode => route::mode(context),

@@ -210,6 +210,7 @@ fn command() -> Command {
              bailiwick REDIS.CONF [--DIRECTIVE WORD...]... [-]\n       \
              bailiwick demo [--nodes N] [--data DIR]\n       \
              bailiwick demo --regions NAMES [--nodes-per-region N] [--latency TIME] [--data DIR]\n       \
+             bailiwick status [--from [HOST:]PORT] [--all] [--json]\n       \
              bailiwick follow HOST:PORT --to [HOST:]PORT\n       \
              bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]\n       \
              bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] [--db N,N...]",
@@ -321,7 +322,7 @@ pub(super) fn one_line(error: &clap::Error, help: &str) -> String {
         ErrorKind::UnknownArgument => {
             // Only the node itself has other subcommands.
             let words = if help == HELP {
-                ", or as the first word a redis.conf, demo, follow, import or export"
+                ", or as the first word a redis.conf, demo, status, follow, import or export"
             } else {
                 ""
             };
@@ -413,7 +414,7 @@ mod tests {
             ),
             (
                 &["imprt"],
-                "\"imprt\": expected a flag, or as the first word a redis.conf, demo, follow, import or export (see bailiwick --help)",
+                "\"imprt\": expected a flag, or as the first word a redis.conf, demo, status, follow, import or export (see bailiwick --help)",
             ),
         ];
         for (words, line) in lines {

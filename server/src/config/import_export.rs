@@ -47,7 +47,7 @@ A password is taken from the environment variable REDISCLI_AUTH.
 Exit codes: 0 everything was done, 1 it was not, 2 a command line not understood, 3 something was
 left out. That is named, up to 20 of a kind, and counted.";
 
-const HERE: &str = "127.0.0.1:6379";
+pub(super) const HERE: &str = "127.0.0.1:6379";
 
 /// Arguments of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -219,7 +219,7 @@ fn with_file(command: Command) -> Command {
 }
 
 /// Adds what a connection to a node needs.
-fn with_login(command: Command) -> Command {
+pub(super) fn with_login(command: Command) -> Command {
     let user = "User on the node, whose password is in REDISCLI_AUTH [default: default]";
     command
         .after_help(EPILOGUE)
@@ -227,7 +227,7 @@ fn with_login(command: Command) -> Command {
         .args(import_export_tls::flags())
 }
 
-fn node(name: &'static str) -> Arg {
+pub(super) fn node(name: &'static str) -> Arg {
     let help = "Where the node listens for clients; a port alone is one of this machine";
     flag(name, "HOST:PORT", &format!("{help} [default: {HERE}]"))
 }

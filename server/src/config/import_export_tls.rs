@@ -1,4 +1,4 @@
-//! The flags for TLS of `bailiwick import` and `bailiwick export`, named as those of redis-cli.
+//! The flags for TLS of the subcommands that connect to a node, named as those of redis-cli.
 
 use std::path::PathBuf;
 

@@ -31,6 +31,7 @@ mod redis_conf;
 mod ring;
 mod sentinel;
 mod settings;
+mod status;
 mod storage;
 mod store;
 mod subcommand;
@@ -62,6 +63,7 @@ pub use settings::{
     BindAddress, BufferLimit, DebugAccess, EvictionPolicy, Fsync, LogFormat, LogLevel,
     OutputBufferLimits, PeerEncryption, Settings, Storage,
 };
+pub use status::StatusArgs;
 pub use storage::is_writable;
 pub use store::{ClusterValues, Deviations, Reloaded, Store};
 pub use tls::{CertificateUser, ClientAuth, TlsSettings};
@@ -85,6 +87,8 @@ pub enum Startup {
     Follow(FollowArgs),
     /// Export the data of a running node into a file.
     Export(ExportArgs),
+    /// Describe the cluster of a running node.
+    Status(StatusArgs),
     /// Print this on standard output and stop.
     Print(String),
 }
@@ -99,6 +103,7 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     let program = arguments.next();
     match arguments.peek().and_then(|word| word.to_str()) {
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
+        Some("status") => return subcommand::parse(status::command(), arguments, status::read),
         Some("import") => {
             return subcommand::parse(
                 import_export::import(),
@@ -204,6 +209,7 @@ mod tests {
             Ok(Startup::Import(asked)) => Err(format!("{asked:?}")),
             Ok(Startup::Follow(asked)) => Err(format!("{asked:?}")),
             Ok(Startup::Export(asked)) => Err(format!("{asked:?}")),
+            Ok(Startup::Status(asked)) => Err(format!("{asked:?}")),
             Ok(Startup::Print(text)) => Err(text),
             Err(error) => Err(error.to_string()),
         }

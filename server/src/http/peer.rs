@@ -22,7 +22,6 @@ use super::transport::Transport;
 use crate::clients::ClientFlag;
 use crate::connection::Ends;
 use crate::node::Node;
-use crate::status::StatusService;
 use crate::worker::Worker;
 
 /// Interval at which a command whose client has closed its side is checked for whether it waits.
@@ -39,7 +38,6 @@ const ABANDONED: HttpError = HttpError::fixed(
 /// people over the same connection.
 pub(super) struct HttpPeer {
     pub(super) worker: Rc<Worker>,
-    pub(super) status: Arc<StatusService>,
     pub(super) room: Arc<BodyRoom>,
     pub(super) transport: Transport,
     pub(super) address: SocketAddr,
@@ -56,14 +54,13 @@ pub(super) struct HttpPeer {
 impl HttpPeer {
     pub(super) fn new(
         worker: Rc<Worker>,
-        (status, room): (Arc<StatusService>, Arc<BodyRoom>),
+        room: Arc<BodyRoom>,
         transport: Transport,
         (address, local_address): (SocketAddr, SocketAddr),
     ) -> Self {
         Self {
             memory: ResponseMemory::new(&worker.node.clients.memory),
             worker,
-            status,
             room,
             transport,
             address,

@@ -23,7 +23,6 @@ use super::transport::Transport;
 use crate::listener::Acceptor;
 use crate::node::Shutdown;
 use crate::open_files::{Descriptor, PROBES};
-use crate::status::StatusService;
 use crate::tls;
 use crate::worker::Worker;
 
@@ -42,7 +41,7 @@ const USE_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n\
     {\"error\":\"ERR this port uses TLS: connect with https://, or see http-tls\"}";
 
 /// Returns the function that serves the HTTP connections of one node.
-pub(crate) fn acceptor(status: Arc<StatusService>) -> Acceptor {
+pub(crate) fn acceptor() -> Acceptor {
     // Each connection holds a reference to one of them, which counts it.
     let (connections, probes) = (Arc::new(()), Arc::new(()));
     let room = Arc::<BodyRoom>::default();
@@ -60,10 +59,10 @@ pub(crate) fn acceptor(status: Arc<StatusService>) -> Acceptor {
         }
         let counter = if is_probe { &probes } else { &connections };
         let held = (counter.clone(), descriptor);
-        let (worker, shared) = (worker.clone(), (status.clone(), room.clone()));
+        let (worker, room) = (worker.clone(), room.clone());
         tokio::task::spawn_local(async move {
             // The end is not logged: clients come and go.
-            let _ = run(worker, shared, stream, is_probe).await;
+            let _ = run(worker, room, stream, is_probe).await;
             drop(held);
         });
     })
@@ -72,7 +71,7 @@ pub(crate) fn acceptor(status: Arc<StatusService>) -> Acceptor {
 /// Serves a connection. One that `is_probe` is beyond `max-clients`, and gets one health check.
 async fn run(
     worker: Rc<Worker>,
-    shared: (Arc<StatusService>, Arc<BodyRoom>),
+    room: Arc<BodyRoom>,
     mut stream: TcpStream,
     is_probe: bool,
 ) -> io::Result<()> {
@@ -87,7 +86,7 @@ async fn run(
     // The kernel ends a connection whose client stops reading.
     let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(patience));
     if !settings.http_uses_tls() {
-        let peer = HttpPeer::new(worker, shared, Transport::new(stream), ends);
+        let peer = HttpPeer::new(worker, room, Transport::new(stream), ends);
         return serve(peer, patience, is_probe).await;
     }
     let mut first = [0];
@@ -101,7 +100,7 @@ async fn run(
     let stream = stream.inspect_err(|error| tls::refusal::log(&ends.0.to_string(), error))?;
     let chain = stream.get_ref().1.peer_certificates();
     let common_name = chain.and_then(|chain| tls::common_name(chain.first()?));
-    let mut peer = HttpPeer::new(worker, shared, Transport::new(stream), ends);
+    let mut peer = HttpPeer::new(worker, room, Transport::new(stream), ends);
     peer.common_name = common_name;
     serve(peer, patience, is_probe).await
 }

@@ -17,9 +17,9 @@ use bailiwick_keyspace::{Entry, Layout, NewValue, Stamp};
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::export_file::{ExportFile, put_head};
-use super::node::{NodeClient, Requests};
 use super::progress::{Progress, size};
 use super::{Completion, Error, ExportArgs, from_data, shown_key};
+use crate::node_client::{NodeClient, Requests};
 
 /// Number of keys in a page.
 const PAGE_KEYS: &[u8] = b"256";
@@ -79,7 +79,10 @@ impl Export<'_> {
         match self.node.call(&[b"FUNCTION", b"DUMP"])? {
             Resp2Frame::BulkString(dump) => match rdb::without_footer(&dump) {
                 Ok(libraries) => self.out.write(libraries),
-                Err(_) => Err(self.node.refused("FUNCTION DUMP", "something damaged")),
+                Err(_) => Err(self
+                    .node
+                    .refused("FUNCTION DUMP", "something damaged")
+                    .into()),
             },
             Resp2Frame::Error(reply) if reply.starts_with("ERR unknown command") => Ok(()),
             Resp2Frame::Error(reply) => {
@@ -90,7 +93,8 @@ impl Export<'_> {
             }
             _ => Err(self
                 .node
-                .refused("FUNCTION DUMP", "something other than a dump")),
+                .refused("FUNCTION DUMP", "something other than a dump")
+                .into()),
         }
     }
 
@@ -104,7 +108,9 @@ impl Export<'_> {
             {
                 Ok(false)
             }
-            Resp2Frame::Error(reply) => Err(self.node.refused(&format!("SELECT {number}"), reply)),
+            Resp2Frame::Error(reply) => {
+                Err(self.node.refused(&format!("SELECT {number}"), reply).into())
+            }
             _ => Ok(true),
         }
     }
@@ -143,7 +149,7 @@ impl Export<'_> {
             Resp2Frame::Error(reply) => reply.clone(),
             _ => "something other than a page of keys".to_owned(),
         };
-        page_of(reply).ok_or_else(|| self.node.refused("SCAN", complaint))
+        page_of(reply).ok_or_else(|| self.node.refused("SCAN", complaint).into())
     }
 
     /// Requests the values of keys, and writes those that still exist.
@@ -171,11 +177,14 @@ impl Export<'_> {
             }
             (Resp2Frame::Error(reply), _) | (_, Resp2Frame::Error(reply)) => {
                 let doing = format!("DUMP {}", shown_key(key));
-                return Err(self.node.refused(&doing, reply));
+                return Err(self.node.refused(&doing, reply).into());
             }
             _ => {
                 let doing = format!("DUMP {}", shown_key(key));
-                return Err(self.node.refused(&doing, "something other than a dump"));
+                return Err(self
+                    .node
+                    .refused(&doing, "something other than a dump")
+                    .into());
             }
         };
         let Some(value) = writable(&dump, &mut self.out) else {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bailiwick_frame::reply::Resp2Frame;
 
-use super::node::{NodeClient, split_address};
 use super::{Completion, Error};
 use crate::config::FollowArgs;
+use crate::node_client::{NodeClient, NodeError, split_address};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -20,7 +20,7 @@ const FAILED_POLLS_MAX: u32 = 150;
 /// # Errors
 /// The node refuses, or cannot reach a master for half a minute.
 pub fn follow(args: &FollowArgs) -> Result<Completion, Error> {
-    let invalid = |source| Error::Connection {
+    let invalid = |source| NodeError::Connection {
         address: args.from.clone(),
         source,
     };
@@ -36,8 +36,8 @@ pub fn follow(args: &FollowArgs) -> Result<Completion, Error> {
     loop {
         let info = match node.call(&[b"INFO", b"replication"])? {
             Resp2Frame::BulkString(info) => String::from_utf8_lossy(&info).into_owned(),
-            Resp2Frame::Error(reply) => return Err(node.refused("INFO", reply)),
-            other => return Err(node.refused("INFO", format!("{other:?}"))),
+            Resp2Frame::Error(reply) => return Err(node.refused("INFO", reply).into()),
+            other => return Err(node.refused("INFO", format!("{other:?}")).into()),
         };
         let field = |name: &str| {
             info.lines()
@@ -46,7 +46,9 @@ pub fn follow(args: &FollowArgs) -> Result<Completion, Error> {
         };
         let (count, error) = (field("followed_masters"), field("master_last_error"));
         if count.is_empty() {
-            return Err(node.refused("INFO", "it has been told to stop following"));
+            return Err(node
+                .refused("INFO", "it has been told to stop following")
+                .into());
         }
         let line = format!(
             "{} of {count} masters copied. {error}",
@@ -66,10 +68,12 @@ pub fn follow(args: &FollowArgs) -> Result<Completion, Error> {
         let is_stuck = !error.is_empty() && field("master_sync_in_progress") == "0";
         failed_polls = if is_stuck { failed_polls + 1 } else { 0 };
         if failed_polls > FAILED_POLLS_MAX {
-            return Err(node.refused(
-                "INFO",
-                format!("{error}. It keeps trying until REPLICAOF NO ONE"),
-            ));
+            return Err(node
+                .refused(
+                    "INFO",
+                    format!("{error}. It keeps trying until REPLICAOF NO ONE"),
+                )
+                .into());
         }
         thread::sleep(POLL_INTERVAL);
     }

@@ -14,11 +14,11 @@ use bailiwick_keyspace::rdb::file::{FileError, Item};
 use bailiwick_keyspace::rdb::newer::{Converted, keep};
 use bailiwick_keyspace::rdb::{self, Malformed};
 
-use super::node::{NodeClient, Requests};
 use super::progress::{Progress, size};
 use super::source::Source;
 use super::{Completion, Error, ImportArgs, shown_key};
 use crate::clock::now_ms;
+use crate::node_client::{NodeClient, Requests};
 
 /// Maximum number of requests, and of bytes, in a batch.
 const BATCH_REQUESTS: usize = 256;
@@ -272,7 +272,10 @@ impl Import<'_> {
                 .expect("there are more than none");
             match (sent, reply) {
                 (Sent::Select(database), Resp2Frame::Error(reply)) => {
-                    return Err(self.node.refused(&format!("SELECT {database}"), reply));
+                    return Err(self
+                        .node
+                        .refused(&format!("SELECT {database}"), reply)
+                        .into());
                 }
                 (Sent::Restore { key, offset }, Resp2Frame::Error(reply)) => {
                     self.refusal(&key, offset, reply)?;
@@ -289,7 +292,7 @@ impl Import<'_> {
         let code = reply.split(' ').next().unwrap_or_default();
         let what = format!("RESTORE {} (at byte {offset})", shown_key(key));
         if !ABOUT_THE_KEY.contains(&code) {
-            return Err(self.node.refused(&what, reply));
+            return Err(self.node.refused(&what, reply).into());
         }
         let is_busy = code == "BUSYKEY";
         let count = if is_busy {

@@ -18,7 +18,6 @@ mod export_file;
 mod follow;
 mod from_data;
 mod import;
-mod node;
 mod progress;
 mod source;
 
@@ -33,7 +32,7 @@ pub use follow::follow;
 pub(crate) use source::Source;
 
 use crate::config::{ExportArgs, ImportArgs};
-use crate::tls::TlsError;
+use crate::node_client::NodeError;
 
 /// Result of a run that was completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,29 +71,12 @@ pub enum Error {
     /// A file is damaged somewhere.
     #[error("{} is damaged: its checksum is wrong. What it holds was sent all the same", file.display())]
     Checksum { file: PathBuf },
-    /// The node cannot be reached, or the connection broke.
-    #[error("{address}: {source}")]
-    Connection {
-        /// Host and port.
-        address: String,
-        source: io::Error,
-    },
-    /// A flag for TLS, or its file, cannot be used.
+    /// The node cannot be reached, or refuses to continue.
     #[error(transparent)]
-    Tls(#[from] TlsError),
+    Node(#[from] NodeError),
     /// A data directory cannot be read.
     #[error(transparent)]
     Data(Box<RecoverError>),
-    /// The node refuses to continue.
-    #[error("{address} answered {doing} with: {reply}")]
-    Refused {
-        /// Host and port.
-        address: String,
-        /// The request.
-        doing: String,
-        /// The node's reply.
-        reply: String,
-    },
 }
 
 impl Error {

@@ -16,6 +16,7 @@ pub mod rates;
 mod readiness;
 pub mod redact;
 pub mod stats;
+pub(crate) mod status_reports;
 pub mod system;
 pub mod thresholds;
 pub mod topology;
@@ -62,6 +63,7 @@ use crate::tls::{Tls, TlsError, peers};
 use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;
+use status_reports::StatusReports;
 use topology::SlotCache;
 
 /// Duration in microseconds above which a command is not fast, on a machine that can keep up.
@@ -126,6 +128,8 @@ pub struct Node {
     pub key_sizes: KeySizes,
     /// Slow commands.
     pub slowlog: Mutex<Slowlog>,
+    /// What the nodes have said of themselves lately.
+    pub(crate) status_reports: Mutex<StatusReports>,
     /// Latency events.
     pub latency: Mutex<Latency>,
     /// Number of error replies, by their code.
@@ -290,6 +294,7 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             following: Following::default(),
+            status_reports: Mutex::default(),
             latency: Mutex::default(),
             errors: Mutex::default(),
             saves: Arc::default(),

@@ -20,7 +20,6 @@ use super::own_entry::{FIRST_NODE, Surroundings};
 use super::start_member;
 use crate::config::Storage;
 use crate::node::{ClusterEntrance, Node, Shutdown};
-use crate::status::StatusService;
 
 /// Time between two attempts of `--join`.
 const RETRY: Duration = Duration::from_millis(250);
@@ -34,19 +33,12 @@ const IN_MEMORY: &str = "this node has storage memory, so it would forget its cl
                          start it with --join, or run SAVE and start it with storage disk";
 
 /// Carries out the orders to enter a cluster, one at a time.
+#[derive(Default)]
 pub(super) struct Entrance {
-    status: Arc<StatusService>,
     turn: Mutex<()>,
 }
 
 impl Entrance {
-    pub(super) fn new(status: Arc<StatusService>) -> Self {
-        Self {
-            status,
-            turn: Mutex::default(),
-        }
-    }
-
     /// Follows `--found` or `--join`. Waits for seeds that do not answer, since machines start in
     /// any order.
     pub(super) fn follow_flags(&self, node: &Arc<Node>) -> Result<(), JoinError> {
@@ -127,13 +119,7 @@ impl Entrance {
                 node.attention.set(Condition::Loading, true);
             }
             node.take_place(&host);
-            started = start_member(
-                node,
-                host.clone(),
-                &membership,
-                self.status.clone(),
-                &settings,
-            );
+            started = start_member(node, host.clone(), &membership, &settings);
         });
         converted
             .inspect_err(|_| host.links().close())

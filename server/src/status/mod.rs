@@ -1,173 +1,64 @@
-//! Status reports that nodes send each other while somebody has a console open.
+//! The status of the whole cluster, which the console and `bailiwick status` show.
 //!
-//! Only a leader knows the lag in its group, and only a node itself its traffic and round trips. So
-//! the node of the console asks all others, and keeps their latest answers. Reports are for people:
-//! nothing is decided by them, and a missing one leaves a gap on the page.
+//! Only a leader knows the lag in its group, and only a node itself its memory, traffic and round
+//! trips. So the node that is asked collects a `report` from all others (`exchange`), adds what it
+//! knows of nodes, groups and prefixes (`snapshot`), and finds the `problems` in that.
 //!
-//! A message is one byte for its kind; a report follows it as JSON. Unknown kinds are ignored, and
-//! builds without this service ignore all of its messages.
+//! **It never waits for a group**, so it still answers when regions are lost. The status is for
+//! people: nothing is decided by it, and a missing report leaves a gap.
 
-mod report;
+mod exchange;
+pub(crate) mod plan;
+pub(crate) mod problems;
+pub(crate) mod report;
+pub(crate) mod snapshot;
+pub(crate) mod text;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::NodeServices;
-use bailiwick_cluster::node_key::PublicKey;
-use bailiwick_cluster::service::Service;
-use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, NodeId};
-use bytes::Bytes;
-use parking_lot::Mutex;
-use serde_json::Value;
+use bailiwick_replication::NodeId;
 
-pub(crate) use report::{listed_prefixes, own_id, prefix_id};
+pub(crate) use exchange::StatusService;
 
 use crate::node::Node;
+use snapshot::ClusterStatus;
 
-const REQUEST: u8 = 1;
-const REPORT: u8 = 2;
-
-/// Minimum time between two rounds of requests, however many consoles are open.
-const ASK_EVERY: Duration = Duration::from_millis(400);
-/// Age at which a report is no longer shown.
-const OUTDATED: Duration = Duration::from_secs(5);
-/// Maximum time for which the first round is awaited, and the interval between checks.
-const FIRST_WAIT: Duration = Duration::from_millis(600);
+/// Maximum time for which reports are awaited. It covers two rounds, since in a large cluster the
+/// first one only opens the links.
+const REPORT_WAIT: Duration = Duration::from_millis(1500);
 const CHECK_EVERY: Duration = Duration::from_millis(10);
-/// Maximum size of a report.
-const REPORT_MAX_BYTES: usize = 2 << 20;
 
-/// Asks for reports, and answers such requests.
-#[derive(Default)]
-pub(crate) struct StatusService {
-    node: OnceLock<Weak<Node>>,
-    state: Arc<Mutex<StatusState>>,
+/// Returns the status from the latest reports, for those who poll. It asks for new ones, but waits
+/// only if there are none.
+pub(crate) async fn recent(node: &Arc<Node>) -> ClusterStatus {
+    let (started, is_first) = (Instant::now(), exchange::latest(node).is_empty());
+    exchange::ask_all(node);
+    while is_first && is_awaited(node, started) {
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+    snapshot::of(node, &exchange::latest(node))
 }
 
-#[derive(Default)]
-struct StatusState {
-    asked: Option<Instant>,
-    /// The latest report of each node, with the time of its arrival.
-    reports: BTreeMap<NodeId, (Instant, Bytes)>,
-    /// Nodes that wait for this node's report. While there are any, one thread is writing it.
-    waiting: BTreeSet<NodeId>,
+/// Returns the status from reports that arrive from now on. Blocks.
+pub(crate) fn fresh(node: &Arc<Node>) -> ClusterStatus {
+    let started = Instant::now();
+    while is_awaited(node, started) {
+        std::thread::sleep(CHECK_EVERY);
+    }
+    snapshot::of(node, &exchange::latest(node))
 }
 
-impl StatusService {
-    /// Names the node to report on, which is created after the ports that use this service.
-    pub(crate) fn attach(&self, node: &Arc<Node>) {
-        self.node.get_or_init(|| Arc::downgrade(node));
+/// Whether a node within reach has yet to report, and there is time for it. If so, asks again.
+fn is_awaited(node: &Arc<Node>, since: Instant) -> bool {
+    let is_awaited = since.elapsed() < REPORT_WAIT && !exchange::has_all(node, since);
+    if is_awaited {
+        exchange::ask_all(node);
     }
-
-    fn node(&self) -> Option<Arc<Node>> {
-        self.node.get()?.upgrade()
-    }
-
-    /// Returns the latest reports, and asks for new ones. Waits only if there are no recent ones.
-    pub(crate) async fn collect(&self) -> BTreeMap<NodeId, Value> {
-        let started = Instant::now();
-        let is_first = self.recent().is_empty();
-        let asked = self.ask_all();
-        while is_first && self.recent().len() < asked && started.elapsed() < FIRST_WAIT {
-            tokio::time::sleep(CHECK_EVERY).await;
-        }
-        let parse = |(id, json): (_, Bytes)| Some((id, serde_json::from_slice(&json).ok()?));
-        self.recent().into_iter().filter_map(parse).collect()
-    }
-
-    fn recent(&self) -> Vec<(NodeId, Bytes)> {
-        let reports = &mut self.state.lock().reports;
-        reports.retain(|_, (arrived, _)| arrived.elapsed() < OUTDATED);
-        reports
-            .iter()
-            .map(|(id, (_, json))| (*id, json.clone()))
-            .collect()
-    }
-
-    /// Begins a round if one is due. Returns the number of nodes asked, including this one.
-    fn ask_all(&self) -> usize {
-        let mut state = self.state.lock();
-        let is_due = state.asked.is_none_or(|asked| asked.elapsed() >= ASK_EVERY);
-        let Some(node) = self.node().filter(|_| is_due) else {
-            return 0;
-        };
-        state.asked = Some(Instant::now());
-        drop(state);
-        let own = own_id(&node);
-        self.report_to(own);
-        let cluster = node.settings.cluster();
-        let all = cluster.iter().flat_map(|(cluster, _)| &cluster.nodes);
-        1 + all
-            .filter(|other| other.id != own && send(&node, other.id, REQUEST, &[]))
-            .count()
-    }
-
-    /// Has the report written and sent. That waits for replicas, so it takes a thread of its own.
-    fn report_to(&self, asker: NodeId) {
-        let mut state = self.state.lock();
-        let is_idle = state.waiting.is_empty();
-        state.waiting.insert(asker);
-        if let Some(node) = self.node().filter(|_| is_idle) {
-            let (thread, shared) = (
-                std::thread::Builder::new().name("status".to_owned()),
-                self.state.clone(),
-            );
-            if thread.spawn(move || answer(&node, &shared)).is_err() {
-                state.waiting.clear();
-            }
-        }
-    }
+    is_awaited
 }
 
-fn answer(node: &Node, state: &Mutex<StatusState>) {
-    let json = Bytes::from(report::of(node).to_string());
-    let waiting = std::mem::take(&mut state.lock().waiting);
-    for asker in waiting {
-        if asker == own_id(node) {
-            state
-                .lock()
-                .reports
-                .insert(asker, (Instant::now(), json.clone()));
-        } else if json.len() <= REPORT_MAX_BYTES {
-            send(node, asker, REPORT, &json);
-        }
-    }
-}
-
-/// Sends a message; false if there is no link. One is then opened for the next round.
-fn send(node: &Node, to: NodeId, kind: u8, content: &[u8]) -> bool {
-    let frame = Service::Status.frame([&[kind], content].concat().into());
-    node.core.host().is_some_and(|host| {
-        host.links().need(to);
-        host.links().send(to, frame)
-    })
-}
-
-impl NodeServices for StatusService {
-    fn admit_key(&self, _: &Hello, _: PublicKey) -> Result<(), PublicKey> {
-        Ok(())
-    }
-
-    fn up(&self, _: &Hello) {}
-
-    fn down(&self, node: NodeId) {
-        self.state.lock().reports.remove(&node);
-    }
-
-    fn received(&self, from: NodeId, frames: Vec<Frame>) {
-        for frame in frames {
-            match &*frame.payload {
-                [REQUEST, ..] => self.report_to(from),
-                [REPORT, json @ ..] if json.len() <= REPORT_MAX_BYTES => {
-                    let report = (Instant::now(), Bytes::copy_from_slice(json));
-                    self.state.lock().reports.insert(from, report);
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn called_for(&self, _: NodeId, _: GroupId) {}
+/// Returns the id of this node; 1 without a cluster.
+fn own_id(node: &Node) -> NodeId {
+    node.settings.cluster().map_or(NodeId(1), |(_, id)| id)
 }

@@ -1,24 +1,129 @@
-//! The content of a node's status report. Fields may be added, but not changed or removed: the
-//! console of another version reads them.
+//! What a node says of itself and of the groups that it leads. Fields may be added, but not changed
+//! or removed: nodes of another version read them. So a missing field has its default.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::group::{Group, MemberDescription, ROOT_GROUP};
+use bailiwick_replication::GroupId;
 use bailiwick_replication::link::LinkState;
-use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::state::State;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
+use super::plan::PlanReport;
+use crate::config::EvictionPolicy;
 use crate::node::{Node, system};
 
 /// Maximum number of prefixes that reports cover.
-const PREFIXES_MAX: usize = 1000;
+pub(crate) const PREFIXES_MAX: usize = 1000;
 
-/// Returns the id of this node; 1 without a cluster.
-pub(crate) fn own_id(node: &Node) -> NodeId {
-    node.settings.cluster().map_or(NodeId(1), |(_, id)| id)
+/// Values by the [`prefix_id`] of their prefix.
+type ByPrefix<T> = BTreeMap<String, T>;
+
+/// The report of a node.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct NodeReport {
+    pub(crate) version: String,
+    uptime_ms: u64,
+    resident_bytes: u64,
+    clients: usize,
+    commands: u64,
+    /// The reason why the node is not ready.
+    pub(crate) not_ready: Option<String>,
+    /// `None` from version 0.1.0.
+    pub(crate) memory: Option<MemoryReport>,
+    /// `None` from version 0.1.0, and without a disk.
+    pub(crate) disk: Option<DiskReport>,
+    round_trip_us: BTreeMap<u64, u64>,
+    traffic: ByPrefix<TrafficReport>,
+    pub(crate) groups: Vec<GroupReport>,
+    /// This node's copies of each open prefix.
+    pub(crate) open: ByPrefix<CopiesReport>,
+    /// The rules by the names of their groups; only from members of the root group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) rules: Option<BTreeMap<String, String>>,
+    /// Only from the root group's leader.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) plan: Option<PlanReport>,
+}
+
+/// The memory of keys and values.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemoryReport {
+    pub(crate) used_bytes: u64,
+    /// `maxmemory`; 0 is no limit.
+    pub(crate) max_bytes: u64,
+    /// True if keys make room at the limit, so that reaching it is no problem.
+    pub(crate) evicts: bool,
+}
+
+/// The disk with the data directory.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DiskReport {
+    pub(crate) free_bytes: u64,
+    pub(crate) size_bytes: u64,
+    pub(crate) reserve_bytes: u64,
+    /// True while a log takes no writes.
+    pub(crate) full: bool,
+    pub(crate) checkpoint_failed: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct TrafficReport {
+    requests: u64,
+    bytes: u64,
+}
+
+/// A node's part of an open prefix.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CopiesReport {
+    pub(crate) keys: u64,
+    pub(crate) bytes: u64,
+    pub(crate) share_permille: u64,
+}
+
+/// A group, as its leader sees it. Sizes are missing during a long script.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupReport {
+    pub(crate) name: String,
+    pub(crate) members: BTreeMap<u64, MemberReport>,
+    pub(crate) prefixes: ByPrefix<PrefixReport>,
+    pub(crate) keys: Option<u64>,
+    pub(crate) bytes: Option<u64>,
+}
+
+/// A member, as the leader sees it.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemberReport {
+    lag: u64,
+    /// True if it takes no part, such as a node that has lost its data directory.
+    pub(crate) absent: bool,
+    pub(crate) catching_up: bool,
+    pub(crate) disk_full: bool,
+}
+
+/// What a group knows of a prefix: as its owner, as the owner of its parent, or as the destination
+/// of its move. Consoles merge these, so what it does not know is left out.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct PrefixReport {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) moving_to: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    arrived_keys: Option<u64>,
 }
 
 /// Returns a prefix in a form that JSON can carry.
@@ -26,8 +131,8 @@ pub(crate) fn prefix_id(prefix: &[u8]) -> String {
     STANDARD.encode(prefix)
 }
 
-/// Returns the prefixes that reports cover, with their groups.
-pub(crate) fn listed_prefixes(node: &Node) -> Vec<(Vec<u8>, GroupId)> {
+/// Returns the prefixes that reports cover, with their groups, in byte order.
+pub(super) fn listed_prefixes(node: &Node) -> Vec<(Vec<u8>, GroupId)> {
     let Some(cluster_node) = node.core.cluster_node() else {
         return vec![(Vec::new(), ROOT_GROUP)];
     };
@@ -39,113 +144,152 @@ pub(crate) fn listed_prefixes(node: &Node) -> Vec<(Vec<u8>, GroupId)> {
 }
 
 /// Writes the report. Blocks.
-pub(super) fn of(node: &Node) -> Value {
+pub(super) fn of(node: &Node) -> NodeReport {
     let prefixes = listed_prefixes(node);
     let mut led: Vec<_> = node.core.group_replicas.all().values().cloned().collect();
     led.retain(|group| group.standing().leads());
-    let groups: Value = led.iter().map(|it| of_group(node, it, &prefixes)).collect();
-    let workers = node.workers();
+    let groups = led.iter().map(|it| of_group(node, it, &prefixes)).collect();
+    let (workers, settings) = (node.workers(), node.settings.load_full());
     let commands = workers
         .iter()
         .map(|it| it.processed.load(Ordering::Relaxed));
-    json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "uptime_ms": node.started.elapsed().as_millis() as u64,
-        "resident_bytes": system::resident_bytes(),
-        "clients": node.clients.len(),
-        "commands": commands.sum::<u64>(),
-        "round_trip_us": round_trips(node),
-        "traffic": traffic(node, &prefixes),
-        "groups": groups,
-        "open": of_open_prefixes(node),
+    NodeReport {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        uptime_ms: node.started.elapsed().as_millis() as u64,
+        resident_bytes: system::resident_bytes(),
+        clients: node.clients.len(),
+        commands: commands.sum(),
+        not_ready: node.readiness().err().map(str::to_owned),
+        memory: Some(MemoryReport {
+            used_bytes: node.used_memory_bytes(),
+            max_bytes: settings.maxmemory_bytes,
+            evicts: settings.maxmemory_policy != EvictionPolicy::NoEviction,
+        }),
+        disk: of_disk(node),
+        round_trip_us: round_trips(node),
+        traffic: traffic(node, &prefixes),
+        groups,
+        open: of_open_prefixes(node),
+        rules: rules(node),
+        plan: node.planner.last_plan().map(|plan| PlanReport::of(&plan)),
+    }
+}
+
+fn rules(node: &Node) -> Option<BTreeMap<String, String>> {
+    let root = node.core.group_replicas.get(ROOT_GROUP);
+    let root = root.filter(|root| root.standing().takes_part())?;
+    let rules = root.glance()?.authority.placement().rules.clone();
+    let named = |(group, rule)| (node.core.group_name(group), rule);
+    Some(rules.into_iter().map(named).collect())
+}
+
+fn of_disk(node: &Node) -> Option<DiskReport> {
+    let (free_bytes, size_bytes) = node.core.group()?.disk_bytes()?;
+    let groups = node.core.group_replicas.all();
+    let any = |is_so: fn(&Group) -> bool| groups.values().any(|group| is_so(group));
+    Some(DiskReport {
+        free_bytes,
+        size_bytes,
+        reserve_bytes: node.settings.load().disk_reserve_bytes,
+        full: any(|it| it.totals().refused_commits.load(Ordering::Relaxed) > 0),
+        checkpoint_failed: any(|it| it.checkpoints().status().last_failed),
     })
 }
 
-/// Returns this node's copies of each open prefix.
-fn of_open_prefixes(node: &Node) -> Value {
-    let mut all = json!({});
+fn of_open_prefixes(node: &Node) -> ByPrefix<CopiesReport> {
+    let mut all = ByPrefix::new();
     for (prefix, report) in node.core.open_prefixes.own_reports() {
-        all[prefix_id(&prefix)] = json!({
-            "keys": report.figure("keys"),
-            "bytes": report.figure("memory_bytes"),
-            "share_permille": report.figure("share_permille"),
-        });
+        let copies = CopiesReport {
+            keys: report.figure("keys"),
+            bytes: report.figure("memory_bytes"),
+            share_permille: report.figure("share_permille"),
+        };
+        all.insert(prefix_id(&prefix), copies);
     }
     all
 }
 
-fn round_trips(node: &Node) -> Value {
-    let mut all = json!({});
-    for link in node.core.host().iter().flat_map(|host| host.link_status()) {
-        if let Some(time) = link.round_trip.filter(|_| link.state == LinkState::Up) {
-            all[link.node.to_string()] = (time.as_micros() as u64).into();
-        }
-    }
-    all
+fn round_trips(node: &Node) -> BTreeMap<u64, u64> {
+    let links = node.core.host().map(|host| host.link_status());
+    let links = links.into_iter().flatten();
+    links
+        .filter(|link| link.state == LinkState::Up)
+        .filter_map(|link| Some((link.node.0, link.round_trip?.as_micros() as u64)))
+        .collect()
 }
 
-fn traffic(node: &Node, prefixes: &[(Vec<u8>, GroupId)]) -> Value {
-    let (counted, mut all) = (node.prefix_traffic(), json!({}));
+fn traffic(node: &Node, prefixes: &[(Vec<u8>, GroupId)]) -> ByPrefix<TrafficReport> {
+    let (counted, mut all) = (node.prefix_traffic(), ByPrefix::new());
     for (prefix, _) in prefixes {
         if let Some(traffic) = counted.get(prefix) {
-            let bytes = traffic.bytes_in + traffic.bytes_out;
-            all[prefix_id(prefix)] = json!({ "requests": traffic.requests, "bytes": bytes });
+            let (requests, bytes) = (traffic.requests, traffic.bytes_in + traffic.bytes_out);
+            all.insert(prefix_id(prefix), TrafficReport { requests, bytes });
         }
     }
     all
 }
 
-fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Value {
+fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> GroupReport {
     let described = group.group_replica().and_then(|replica| replica.describe());
     let members = described.map_or_else(Vec::new, |described| described.members);
-    let mut report = json!({
-        "name": node.core.group_name(group.id()),
-        "members": of_members(&members),
-        "prefixes": {},
-    });
+    let mut report = GroupReport {
+        name: node.core.group_name(group.id()),
+        members: of_members(&members),
+        ..GroupReport::default()
+    };
     // The state is locked for one prefix at a time, since writes wait meanwhile.
-    for (prefix, _) in prefixes {
+    for prefix in known_to(group, prefixes) {
         let Some(state) = group.glance() else {
             return report;
         };
         if let Some(facts) = of_prefix(node, &state, prefix) {
-            report["prefixes"][prefix_id(prefix)] = facts;
+            report.prefixes.insert(prefix_id(prefix), facts);
         }
     }
     if let Some(state) = group.glance() {
-        report["keys"] = state.keyspace.len().into();
-        report["bytes"] = state.keyspace.memory_bytes().into();
+        report.keys = Some(state.keyspace.len() as u64);
+        report.bytes = Some(state.keyspace.memory_bytes() as u64);
     }
     report
 }
 
-fn of_members(members: &[MemberDescription]) -> Value {
-    let decided = members.iter().map(|member| member.decided.0).max();
-    let mut all = json!({});
-    for member in members {
-        all[member.node.to_string()] = json!({
-            "lag": decided.unwrap_or(0).saturating_sub(member.applied.0),
-            "catching_up": member.is_catching_up,
-            "disk_full": member.is_full,
-        });
-    }
-    all
+/// Returns those of the listed prefixes that a group knows of, which are few if there are many groups.
+fn known_to<'p>(group: &Group, prefixes: &'p [(Vec<u8>, GroupId)]) -> Vec<&'p [u8]> {
+    let (Some(state), Some((last, _))) = (group.glance(), prefixes.last()) else {
+        return Vec::new();
+    };
+    let known = state.authority.domains().map(|(prefix, _)| prefix);
+    known
+        .take_while(|prefix| *prefix <= last.as_slice())
+        .filter_map(|prefix| {
+            prefixes
+                .binary_search_by_key(&prefix, |it| it.0.as_slice())
+                .ok()
+        })
+        .map(|at| prefixes[at].0.as_slice())
+        .collect()
 }
 
-/// Returns what a group knows of a prefix: as its owner, as the owner of its parent, or as the
-/// destination of its move.
-fn of_prefix(node: &Node, state: &State, prefix: &[u8]) -> Option<Value> {
+fn of_members(members: &[MemberDescription]) -> BTreeMap<u64, MemberReport> {
+    let decided = members.iter().map(|member| member.decided.0).max();
+    let report = |member: &MemberDescription| MemberReport {
+        lag: decided.unwrap_or(0).saturating_sub(member.applied.0),
+        absent: !member.is_connected,
+        catching_up: member.is_catching_up,
+        disk_full: member.is_full,
+    };
+    members.iter().map(|it| (it.node.0, report(it))).collect()
+}
+
+fn of_prefix(node: &Node, state: &State, prefix: &[u8]) -> Option<PrefixReport> {
     let domain = state.authority.domain(prefix)?;
-    let mut facts = json!({});
-    if domain.owned.is_some() {
-        facts["keys"] = state.keyspace.partition_len(prefix).into();
-        facts["bytes"] = state.keyspace.partition_bytes(prefix).into();
-    }
-    if let Some(moving) = domain.delegated.and_then(|delegated| delegated.moving) {
-        facts["moving_to"] = node.core.group_name(moving.to).into();
-    }
-    if let Some(staged) = domain.arriving.and_then(|arriving| arriving.staged) {
-        facts["arrived_keys"] = staged.count.into();
-    }
-    Some(facts)
+    let is_owned = domain.owned.is_some();
+    let moving = domain.delegated.and_then(|delegated| delegated.moving);
+    let staged = domain.arriving.and_then(|arriving| arriving.staged);
+    Some(PrefixReport {
+        keys: is_owned.then(|| state.keyspace.partition_len(prefix) as u64),
+        bytes: is_owned.then(|| state.keyspace.partition_bytes(prefix) as u64),
+        moving_to: moving.map(|moving| node.core.group_name(moving.to)),
+        arrived_keys: staged.map(|staged| staged.count),
+    })
 }

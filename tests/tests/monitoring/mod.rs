@@ -1,9 +1,11 @@
-//! Metrics and traces of real nodes, read by the libraries of Prometheus and OpenTelemetry.
+//! Metrics and traces of real nodes, read by the libraries of Prometheus and OpenTelemetry; and
+//! `bailiwick status`.
 
 mod collector;
 mod dashboard;
 mod metrics;
 mod scrape;
+mod status;
 mod traces;
 
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! `bailiwick import` and `export` over TLS.
+//! `bailiwick import`, `export` and `status` over TLS.
 
 use std::ffi::OsStr;
 use std::process::Command;
@@ -67,6 +67,7 @@ fn keys_are_exported_and_imported_with_a_client_certificate() {
         (0, "2 keys imported"),
     );
     assert_eq!(client.run("GET large").unwrap(), Value::bytes(large));
+    expect(&node, &other, &format!("status --from {flags}"), (0, ""));
 }
 
 #[test]

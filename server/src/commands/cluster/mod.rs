@@ -10,6 +10,7 @@ pub(super) mod members;
 pub(super) mod plan;
 pub(super) mod ring;
 pub(super) mod slot_stats;
+pub(super) mod status;
 
 use std::fmt::Write as _;
 

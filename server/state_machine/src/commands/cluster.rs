@@ -4,7 +4,7 @@
 //! exist in Redis.
 
 use super::flags::ANYTIME;
-use super::{Command, DEFAULT, Flag, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
 
 /// Flags of commands that change a group: for administrators, at any time, but not where others
 /// would have to wait for the end of the change.
@@ -425,6 +425,22 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         summary: "Lists the ranges of slots with the nodes that serve them.",
         parent: "cluster",
         handler: Handler::Node(NodeCommand::ClusterSlots),
+        tips: &["nondeterministic_output"],
+        ..DEFAULT
+    },
+    Command {
+        name: "status",
+        arity: 2,
+        // It waits for other nodes, which a transaction must not, and which holds nobody up.
+        flags: Flag::Noscript as u32 | Flag::NoMulti as u32 | Flag::SkipSlowlog as u32 | ANYTIME,
+        // It shows what INFO shows.
+        categories: Category::Dangerous as u32,
+        group: Group::Cluster,
+        since: "0.2.0",
+        complexity: "O(N) where N is the number of nodes and groups",
+        summary: "Describes nodes, groups, prefixes and what needs attention, as JSON.",
+        parent: "cluster",
+        handler: Handler::Node(NodeCommand::ClusterStatus),
         tips: &["nondeterministic_output"],
         ..DEFAULT
     },

@@ -83,6 +83,7 @@ pub enum NodeCommand {
     ClusterRing,
     ClusterSlots,
     ClusterSlotStats,
+    ClusterStatus,
     Sentinel,
     ClusterShards,
     ClusterKeyslot,

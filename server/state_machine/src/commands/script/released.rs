@@ -14,6 +14,7 @@ static ADDED: &[&[&str]] = &[
     &["cluster", "found"],
     &["cluster", "ring"],
     &["cluster", "slot-stats"],
+    &["cluster", "status"],
     &["config", "cluster"],
     &["group", "recover"],
     &["prefix", "reclaim"],

@@ -1,4 +1,5 @@
-//! A connection to a node: requests out, replies back, in pipelines.
+//! The connection of `bailiwick import`, `export`, `follow` and `status` to a node: requests out,
+//! replies back, in pipelines.
 
 use std::io;
 use std::net::Ipv4Addr;
@@ -9,10 +10,9 @@ use bailiwick_frame::put_request;
 use bailiwick_frame::reply::Resp2Frame;
 use rustls::ClientConnection;
 
-use super::Error;
 use crate::config::TlsArgs;
 use crate::redis_client::RedisClient;
-use crate::tls::client;
+use crate::tls::{TlsError, client};
 
 /// Port of an address that names none.
 const DEFAULT_PORT: u16 = 6379;
@@ -29,30 +29,55 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// Environment variable with the password, as for redis-cli.
 const PASSWORD_VARIABLE: &str = "REDISCLI_AUTH";
 
+/// Reason why a node cannot be asked.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The node cannot be reached, or the connection broke.
+    #[error("{address}: {source}")]
+    Connection {
+        /// Host and port.
+        address: String,
+        source: io::Error,
+    },
+    /// A flag for TLS, or its file, cannot be used.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// The node refuses to continue.
+    #[error("{address} answered {doing} with: {reply}")]
+    Refused {
+        /// Host and port.
+        address: String,
+        /// The request.
+        doing: String,
+        /// The node's reply.
+        reply: String,
+    },
+}
+
 /// A connection, whose errors name the node and what would help.
-pub(super) struct NodeClient {
+pub(crate) struct NodeClient {
     address: String,
     client: RedisClient,
 }
 
 /// Encoded requests, to be sent together.
 #[derive(Default)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     bytes: Vec<u8>,
     count: usize,
 }
 
 impl Requests {
-    pub(super) fn push(&mut self, words: &[&[u8]]) {
+    pub(crate) fn push(&mut self, words: &[&[u8]]) {
         put_request(&mut self.bytes, words.iter().copied());
         self.count += 1;
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
@@ -63,22 +88,38 @@ impl Requests {
 }
 
 impl NodeClient {
-    /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if there is a
-    /// user, or a password in the environment.
-    pub(super) fn connect(
+    /// Connects like [`Self::open`], and finds out early whether the other side answers as a node
+    /// does.
+    pub(crate) fn connect(
         address: &str,
         user: Option<&str>,
         tls: Option<&TlsArgs>,
-    ) -> Result<Self, Error> {
-        let failed = |source| Error::Connection {
+    ) -> Result<Self, NodeError> {
+        let mut node = Self::open(address, user, tls, REPLY_TIMEOUT)?;
+        if user.is_none() && std::env::var_os(PASSWORD_VARIABLE).is_none() {
+            node.greet("PING", &[b"PING"])?;
+        }
+        Ok(node)
+    }
+
+    /// Connects to `host:port`, `host`, `port` or `[address]:port`, and authenticates if there is a
+    /// user, or a password in the environment. Each reply may take `timeout`.
+    pub(crate) fn open(
+        address: &str,
+        user: Option<&str>,
+        tls: Option<&TlsArgs>,
+        timeout: Duration,
+    ) -> Result<Self, NodeError> {
+        let failed = |source| NodeError::Connection {
             address: address.to_owned(),
             source,
         };
         let (host, port) = split_address(address).map_err(failed)?;
         let session = tls.map(|tls| client::session(tls, host)).transpose()?;
-        let mut client = RedisClient::connect((host, port), REPLY_TIMEOUT).map_err(failed)?;
+        let mut client = RedisClient::connect((host, port), timeout).map_err(failed)?;
         if let Some(session) = session {
             encrypt(&mut client, session).map_err(failed)?;
+            client.set_read_timeout(timeout).map_err(failed)?;
         }
         let address = address.to_owned();
         let mut node = Self { address, client };
@@ -86,46 +127,43 @@ impl NodeClient {
         Ok(node)
     }
 
-    fn authenticate(&mut self, user: Option<&str>) -> Result<(), Error> {
+    fn authenticate(&mut self, user: Option<&str>) -> Result<(), NodeError> {
         let password = std::env::var_os(PASSWORD_VARIABLE);
-        let (doing, reply) = match (user, password.as_ref().map(|it| it.as_bytes())) {
-            // This finds out early whether the other side answers as a node does.
-            (None, None) => ("PING", self.call(&[b"PING"])?),
-            (None, Some(password)) => ("AUTH", self.call(&[b"AUTH", password])?),
+        match (user, password.as_ref().map(|it| it.as_bytes())) {
+            (None, None) => Ok(()),
+            (None, Some(password)) => self.greet("AUTH", &[b"AUTH", password]),
             // A user with `nopass` takes any password.
             (Some(user), password) => {
                 let words = [b"AUTH", user.as_bytes(), password.unwrap_or_default()];
-                ("AUTH", self.call(&words)?)
+                self.greet("AUTH", &words)
             }
-        };
-        match reply {
-            Resp2Frame::Error(reply) if reply.starts_with("NOPERM") => Ok(()),
-            Resp2Frame::Error(reply)
-                if reply.starts_with("NOAUTH") || reply.starts_with("WRONGPASS") =>
-            {
-                let advice = "name the user with --user, and put its password into";
-                Err(self.refused(doing, format!("{reply} ({advice} {PASSWORD_VARIABLE})")))
+        }
+    }
+
+    fn greet(&mut self, doing: &str, words: &[&[u8]]) -> Result<(), NodeError> {
+        match self.call(words)? {
+            Resp2Frame::Error(reply) if !reply.starts_with("NOPERM") => {
+                Err(self.refused(doing, reply))
             }
-            Resp2Frame::Error(reply) => Err(self.refused(doing, reply)),
             _ => Ok(()),
         }
     }
 
     /// Sends requests, and leaves `requests` empty. A caller that sends more than fits into the
     /// connection's buffers has to read the replies in between.
-    pub(super) fn send(&mut self, requests: &mut Requests) -> Result<(), Error> {
+    pub(crate) fn send(&mut self, requests: &mut Requests) -> Result<(), NodeError> {
         let sent = self.client.write(&requests.bytes);
         requests.clear();
         sent.map_err(|source| self.broken(source))
     }
 
     /// Returns the next reply.
-    pub(super) fn reply(&mut self) -> Result<Resp2Frame, Error> {
+    pub(crate) fn reply(&mut self) -> Result<Resp2Frame, NodeError> {
         self.client.reply().map_err(|source| self.broken(source))
     }
 
     /// Sends one request, and returns its reply.
-    pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Resp2Frame, Error> {
+    pub(crate) fn call(&mut self, words: &[&[u8]]) -> Result<Resp2Frame, NodeError> {
         self.client
             .send(words)
             .map_err(|source| self.broken(source))?;
@@ -133,7 +171,7 @@ impl NodeClient {
     }
 
     /// Sends one request whose reply does not matter unless it is an error.
-    pub(super) fn expect_ok(&mut self, doing: &str, words: &[&[u8]]) -> Result<(), Error> {
+    pub(crate) fn expect_ok(&mut self, doing: &str, words: &[&[u8]]) -> Result<(), NodeError> {
         match self.call(words)? {
             Resp2Frame::Error(reply) => Err(self.refused(doing, reply)),
             _ => Ok(()),
@@ -141,18 +179,28 @@ impl NodeClient {
     }
 
     /// Returns the error for a request that the node refuses.
-    pub(super) fn refused(&self, doing: &str, reply: impl Into<String>) -> Error {
-        Error::Refused {
+    pub(crate) fn refused(&self, doing: &str, reply: impl Into<String>) -> NodeError {
+        let mut reply = reply.into();
+        if reply.starts_with("NOAUTH") || reply.starts_with("WRONGPASS") {
+            let advice = "name the user with --user, and put its password into";
+            reply = format!("{reply} ({advice} {PASSWORD_VARIABLE})");
+        }
+        NodeError::Refused {
             address: self.address.clone(),
             doing: doing.to_owned(),
-            reply: reply.into(),
+            reply,
         }
     }
 
-    fn broken(&self, source: io::Error) -> Error {
-        Error::Connection {
+    fn broken(&self, source: io::Error) -> NodeError {
+        NodeError::Connection {
             address: self.address.clone(),
-            source: client::with_advice(source),
+            source: match source.kind() {
+                io::ErrorKind::WouldBlock => {
+                    io::Error::new(io::ErrorKind::TimedOut, "the node does not answer")
+                }
+                _ => client::with_advice(source),
+            },
         }
     }
 }
@@ -160,20 +208,17 @@ impl NodeClient {
 fn encrypt(client: &mut RedisClient, session: ClientConnection) -> io::Result<()> {
     // A plain port of Redis may wait in silence for the rest of what it takes for a command.
     client.set_read_timeout(HANDSHAKE_TIMEOUT)?;
-    client
-        .encrypt(session)
-        .map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => client::with_advice(error),
-            kind => io::Error::new(kind, "no TLS handshake; --tls needs the node's tls-port"),
-        })?;
-    client.set_read_timeout(REPLY_TIMEOUT)
+    client.encrypt(session).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => client::with_advice(error),
+        kind => io::Error::new(kind, "no TLS handshake; --tls needs the node's tls-port"),
+    })
 }
 
 /// Splits `host:port`, `host`, `port`, `[address]:port` or `[address]` into host and port.
 ///
 /// The system would read a number as a whole IPv4 address, and `10.1` as 10.0.0.1, so a typing
 /// error could reach an unknown machine.
-pub(super) fn split_address(address: &str) -> io::Result<(&str, u16)> {
+pub(crate) fn split_address(address: &str) -> io::Result<(&str, u16)> {
     let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
     let (host, port) = match address.rsplit_once(':') {
         Some(("", port)) => (THIS_MACHINE, Some(port)),

@@ -1,0 +1,282 @@
+//! What an operator should know about a status. The console's alerts and the exit code of
+//! `bailiwick status` both come from here.
+
+mod maintenance;
+
+use std::collections::BTreeMap;
+
+use bailiwick_replication::Level;
+use serde::{Deserialize, Serialize};
+
+use super::report::{MemberReport, NodeReport};
+use super::snapshot::{ClusterStatus, GroupStatus, NodeStatus, OpenPrefixStatus, PrefixStatus};
+use super::text::{list, size};
+
+/// Maximum number of problems that are spelled out.
+const PROBLEMS_MAX: usize = 100;
+/// Share of `maxmemory` from which a node that evicts nothing needs attention, in percent.
+const MEMORY_PERCENT: u64 = 90;
+/// Free space that is enough on a disk of any size, beside room for two copies of the data.
+const AMPLE_DISK_BYTES: u64 = 1 << 30;
+
+/// The condition of a cluster: that of its worst problem.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// There are at most notices.
+    #[default]
+    Healthy,
+    /// Everything is served, but something needs attention.
+    Degraded,
+    /// Some requests are not served.
+    Outage,
+}
+
+/// The weight of a problem, the worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
+    Outage,
+    Warning,
+    /// Worth knowing, but usual during maintenance.
+    Notice,
+}
+
+/// A sentence or two for the operator.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Problem {
+    pub(crate) severity: Severity,
+    pub(crate) text: String,
+}
+
+impl Severity {
+    pub(crate) fn says(self, text: String) -> Problem {
+        Problem {
+            severity: self,
+            text,
+        }
+    }
+}
+
+/// Fills in `problems` and `health`. `gaps` say what could not be learned.
+pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
+    let mut found = unreachable(status);
+    found.extend(without_leader(status));
+    found.extend(without_room(status));
+    found.extend(without_quorum(status));
+    for node in status.nodes.iter().filter(|node| node.connected) {
+        found.extend(of_member(status, node));
+        if let Some(report) = &node.report {
+            found.extend(of_memory(node.id, report));
+            found.extend(of_disk(node.id, report));
+        }
+    }
+    found.extend(gaps);
+    found.extend(maintenance::problems(status));
+    found.sort_by_key(|problem| problem.severity);
+    if let Some(next) = found.get(PROBLEMS_MAX) {
+        let more = format!("There are {} more problems.", found.len() - PROBLEMS_MAX);
+        let more = next.severity.says(more);
+        found.truncate(PROBLEMS_MAX);
+        found.push(more);
+    }
+    status.health = match found.first().map(|problem| problem.severity) {
+        Some(Severity::Outage) => Verdict::Outage,
+        Some(Severity::Warning) => Verdict::Degraded,
+        Some(Severity::Notice) | None => Verdict::Healthy,
+    };
+    status.problems = found;
+}
+
+/// Names the nodes that are within reach, but have not reported.
+pub(super) fn missing_reports(status: &ClusterStatus) -> Vec<Problem> {
+    let nodes = status.nodes.iter();
+    let silent = nodes.filter(|node| node.connected && node.report.is_none());
+    let problem = |node: &NodeStatus| {
+        let (severity, reason) = match node.level.is_some_and(|level| level < Level::V6.0) {
+            true => (Severity::Notice, "is too old to report"),
+            false => (Severity::Warning, "has not reported in time"),
+        };
+        let id = node.id;
+        severity.says(format!(
+            "Node {id} {reason}, so its memory, its disk and the groups that it leads are unknown."
+        ))
+    };
+    silent.map(problem).collect()
+}
+
+fn unreachable(status: &ClusterStatus) -> Vec<Problem> {
+    let mut regions = BTreeMap::<&str, Vec<&NodeStatus>>::new();
+    for node in &status.nodes {
+        regions.entry(&node.region).or_default().push(node);
+    }
+    let mut found = Vec::new();
+    for (region, nodes) in regions {
+        let away = nodes.iter().filter(|node| !node.connected);
+        let away: Vec<u64> = away.map(|node| node.id).collect();
+        let text = match away[..] {
+            [] => continue,
+            _ if away.len() == nodes.len() => format!("Region {region} is unreachable."),
+            [id] => format!("Node {id} in {region} is unreachable."),
+            _ => format!("Nodes {} in {region} are unreachable.", list(&away)),
+        };
+        found.push(Severity::Warning.says(text));
+    }
+    found
+}
+
+/// Names groups as `Group a has`, or as `Groups a, b have`.
+fn groups_have(groups: &[&GroupStatus]) -> String {
+    let names: Vec<&String> = groups.iter().map(|group| &group.name).collect();
+    match names[..] {
+        [name] => format!("Group {name} has"),
+        _ => format!("Groups {} have", list(&names)),
+    }
+}
+
+fn name_of(prefix: &PrefixStatus) -> &str {
+    match &*prefix.name {
+        "" => "all other keys",
+        name => name,
+    }
+}
+
+fn without_leader(status: &ClusterStatus) -> Option<Problem> {
+    if status.groups.is_empty() {
+        let text = format!("Node {} knows no group yet.", status.node);
+        return Some(Severity::Outage.says(text));
+    }
+    let groups = status.groups.iter();
+    let lost: Vec<_> = groups.filter(|group| group.leader.is_none()).collect();
+    let is_lost = |prefix: &&PrefixStatus| {
+        prefix.served_open().is_none() && lost.iter().any(|group| group.name == prefix.group)
+    };
+    let prefixes: Vec<_> = (status.prefixes.iter().filter(is_lost).map(name_of)).collect();
+    let effect = match prefixes.is_empty() {
+        true => String::new(),
+        false => format!(" Requests wait or fail for {}", list(&prefixes)),
+    };
+    let text = format!("{} no leader within reach.{effect}", groups_have(&lost));
+    (!lost.is_empty()).then(|| Severity::Outage.says(text))
+}
+
+fn member<'s>(status: &'s ClusterStatus, group: &GroupStatus, id: u64) -> Option<&'s MemberReport> {
+    status.report_on(group)?.members.get(&id)
+}
+
+/// Whether the disk of a member is full, by its own word or by the leader's.
+fn is_full(status: &ClusterStatus, group: &GroupStatus, id: u64) -> bool {
+    let report = status.find_node(id).and_then(|node| node.report.as_ref());
+    let disk = report.and_then(|report| report.disk.as_ref());
+    disk.is_some_and(|disk| disk.full) || member(status, group, id).is_some_and(|it| it.disk_full)
+}
+
+fn without_room(status: &ClusterStatus) -> Option<Problem> {
+    let is_stuck = |group: &&GroupStatus| {
+        let writes = |id: &&u64| status.is_connected(**id) && !is_full(status, group, **id);
+        let writers = group.members.iter().filter(writes).count();
+        group.leader.is_some() && writers <= group.members.len() / 2
+    };
+    let stuck: Vec<_> = status.groups.iter().filter(is_stuck).collect();
+    let groups = groups_have(&stuck);
+    let text = format!("{groups} no majority with room on its disks, so writes are refused.");
+    (!stuck.is_empty()).then(|| Severity::Outage.says(text))
+}
+
+fn without_quorum(status: &ClusterStatus) -> Option<Problem> {
+    let is_short = |prefix: &&PrefixStatus| lacks_quorum(status, prefix);
+    let short: Vec<_> = (status.prefixes.iter().filter(is_short).map(name_of)).collect();
+    let text = "Too few copies are within reach. Requests fail for keys of";
+    (!short.is_empty()).then(|| Severity::Outage.says(format!("{text} {}", list(&short))))
+}
+
+/// Whether some keys of an open prefix cannot be read or written.
+pub(crate) fn lacks_quorum(status: &ClusterStatus, prefix: &PrefixStatus) -> bool {
+    let open = prefix.served_open();
+    open.is_some_and(|open| copies_left(status, open) < open.read.max(open.write))
+}
+
+/// Returns the number of copies within reach, of the key that has the fewest.
+fn copies_left(status: &ClusterStatus, open: &OpenPrefixStatus) -> usize {
+    // The nodes of each region, and those of them that are away.
+    let mut regions = BTreeMap::<Option<&str>, (usize, usize)>::new();
+    for id in &open.nodes {
+        let region = status.find_node(*id).map(|node| &*node.region);
+        let (nodes, away) = regions.entry(region).or_default();
+        *nodes += 1;
+        *away += usize::from(!status.is_connected(*id));
+    }
+    // Each region gets a copy before any gets a second one.
+    let placed = |rounds: usize| regions.values().map(|it| it.0.min(rounds)).sum::<usize>();
+    let rounds = (1..open.copies).find(|rounds| placed(*rounds) >= open.copies);
+    let rounds = rounds.unwrap_or(open.copies);
+    let lost = regions.values().map(|(_, away)| rounds.min(*away)).sum();
+    open.copies.saturating_sub(lost)
+}
+
+fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
+    let id = node.id;
+    let own = status.groups.iter().filter(|it| it.members.contains(&id));
+    let groups_where = |is_so: fn(&MemberReport) -> bool| {
+        let is_meant = |group: &&GroupStatus| member(status, group, id).is_some_and(is_so);
+        let meant = own.clone().filter(is_meant);
+        meant.map(|group| &group.name).collect::<Vec<_>>()
+    };
+    let mut texts = Vec::new();
+    for (verb, groups) in [
+        ("takes no part in", groups_where(|it| it.absent)),
+        (
+            "is catching up with",
+            groups_where(|it| it.catching_up && !it.absent),
+        ),
+    ] {
+        let noun = if groups.len() == 1 { "group" } else { "groups" };
+        if !groups.is_empty() {
+            texts.push(format!("Node {id} {verb} {noun} {}.", list(&groups)));
+        }
+    }
+    // A group without a leader makes all of its members unready, and has been named.
+    let is_explained = !texts.is_empty() || own.clone().any(|group| group.leader.is_none());
+    let reason = node.report.as_ref().and_then(|it| it.not_ready.as_ref());
+    if let Some(reason) = reason.filter(|_| !is_explained) {
+        texts.push(format!("Node {id} is not ready: {reason}."));
+    }
+    if own.clone().any(|group| is_full(status, group, id)) {
+        texts.push(format!("The disk of node {id} is full."));
+    }
+    let warn = |text| Severity::Warning.says(text);
+    texts.into_iter().map(warn).collect()
+}
+
+fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
+    let memory = report.memory.as_ref().filter(|memory| !memory.evicts)?;
+    let percent = (memory.used_bytes.saturating_mul(100)).checked_div(memory.max_bytes)?;
+    let limit = size(memory.max_bytes);
+    match percent {
+        100.. => Some(Severity::Outage.says(format!(
+            "Node {id} has reached its maxmemory of {limit}, so writes that need memory are refused."
+        ))),
+        MEMORY_PERCENT.. => Some(Severity::Warning.says(format!(
+            "Node {id} uses {percent} % of its maxmemory of {limit}, and evicts nothing."
+        ))),
+        _ => None,
+    }
+}
+
+fn of_disk(id: u64, report: &NodeReport) -> Option<Problem> {
+    let disk = report.disk.as_ref().filter(|disk| !disk.full)?;
+    let data_bytes = report.memory.as_ref().map_or(0, |it| it.used_bytes);
+    let enough = (disk.size_bytes / 10).min(AMPLE_DISK_BYTES + 2 * data_bytes);
+    let text = if disk.checkpoint_failed {
+        format!("The last checkpoint of node {id} failed, so its log grows; its own log says why.")
+    } else if disk.free_bytes.saturating_sub(disk.reserve_bytes) < enough {
+        let (free, all) = (size(disk.free_bytes), size(disk.size_bytes));
+        format!("The disk of node {id} has only {free} of {all} free.")
+    } else {
+        return None;
+    };
+    Some(Severity::Warning.says(text))
+}
+
+#[cfg(test)]
+mod tests;

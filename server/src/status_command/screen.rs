@@ -1,0 +1,230 @@
+//! The status as tables. The verdict and the problems come last, where a terminal shows them.
+
+use super::table::{self, ROWS_MAX, TableRow};
+use crate::status::plan::StepReport;
+use crate::status::problems::{Severity, Verdict, lacks_quorum};
+use crate::status::report::{CopiesReport, DiskReport, MemoryReport, PrefixReport};
+use crate::status::snapshot::{
+    ClusterStatus, GroupStatus, NodeStatus, OpenPrefixStatus, PrefixStatus,
+};
+use crate::status::text::{printable, size};
+
+const NODE_HEADINGS: &[&str] = &[
+    "NODE",
+    "REGION",
+    "ZONE",
+    "ADDRESS",
+    "STATE",
+    "VERSION",
+    "GROUPS",
+    "LEADS",
+    "MEMORY",
+    "FREE DISK",
+];
+const GROUP_HEADINGS: &[&str] = &["GROUP", "LEADER", "MEMBERS", "RULE", "KEYS", "SIZE"];
+const PREFIX_HEADINGS: &[&str] = &["PREFIX", "HOME", "KEYS", "SIZE", "STATE"];
+const STEP_HEADINGS: &[&str] = &["STEP", "STATE", "REASON"];
+
+/// Returns the whole text.
+pub(super) fn of(status: &ClusterStatus, shows_all: bool) -> String {
+    let nodes: Vec<_> = status.nodes.iter().map(|it| node(status, it)).collect();
+    let groups: Vec<_> = status.groups.iter().map(|it| group(status, it)).collect();
+    let prefixes: Vec<_> = (status.prefixes.iter().map(|it| prefix(status, it))).collect();
+    let mut prefix_lines = table::lines(PREFIX_HEADINGS, &prefixes, shows_all);
+    let unlisted = status.prefix_count.saturating_sub(prefixes.len());
+    if unlisted > 0 {
+        prefix_lines.push(format!("... and {unlisted} more, which PREFIX LIST shows"));
+    }
+    let parts = [
+        table::lines(NODE_HEADINGS, &nodes, shows_all),
+        table::lines(GROUP_HEADINGS, &groups, shows_all),
+        prefix_lines,
+        plan(status, shows_all),
+        verdict(status, shows_all),
+    ];
+    let parts = parts.iter().map(|lines| lines.join("\n"));
+    let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
+    parts.join("\n\n") + "\n"
+}
+
+fn plan(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
+    let Some(plan) = &status.plan else {
+        let unknown = "Plan: unknown, since no leader of the root group has reported one";
+        return Vec::from_iter(status.cluster.as_ref().map(|_| unknown.to_owned()));
+    };
+    let row = |step: &StepReport| TableRow {
+        cells: [&step.command, &step.state, &step.reason]
+            .map(String::clone)
+            .into(),
+        has_trouble: step.state == "running",
+    };
+    let mut lines = vec![format!("Plan: {}", printable(plan.state.as_bytes()))];
+    if !plan.steps.is_empty() {
+        let rows: Vec<_> = plan.steps.iter().map(row).collect();
+        lines.extend(table::lines(STEP_HEADINGS, &rows, shows_all));
+    }
+    lines
+}
+
+fn verdict(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
+    let subject = match &status.cluster {
+        Some(name) => format!("{name}, seen from node {}", status.node),
+        None => "Single node".to_owned(),
+    };
+    let word = match status.health {
+        Verdict::Healthy => "healthy",
+        Verdict::Degraded => "degraded",
+        Verdict::Outage => "outage",
+    };
+    let mut lines = vec![format!("{subject}: {word}")];
+    let most = if shows_all { usize::MAX } else { ROWS_MAX };
+    for problem in status.problems.iter().take(most) {
+        let label = match problem.severity {
+            Severity::Outage => "outage",
+            Severity::Warning => "warning",
+            Severity::Notice => "notice",
+        };
+        lines.push(format!("  {label:8} {}", problem.text));
+    }
+    lines.extend(table::left_out(status.problems.len().saturating_sub(most)));
+    lines.iter().map(|it| printable(it.as_bytes())).collect()
+}
+
+/// Returns the content of a cell, which is empty if it is unknown.
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(String::new, |value| value.to_string())
+}
+
+fn node(status: &ClusterStatus, node: &NodeStatus) -> TableRow {
+    let (groups, report) = (status.groups.iter(), node.report.as_ref());
+    let own = groups.clone().filter(|it| it.members.contains(&node.id));
+    let led = groups.filter(|it| it.leader == Some(node.id));
+    let disk = report.and_then(|report| report.disk.as_ref());
+    let state = match report {
+        _ if !node.connected => "down",
+        Some(report) if report.not_ready.is_some() => "not ready",
+        _ if disk.is_some_and(|disk| disk.full) => "disk full",
+        _ => "up",
+    };
+    let mut drains = status.plan.iter().flat_map(|plan| &plan.draining);
+    let state = match drains.find(|it| it.node == node.id).map(|it| it.remaining) {
+        Some(0) => format!("{state}, drained"),
+        Some(_) => format!("{state}, draining"),
+        None => state.to_owned(),
+    };
+    TableRow {
+        has_trouble: state != "up",
+        cells: vec![
+            node.id.to_string(),
+            node.region.clone(),
+            cell(node.zone.as_ref()),
+            cell(node.address.as_ref()),
+            state,
+            cell(node.version.as_ref()),
+            own.count().to_string(),
+            led.count().to_string(),
+            cell(report.and_then(|it| it.memory.as_ref()).map(memory_use)),
+            cell(disk.map(disk_use)),
+        ],
+    }
+}
+
+fn memory_use(memory: &MemoryReport) -> String {
+    match memory.max_bytes {
+        0 => size(memory.used_bytes),
+        max_bytes => format!("{} of {}", size(memory.used_bytes), size(max_bytes)),
+    }
+}
+
+fn disk_use(disk: &DiskReport) -> String {
+    format!("{} of {}", size(disk.free_bytes), size(disk.size_bytes))
+}
+
+fn group(status: &ClusterStatus, group: &GroupStatus) -> TableRow {
+    let report = status.report_on(group);
+    let trouble = |id: u64| match report.and_then(|report| report.members.get(&id)) {
+        _ if !status.is_connected(id) => "(down)",
+        Some(member) if member.absent => "(absent)",
+        Some(member) if member.disk_full => "(full)",
+        Some(member) if member.catching_up => "(behind)",
+        _ => "",
+    };
+    let members = group.members.iter();
+    let members: Vec<_> = members.map(|id| format!("{id}{}", trouble(*id))).collect();
+    let leader = group.leader.and_then(|id| status.find_node(id));
+    let leader = leader.map(|node| format!("{} in {}", node.id, node.region));
+    TableRow {
+        has_trouble: leader.is_none() || group.members.iter().any(|id| !trouble(*id).is_empty()),
+        cells: vec![
+            group.name.clone(),
+            leader.unwrap_or_else(|| "none".to_owned()),
+            members.join(" "),
+            match group.rule.as_deref() {
+                Some(rule) => rule.trim_start_matches("REGIONS ").to_owned(),
+                None => "unknown".to_owned(),
+            },
+            cell(report.and_then(|report| report.keys)),
+            cell(report.and_then(|report| report.bytes).map(size)),
+        ],
+    }
+}
+
+fn prefix(status: &ClusterStatus, prefix: &PrefixStatus) -> TableRow {
+    // Each of the groups concerned knows a part.
+    let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
+    let groups = reports.flat_map(|report| &report.groups);
+    let facts: Vec<&PrefixReport> = groups
+        .filter_map(|it| it.prefixes.get(&prefix.id))
+        .collect();
+    let (home, is_served, keys, bytes) = match prefix.served_open() {
+        Some(open) => (
+            format!(
+                "open: copies {}, read {}, write {}",
+                open.copies, open.read, open.write
+            ),
+            !lacks_quorum(status, prefix),
+            per_copy(status, prefix, open, |it| it.keys),
+            per_copy(status, prefix, open, |it| it.bytes),
+        ),
+        None => (
+            prefix.group.clone(),
+            (status.groups.iter()).any(|it| it.name == prefix.group && it.leader.is_some()),
+            facts.iter().find_map(|it| it.keys),
+            facts.iter().find_map(|it| it.bytes),
+        ),
+    };
+    let moving_to = facts.iter().find_map(|it| it.moving_to.as_ref());
+    let state = match (&prefix.open, moving_to) {
+        _ if !is_served => "unavailable".to_owned(),
+        (Some(open), _) if open.stage != "open" => open.stage.clone(),
+        (None, Some(group)) => format!("moving to {group}"),
+        _ => String::new(),
+    };
+    let name = match &*prefix.name {
+        "" => "(all other keys)",
+        name => name,
+    };
+    let has_trouble = !state.is_empty();
+    let (keys, bytes) = (cell(keys), cell(bytes.map(size)));
+    TableRow {
+        cells: vec![name.to_owned(), home, keys, bytes, state],
+        has_trouble,
+    }
+}
+
+/// Returns a figure of one copy of an open prefix, estimated from the nodes that have reported.
+fn per_copy(
+    status: &ClusterStatus,
+    prefix: &PrefixStatus,
+    open: &OpenPrefixStatus,
+    figure: fn(&CopiesReport) -> u64,
+) -> Option<u64> {
+    let held_by = |id: &u64| status.find_node(*id)?.report.as_ref()?.open.get(&prefix.id);
+    let held: Vec<&CopiesReport> = open.nodes.iter().filter_map(held_by).collect();
+    let permille = match held.len() == open.nodes.len() {
+        true => 1000 * open.copies as u64,
+        false => held.iter().map(|it| it.share_permille).sum(),
+    };
+    let total: u64 = held.into_iter().map(figure).sum();
+    (1000 * total + permille / 2).checked_div(permille)
+}

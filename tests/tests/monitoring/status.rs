@@ -1,0 +1,175 @@
+//! `bailiwick status`.
+
+use std::process::Command;
+
+use bailiwick_harness::client::Value;
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::ports::free_address;
+use bailiwick_harness::regions::{Layout, World};
+use bailiwick_harness::relay::Rule;
+use bailiwick_harness::server::{Launch, bailiwick_program, wait_until};
+use serde_json::json;
+
+const HEALTHY: i32 = 0;
+const CANNOT_ASK: i32 = 1;
+const DEGRADED: i32 = 3;
+const OUTAGE: i32 = 4;
+
+/// Runs the program, and returns its exit code and all that it prints, with single spaces.
+fn status(from: impl ToString, flags: &str) -> (i32, String) {
+    let mut command = Command::new(bailiwick_program().unwrap());
+    command.args(["status", "--from", &from.to_string()]);
+    command.args(flags.split_whitespace());
+    if flags.contains("--user") {
+        command.env("REDISCLI_AUTH", "secret");
+    }
+    let output = command.output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    let is_control = |char: char| char.is_control() && char != '\n';
+    assert!(!text.contains(is_control), "{text:?}");
+    let words = text.split(' ').filter(|word| !word.is_empty());
+    let text = words.collect::<Vec<_>>().join(" ");
+    (output.status.code().unwrap(), text)
+}
+
+/// Waits until the program exits with this code and prints all these parts, and returns its text.
+#[track_caller]
+fn expect(from: impl ToString, flags: &str, code: i32, parts: &[&str]) -> String {
+    let mut seen = (0, String::new());
+    let waited = wait_until("the status", || {
+        seen = status(from.to_string(), flags);
+        seen.0 == code && parts.iter().all(|part| seen.1.contains(part))
+    });
+    let (found, text) = seen;
+    assert!(waited.is_ok(), "{code} {parts:?}, but {found}:\n{text}");
+    text
+}
+
+#[test]
+fn a_node_alone_tells_its_limits_to_those_who_may_ask() {
+    let server = Launch::unsynced().unwrap().start().unwrap();
+    let (mut admin, port) = (server.lines(), server.port());
+    admin.call("SETRANGE large 3000000 x");
+    let parts = ["(all other keys) root 1 ", "Single node: healthy\n"];
+    expect(port, "", HEALTHY, &parts);
+
+    // Each run shows the present, not the reports that the one before it has got.
+    admin.call("CONFIG SET maxmemory 2mb");
+    let (code, text) = status(port, "--json");
+    let full: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((code, &full["health"]), (OUTAGE, &json!("outage")));
+    let report = &full["nodes"][0]["report"];
+    assert_eq!(report["memory"]["max_bytes"], 2 << 20);
+    assert!(report["disk"]["size_bytes"].as_u64() > report["disk"]["free_bytes"].as_u64());
+    expect(
+        port,
+        "",
+        OUTAGE,
+        &[" of 2.0 MiB ", "has reached its maxmemory"],
+    );
+
+    for line in [
+        "CONFIG SET maxmemory 0",
+        "ACL SETUSER watch on >secret +cluster|status",
+        "ACL SETUSER app on >secret ~* +@all -@dangerous",
+        "ACL SETUSER default off",
+    ] {
+        assert_eq!(admin.call(line), "+OK");
+    }
+    expect(port, "--user watch", HEALTHY, &["healthy"]);
+    expect(
+        port,
+        "--user app",
+        CANNOT_ASK,
+        &["NOPERM", "+cluster|status"],
+    );
+    expect(port, "", CANNOT_ASK, &["NOAUTH", "--user"]);
+    expect(free_address().unwrap(), "", CANNOT_ASK, &["refused"]);
+    expect(port, "--bogus", 2, &["bailiwick status --help"]);
+}
+
+#[test]
+fn a_lost_region_is_named_with_what_it_has_served() {
+    let mut layout = Layout::three(1).with("--fsync", "never");
+    for number in 0..20 {
+        layout = layout.owning(&format!("app{number:02}:"), "eu");
+    }
+    let world = World::start(&layout).unwrap();
+    let (mut client, eu) = (world.connect("eu").unwrap(), world.cluster.address(1));
+    let odd = "\x1b[2J\u{9b}\u{202e}";
+    let created = client.call(["PREFIX", "CREATE", odd, "GROUP", "us"]);
+    assert_eq!(created.unwrap(), Value::ok());
+    assert_eq!(client.run("SET us:k v").unwrap(), Value::ok());
+    let name = r"\x1b[2J\xc2\x9b\xe2\x80\xae us 0 ";
+    let parts = [name, "\nus 2 in us 2 1 ", "and 13 more, which --all shows"];
+    let short = expect(eu, "", HEALTHY, &parts);
+    assert!(!short.contains("\nus: us"), "{short}");
+    expect(eu, "--all", HEALTHY, &["\nus: us 1 "]);
+
+    // No connection is closed, so the node has to notice the silence.
+    world.set_around("us", Rule::HELD);
+    let parts = [
+        "\nus none 2(down) ",
+        "\nus: us - - unavailable\n",
+        "outage Group us has no leader within reach. Requests wait or fail for \\x1b[2J",
+        "warning Region us is unreachable.",
+    ];
+    expect(eu, "", OUTAGE, &parts);
+    expect(eu, "--json", OUTAGE, &[r#""health":"outage""#]);
+}
+
+#[test]
+fn rules_drains_and_lost_members_are_shown() {
+    let mut cluster = Cluster::start(&Options::direct(3).with("--fsync", "never")).unwrap();
+    expect(cluster.address(1), "", HEALTHY, &[" 1 2 3 "]);
+    let mut client = cluster.connect(1).unwrap();
+    let mut order = |line: &str| assert_eq!(client.run(line).unwrap(), Value::ok(), "{line}");
+    let (_, json) = status(cluster.address(1), "--json");
+    let healthy: serde_json::Value = serde_json::from_str(&json).unwrap();
+    let region = healthy["nodes"][0]["region"].as_str().unwrap();
+    order(&format!("GROUP SET root REGIONS {region}:3"));
+    order("CLUSTER PLAN PAUSE");
+    let rule = format!(" 1 2 3 {region}:3 ");
+    let parts = [
+        rule.as_str(),
+        "Plan: paused",
+        "notice The planner is paused",
+    ];
+    expect(cluster.address(2), "", HEALTHY, &parts);
+    // No node can take its place.
+    order("CLUSTER DRAIN 2");
+    order("CLUSTER PLAN RESUME");
+    let parts = ["up, draining", "warning Not as wanted in root: "];
+    expect(cluster.address(3), "", DEGRADED, &parts);
+    order("CLUSTER DRAIN 2 CANCEL");
+    expect(cluster.address(3), "", HEALTHY, &["Plan: idle"]);
+
+    cluster.kill(3).unwrap();
+    let parts = [" 1 2 3(down) ", "seen from node 2: degraded", "Node 3 in "];
+    expect(cluster.address(2), "", DEGRADED, &parts);
+}
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn released_nodes_are_shown_and_can_be_asked() {
+    let released = std::env::var_os("BAILIWICK_RELEASED_BIN").expect("BAILIWICK_RELEASED_BIN");
+    let launch = Launch::unsynced().unwrap();
+    let alone = launch
+        .program(Some(released.clone().into()))
+        .start()
+        .unwrap();
+    let parts = ["Single node: healthy", "runs version 0.1.0"];
+    expect(alone.port(), "", HEALTHY, &parts);
+
+    let mut cluster = Cluster::start(&Options {
+        program: Some(released.into()),
+        ..Options::direct(3)
+    })
+    .unwrap();
+    assert_eq!(cluster.terminate(1).unwrap(), 0);
+    let parts = [" 1(down) 2 3", "seen from node 2", "runs version 0.1.0"];
+    expect(cluster.address(2), "", DEGRADED, &parts);
+    cluster.upgrade(1).unwrap();
+    let parts = [" up 0.1.0 ", "different versions: 0.1.0 on 2, 3; "];
+    expect(cluster.address(1), "", HEALTHY, &parts);
+}
