@@ -112,6 +112,148 @@ async function browsesKeys() {
   await screenshot("keys");
 }
 
+/** Returns the reply to a command in a URL, as bytes. */
+const raw = async (url) => Buffer.from(await (await fetch(url, { headers: { "Upstash-Response-Format": "resp2" } })).arrayBuffer()).toString("latin1");
+
+/** Opens a dialog, fills in its fields, and confirms it. */
+async function change(opener, fields, verb, outcome = () => page.locator("dialog").waitFor({ state: "hidden" })) {
+  await button(opener).click();
+  for (const [label, text] of Object.entries(fields)) {
+    if (label === "Type") await page.locator("dialog select").selectOption(text);
+    else await page.locator("dialog").getByLabel(label, { exact: true }).fill(text);
+  }
+  await page.locator("dialog").getByRole("button", { name: verb, exact: true }).click();
+  await outcome();
+}
+
+async function editsKeys() {
+  // More than fits into a URL, with every byte, and with line ends that a text area would rewrite.
+  const binary = Buffer.concat([Buffer.from("\r\n\\x41"), Buffer.from(Array.from({ length: 70_000 }, (_, at) => at % 256))]);
+  await fetch(`${eu}/set/eu:%ff?EX=5000`, { method: "POST", body: binary });
+  await button("eu:\\xff").click();
+  await button("Edit").click();
+  await page.getByLabel("Escapes").click();
+  await shows("dialog", "cannot be written without escapes");
+  await page.locator("dialog textarea").evaluate((area) => (area.value += "é\\x00"));
+  await button("Save").click();
+  await shows("#key-value dd", "70,009 bytes");
+  assert.equal(await raw(`${eu}/get/eu:%ff`), `$70009\r\n${binary.toString("latin1")}\xc3\xa9\0\r\n`);
+  await shows("#key-value dd", /^in 8\d min/);
+  await change("Expiry", { "Seconds from now": "" }, "Save");
+  await shows("#key-value dd", "never");
+
+  await button(MARKUP).click();
+  await shows("#key-value pre", "hello");
+  await button("Edit").click();
+  await page.locator("dialog textarea").fill("mine");
+  await call(eu, "SET", MARKUP, "theirs");
+  await button("Save").click();
+  await shows("dialog .alert", "nothing was written");
+  await button("Cancel").click();
+  await change("Delete key", {}, "Delete");
+  await button(MARKUP).waitFor({ state: "detached" });
+
+  await call(eu, "HEXPIRE", "eu:h", 5000, "FIELDS", 1, "f");
+  await call(eu, "RPUSH", "eu:l", "middle", "lv");
+  for (const [key, opener, fields, verb, command, expected] of [
+    ["eu:h", "Edit f", { Value: "a\\b\n" }, "Save", ["HGETALL"], ["f", "a\\b\n"]],
+    ["eu:l", "Remove 2", {}, "Remove", ["LRANGE", 0, -1], ["lv", "middle"]],
+    ["eu:l", "Edit 1", { Element: "last" }, "Save", ["LRANGE", 0, -1], ["lv", "last"]],
+    ["eu:s", "Remove sv", {}, "Remove", ["EXISTS"], 0],
+    ["eu:z", "Edit zv", { Score: "2.5" }, "Save", ["ZSCORE", "zv"], "2.5"],
+    ["eu:x", "Add element", { Field: "g", Value: "1" }, "Add", ["XLEN"], 2],
+  ]) {
+    await button(key).click();
+    await shows("#key-value:has(table) h2", key);
+    await change(opener, fields, verb);
+    assert.deepEqual(await call(eu, command[0], key, ...command.slice(1)), expected);
+  }
+  assert.ok((await call(eu, "HTTL", "eu:h", "FIELDS", 1, "f"))[0] > 0);
+
+  await change("New key", { Type: "set", Key: "eu:z", Member: "m" }, "Create", () => shows("dialog .alert", "exists already"));
+  await screenshot("edit");
+  await button("Cancel").click();
+  await change("New key", { Type: "hash", Key: "cart:new", Field: MARKUP, Value: "" }, "Create");
+  await change(`Edit ${MARKUP}`, { Value: "open" }, "Save");
+  assert.deepEqual(await call(eu, "HGETALL", "cart:new"), [MARKUP, "open"]);
+}
+
+async function runsCommands() {
+  await page.getByRole("link", { name: "Commands" }).click();
+  const input = page.getByLabel("Command", { exact: true });
+  const send = async (line) => {
+    await button("Stop").waitFor({ state: "hidden" });
+    await input.fill(line);
+    await input.press("Enter");
+  };
+  for (const [line, expected] of [
+    [String.raw`rpush eu:c "a b\xff\n" 'it\'s\n' "" k"é" <b>`, "(integer) 5"],
+    ["lrange eu:c 0 -1", [String.raw`1) "a b\xff\n"`, String.raw`2) "it's\\n"`, '3) ""', '4) "ké"', '5) "<b>"'].join("\n")],
+    ['get "a"b', "(error) Invalid argument(s): a quote is not closed, or no space follows it"],
+    ["select 3", "OK"],
+    ["multi", "OK"],
+    ["incrby eu:c 9007199254740993", "QUEUED"],
+    ["get eu:none", "QUEUED"],
+    ["exec", "1) (integer) 9007199254740993\n2) (nil)"],
+    ["acl setuser nobody >secret", "OK"],
+  ]) {
+    await send(line);
+    assert.equal(await page.locator("#command-output > :last-child > div").textContent(), expected);
+  }
+  await send("subscribe news");
+  await shows("#command-output", "subscribe,news,1");
+  await call(eu, "PUBLISH", "news", MARKUP);
+  await shows("#command-output", `message,news,${MARKUP}`);
+  await input.press("Escape");
+  await shows("#command-output", "(stopped)");
+  await screenshot("commands");
+  // The history outlasts the page, but has no passwords.
+  await page.reload();
+  for (const key of ["ArrowUp", "ArrowUp", "ArrowUp", "ArrowDown"]) await input.press(key);
+  assert.equal(await input.inputValue(), "exec");
+}
+
+async function showsTheSlowLogAndLimits() {
+  await call(eu, "CONFIG", "SET", "slowlog-log-slower-than", 0, "maxmemory", "1gb");
+  await call(eu, "ECHO", MARKUP);
+  await call(eu, "CONFIG", "SET", "slowlog-log-slower-than", 60_000_000);
+  await page.getByRole("link", { name: "Slow log" }).click();
+  await shows("#slowlog code", `ECHO "${MARKUP}"`);
+  await screenshot("slowlog");
+  await change("Clear log", {}, "Clear");
+  await shows("#slowlog", "No command has been slow");
+  await page.getByRole("link", { name: "Cluster" }).click();
+  await shows('#nodes tr[data-key="1"] [data-label=Memory]', "of 1.0 GiB");
+  await shows('#nodes tr[data-key="3"] [data-label=Disk]', /iB free of .*iB/);
+  assert.equal(await page.locator("main img").count(), 0);
+}
+
+async function placesGroupsByRules() {
+  const group = '#groups tr[data-key="safe"]';
+  await change("New group", { Name: "safe", "Members in eu": "1", "Regions of the leader, the best first": "eu" }, "Create");
+  await shows(`${group} .rule`, "REGIONS eu:1 LEADER eu");
+  await button("Pause").click();
+  await shows("#alerts", "The planner is paused");
+  await change("Rule of group safe", { "Members in us": "1" }, "Save");
+  await shows("#plan", "GROUP ADD safe 2");
+  await screenshot("plan");
+  await button("Resume").click();
+  await page.locator(`${group} .member`).nth(1).waitFor();
+  await shows("#plan-state", "idle");
+
+  // No other node is in us, so it cannot be emptied.
+  await change("Drain node 2", {}, "Drain");
+  await shows('#nodes tr[data-key="2"]', "draining");
+  await shows("#health", "Degraded");
+  assert.ok(await button("Forget node 2").isDisabled());
+  await button("Keep node 2").click();
+  await button("Drain node 2").waitFor();
+  await change("Drop group us", {}, "Drop", () => shows("dialog .alert", "prefix"));
+  await button("Cancel").click();
+  await change("Drop group safe", {}, "Drop");
+  await page.locator(group).waitFor({ state: "detached" });
+}
+
 async function tellsALostRegionOnAPhone() {
   await page.emulateMedia({ colorScheme: "light" });
   await page.setViewportSize({ width: 375, height: 720 });
@@ -188,6 +330,10 @@ try {
   await changesPrefixes();
   await knowsOpenPrefixes();
   await browsesKeys();
+  await editsKeys();
+  await runsCommands();
+  await showsTheSlowLogAndLimits();
+  await placesGroupsByRules();
   await tellsALostRegionOnAPhone();
   await foreignPagesChangeNothing();
   await asksForAPassword();

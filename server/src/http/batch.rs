@@ -3,7 +3,7 @@
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf, put_request};
 use bailiwick_state_machine::commands::{Flag, Handler, NodeCommand, lookup};
 
-use super::json::{self, Elements};
+use super::json::{self, Elements, Strings};
 use super::response::HttpError;
 
 /// Number of words, and bytes of each, that are enough to find a command and check its arity.
@@ -58,13 +58,18 @@ impl CommandBatch {
     }
 
     /// Adds a client's command from a JSON array, unless it is malformed or HTTP cannot carry it.
-    pub(super) async fn push_json(&mut self, json: &[u8], company: Company) -> HeadOfCommand {
+    pub(super) async fn push_json(
+        &mut self,
+        json: &[u8],
+        strings: Strings,
+        company: Company,
+    ) -> HeadOfCommand {
         let start = self.bytes.len();
-        let pushed = self.put_json(json, company).await;
+        let pushed = self.put_json(json, strings, company).await;
         pushed.inspect_err(|_| self.bytes.truncate(start))
     }
 
-    async fn put_json(&mut self, json: &[u8], company: Company) -> HeadOfCommand {
+    async fn put_json(&mut self, json: &[u8], strings: Strings, company: Company) -> HeadOfCommand {
         let (mut elements, start) = (Elements::of(json)?, self.bytes.len());
         // Growing step by step would leave as much again in the allocator.
         let commas = json.iter().filter(|byte| **byte == b',').count();
@@ -72,11 +77,11 @@ impl CommandBatch {
             .reserve(json.len() + FRAMING_BYTES * (commas + 4));
         let (mut head, mut count) = (Vec::new(), 0);
         while let Some(element) = elements.take()? {
-            let word = json::argument(element)?;
+            let word = json::argument(element, strings)?;
             if count < HEAD_WORDS {
-                head.push(shortened(word.as_bytes()).to_vec());
+                head.push(shortened(&word).to_vec());
             }
-            Encoder::new(&mut self.bytes, Protocol::Resp2).bulk(word.as_bytes());
+            Encoder::new(&mut self.bytes, Protocol::Resp2).bulk(&word);
             (count, self.words) = (count + 1, self.words + 1);
             if self.words.is_multiple_of(TURN_WORDS) {
                 tokio::task::yield_now().await;

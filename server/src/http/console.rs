@@ -12,15 +12,24 @@ const PAGE: &str = include_str!("console/index.html");
 const FILES: &[(&str, &str)] = &files![
     "api.js",
     "cluster.js",
+    "commandline.js",
     "dialog.js",
     "dom.js",
+    "edit.js",
     "format.js",
+    "groups.js",
     "icon.svg",
     "keys.js",
     "main.js",
     "model.js",
+    "nodes.js",
+    "plan.js",
     "prefixes.js",
-    "style.css"
+    "resp.js",
+    "slowlog.js",
+    "style.css",
+    "value.js",
+    "words.js"
 ];
 
 /// Returns the file at a path, if there is one.

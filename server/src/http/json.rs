@@ -10,7 +10,7 @@ use serde_json::value::RawValue;
 
 use super::response::HttpError;
 
-/// Form of the strings in a reply.
+/// Form of the strings in a reply or a request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Strings {
     /// Text, with U+FFFD for bytes that are not UTF-8.
@@ -50,9 +50,20 @@ impl<'j> Elements<'j> {
     }
 }
 
-/// Returns the argument that an element stands for. Those other than strings stay as they are
-/// written, so that numbers lose no digits.
-pub(super) fn argument(element: &str) -> Result<Cow<'_, str>, HttpError> {
+/// Returns the argument that an element stands for.
+pub(super) fn argument(element: &str, strings: Strings) -> Result<Cow<'_, [u8]>, HttpError> {
+    match text_of(element)? {
+        text if strings == Strings::Base64 && element.starts_with('"') => {
+            let bytes = STANDARD.decode(&*text).map(Cow::Owned);
+            bytes.map_err(|_| HttpError::bad_request("ERR an argument is not in base64"))
+        }
+        Cow::Borrowed(text) => Ok(text.as_bytes().into()),
+        Cow::Owned(text) => Ok(text.into_bytes().into()),
+    }
+}
+
+/// Elements other than strings stay as they are written, so that numbers lose no digits.
+fn text_of(element: &str) -> Result<Cow<'_, str>, HttpError> {
     let quoted = element
         .strip_prefix('"')
         .and_then(|it| it.strip_suffix('"'));

@@ -47,7 +47,12 @@ pub(super) async fn command(
     let (head, _body) = if request.uri().path() == "/" {
         let mut body = RequestBody::read_commands(peer, request).await?;
         let json = take(&mut body.bytes);
-        (batch.push_json(&json, Company::Alone).await?, body)
+        (
+            batch
+                .push_json(&json, argument_form(request)?, Company::Alone)
+                .await?,
+            body,
+        )
     } else {
         let mut body = RequestBody::read(peer, request).await?;
         let words = from_url(request, take(&mut body.bytes));
@@ -76,7 +81,7 @@ pub(super) async fn pipeline(
     let format = ResponseFormat::of(request)?;
     let mut body = RequestBody::read_commands(peer, request).await?;
     let mut batch = CommandBatch::default();
-    let added = add_all(&mut batch, take(&mut body.bytes)).await?;
+    let added = add_all(&mut batch, take(&mut body.bytes), argument_form(request)?).await?;
     let mut replies = peer.run(user, &batch).await?.into_iter();
     let mut all = Vec::new();
     for outcome in added {
@@ -99,7 +104,7 @@ pub(super) async fn transaction(
     let format = ResponseFormat::of(request)?;
     let mut body = RequestBody::read_commands(peer, request).await?;
     let mut batch = CommandBatch::default();
-    let added = add_all(&mut batch, take(&mut body.bytes)).await?;
+    let added = add_all(&mut batch, take(&mut body.bytes), argument_form(request)?).await?;
     added.into_iter().collect::<Result<(), _>>()?;
     batch.push(&[b"EXEC"]);
     let executed = peer.run_after_multi(user, &batch).await?;
@@ -112,10 +117,22 @@ pub(super) async fn transaction(
     }
 }
 
+/// Returns the form of the strings in a body of JSON, which cannot carry other bytes than text.
+fn argument_form(request: &HttpRequest) -> Result<Strings, HttpError> {
+    match header(request, "bailiwick-argument-encoding") {
+        None => Ok(Strings::Text),
+        Some(name) if name.eq_ignore_ascii_case("base64") => Ok(Strings::Base64),
+        Some(_) => Err(HttpError::bad_request(
+            "ERR Bailiwick-Argument-Encoding can only be base64",
+        )),
+    }
+}
+
 /// Adds the commands of a JSON array, and returns for each whether it was taken.
 async fn add_all(
     batch: &mut CommandBatch,
     json: Vec<u8>,
+    strings: Strings,
 ) -> Result<Vec<Result<(), HttpError>>, HttpError> {
     let wrong_count =
         || HttpError::bad_request(format!("ERR a request has 1 to {COMMANDS_MAX} commands"));
@@ -124,7 +141,9 @@ async fn add_all(
         if added.len() == COMMANDS_MAX {
             return Err(wrong_count());
         }
-        let pushed = batch.push_json(command.as_bytes(), Company::Others).await;
+        let pushed = batch
+            .push_json(command.as_bytes(), strings, Company::Others)
+            .await;
         added.push(pushed.map(drop));
     }
     match added.is_empty() {

@@ -71,6 +71,16 @@ fn binary_values_survive_in_base64_and_resp2() {
     );
     http.call("GET /ping", &[base64, resp2], "")
         .assert(400, "Upstash-Encoding");
+
+    // SET, and GET, of the key 0xff.
+    let encoded = ["Bailiwick-Argument-Encoding: base64", resp2];
+    let commands = r#"[["U0VU", "/w==", "/g0K"], ["R0VU", "/w=="]]"#;
+    for path in ["POST /pipeline", "POST /multi-exec"] {
+        let response = http.call(path, &encoded, commands);
+        assert_eq!(response.body, b"+OK\r\n$3\r\n\xfe\r\n\r\n");
+    }
+    http.call("POST /", &encoded, r#"["R0VU", "!"]"#)
+        .assert(400, "not in base64");
 }
 
 #[test]

@@ -1,12 +1,16 @@
 // Requests to the node. Arguments and replies of commands are byte strings.
 
-import { hex, toBytes, toText } from "./format.js";
+import { byteString, toBytes } from "./format.js";
+import { parseReplies, toValue } from "./resp.js";
 
 const CLUSTER_TIMEOUT_MS = 3000;
+/** Maximum size of the replies to one request, so that a careless command does not freeze the page. */
+const REPLY_MIB_MAX = 16;
 
 // The password is kept for this tab only, and never in a cookie that other pages could use.
 export const isSignedIn = () => sessionStorage.getItem("credentials") !== null;
-export const signOut = () => sessionStorage.removeItem("credentials");
+/** Also forgets the history of commands. */
+export const signOut = () => sessionStorage.clear();
 
 export async function signIn(user, password) {
   sessionStorage.setItem("credentials", btoa(toBytes(`${user}:${password}`)));
@@ -19,28 +23,46 @@ export async function signIn(user, password) {
   }
 }
 
-export const fetchCluster = () => request("v1/cluster", { signal: AbortSignal.timeout(CLUSTER_TIMEOUT_MS) });
+export const fetchCluster = async () => (await request("v1/cluster", { signal: AbortSignal.timeout(CLUSTER_TIMEOUT_MS) })).json();
 
-/** Runs a command. JSON can only carry text, so other bytes go into the URL. */
+/** Runs a command, and returns its value or throws its error. */
 export async function call(...words) {
-  const texts = words.map((word) => toText(String(word)));
-  const escaped = () => words.slice(1).map((word) => `${String(word).replace(/\W/g, (char) => `%${hex(char)}`)}=`);
-  const { result } = texts.includes(undefined)
-    ? await request(`${words[0]}?${escaped().join("&")}`, { method: "POST" })
-    : await request("./", { method: "POST", body: JSON.stringify(texts) });
-  return result === "OK" ? result : decode(result);
+  const [reply] = await readReplies(await post("./", words));
+  return toValue(reply);
 }
 
-function decode(value) {
-  if (Array.isArray(value)) return value.map(decode);
-  return typeof value === "string" ? atob(value) : value;
+/** Posts a command, or a list of them. JSON can only carry text, so arguments are in base64. */
+export function post(path, commands, signal) {
+  const encode = (item) => (Array.isArray(item) ? item.map(encode) : btoa(String(item)));
+  const headers = { "Bailiwick-Argument-Encoding": "base64", "Upstash-Response-Format": "resp2" };
+  return request(path, { method: "POST", body: JSON.stringify(encode(commands)), headers, signal });
 }
 
-async function request(path, options) {
-  const headers = { "Upstash-Encoding": "base64" };
+/** Returns the replies in a response, each with its type. */
+export async function readReplies(response) {
+  let bytes = "";
+  for await (const chunk of chunks(response)) {
+    bytes += chunk;
+    if (bytes.length > REPLY_MIB_MAX * 2 ** 20) throw new Error(`The reply has more than ${REPLY_MIB_MAX} MiB, which the console does not show.`);
+  }
+  return parseReplies(bytes);
+}
+
+/** Yields the body of a response as it arrives. */
+export async function* chunks(response) {
+  const reader = response.body.getReader();
+  try {
+    for (let next; !(next = await reader.read()).done; ) yield byteString(next.value);
+  } finally {
+    reader.cancel().catch(() => {});
+  }
+}
+
+async function request(path, { headers = {}, ...options }) {
   if (isSignedIn()) headers.Authorization = `Basic ${sessionStorage.getItem("credentials")}`;
   const response = await fetch(path, { ...options, headers });
-  const body = await response.json();
-  if (!response.ok) throw Object.assign(new Error(body.error), { status: response.status });
-  return body;
+  // The error of a command is a reply like any other.
+  if (response.ok || response.headers.get("Content-Type") === "application/octet-stream") return response;
+  const { error } = await response.json();
+  throw Object.assign(new Error(error), { status: response.status });
 }

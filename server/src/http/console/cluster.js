@@ -1,17 +1,16 @@
-// Totals, regions with their nodes, and groups.
+// Totals, and regions with their nodes.
 
-import { byId, h, render, sparkline, table } from "./dom.js";
-import { count, duration, millis, plural, size } from "./format.js";
+import { byId, h, render, sparkline } from "./dom.js";
+import { count, millis, plural, size } from "./format.js";
 import { distance, sum } from "./model.js";
 
-export const groupTag = (group) => h(`span.tag.${group.color}`, {}, group.name);
+const LED_MAX = 4;
 
 export function showCluster(model) {
   render(byId("totals"), totals(model));
   render(byId("regions"),
     model.regions.length > 1 && map(model.regions),
     h("div.regions", {}, model.regions.map((region) => regionCard(region, model))));
-  render(byId("groups"), table(["Group", "Leader", "Keys", "Size", "Members"], model.groups.map(groupRow)));
 }
 
 function totals({ nodes, regions, groups, prefixes: listed, prefix_count: prefixes, rate, history }) {
@@ -64,29 +63,10 @@ function regionCard(region, model) {
 function nodeItem(node, { groups }) {
   const { id, address, connected, report } = node;
   const led = groups.filter(({ leader }) => leader === node).map(({ name }) => name);
-  const title = report && `Version ${report.version}, up for ${duration(report.uptime_ms / 1000)}, ${size(report.resident_bytes)} resident`;
-  return h("li", { title },
+  if (led.length > LED_MAX) led.splice(0, led.length, plural(led.length, "group"));
+  return h("li", {},
     h("span", {}, h("b", {}, `Node ${id}`), led.length > 0 && h("span.leads", {}, ` leads ${led.join(", ")}`)),
     connected ? h("span", {}, report && `${count(node.rate)}/s`) : h("span.state.bad", {}, "down"),
     h("small", {}, address),
     h("small", {}, report && plural(report.clients, "client")));
-}
-
-function groupRow(group) {
-  const { name, leader, members, report } = group;
-  return h("tr", { "data-key": name },
-    h("td.name", {}, groupTag(group)),
-    h("td", {}, leader ? `Node ${leader.id} in ${leader.region}` : h("span.state.bad", {}, "none")),
-    h("td.number", {}, count(report?.keys)),
-    h("td.number", {}, size(report?.bytes)),
-    h("td.wide", {}, h("div.members", {}, members.map((node) =>
-      h(`span.member.${node.connected ? node.color : "lost"}`, {}, h("b", {}, node.id), progress(node, group))))));
-}
-
-function progress(node, { leader, report }) {
-  const member = report?.members[node.id];
-  if (!node.connected) return "down";
-  if (member?.disk_full) return "disk full";
-  if (member?.catching_up) return "catching up";
-  return node === leader ? "leader" : `lag ${count(member?.lag)}`;
 }

@@ -29,7 +29,14 @@ export function duration(seconds) {
   return `${Math.floor(seconds / length)} ${unit}`;
 }
 
-export const toBytes = (text) => Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+/** Returns the byte string of a Uint8Array. A call takes only so many arguments. */
+export function byteString(array) {
+  let bytes = "";
+  for (let at = 0; at < array.length; at += 8192) bytes += String.fromCharCode(...array.subarray(at, at + 8192));
+  return bytes;
+}
+
+export const toBytes = (text) => byteString(new TextEncoder().encode(text));
 
 /** Returns the text that a byte string holds; undefined if it is not UTF-8. */
 export function toText(bytes) {
@@ -40,10 +47,23 @@ export function toText(bytes) {
   }
 }
 
-export const hex = (char) => char.charCodeAt(0).toString(16).padStart(2, "0");
+const escape = (bytes) => bytes.replace(/[^]/g, (char) => `\\x${char.charCodeAt(0).toString(16).padStart(2, "0")}`);
+/** Characters that cannot be seen, or that reorder the text around them. */
+const HIDDEN = /[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ufeff]/g;
+const SHORT_ESCAPES = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 /** Returns a byte string as text, with escapes for what cannot be shown. */
 export function printable(bytes) {
-  const escape = (char) => `\\x${hex(char)}`;
-  return toText(bytes)?.replace(/[\x00-\x08\x0b-\x1f\x7f]/g, escape) ?? bytes.replace(/[^ -~]/g, escape);
+  return toText(bytes)?.replace(HIDDEN, (char) => escape(toBytes(char))) ?? bytes.replace(/[^ -~]/g, escape);
+}
+
+/** Returns a byte string as one line of text, from which `unescaped` gets the same bytes back. */
+export const escaped = (bytes) => printable(bytes.replace(/[\\\n\r\t]/g, (char) => SHORT_ESCAPES[char]));
+
+export function unescaped(text) {
+  return toBytes(text).replace(/\\(?:x([0-9a-fA-F]{2})|[^]?)/g, (whole, code) => {
+    const char = code ? String.fromCharCode(parseInt(code, 16)) : Object.keys(SHORT_ESCAPES).find((it) => SHORT_ESCAPES[it] === whole);
+    if (char === undefined) throw new Error(`${printable(whole)} is no escape. Write \\\\ for a backslash.`);
+    return char;
+  });
 }

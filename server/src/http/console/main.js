@@ -2,14 +2,24 @@
 
 import { fetchCluster, isSignedIn, signIn, signOut } from "./api.js";
 import { showCluster } from "./cluster.js";
+import { focusCommandLine } from "./commandline.js";
 import { ask } from "./dialog.js";
 import { byId, h, render } from "./dom.js";
+import { showGroups } from "./groups.js";
 import { browse } from "./keys.js";
-import { problems, update } from "./model.js";
+import { update } from "./model.js";
+import { showNodes } from "./nodes.js";
+import { showPlan } from "./plan.js";
 import { showPrefixes } from "./prefixes.js";
+import { showSlowlog } from "./slowlog.js";
 
 /** Nodes notice a lost link within a second, so a lost region shows within two. */
 const POLL_MS = 500;
+const ALERTS_MAX = 6;
+const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warn", "Degraded"], outage: ["bad", "Outage"] };
+const LEVELS = { outage: "bad", warning: "warn", notice: "notice" };
+/** What happens when a page is opened, with the rest of its address. */
+const PAGES = { cluster() {}, keys: (prefix = "") => browse(atob(prefix)), commands: focusCommandLine, slowlog: showSlowlog };
 
 async function poll() {
   try {
@@ -31,19 +41,23 @@ async function poll() {
 }
 
 function show(model) {
-  const found = problems(model);
-  const level = found[0]?.level ?? "good";
-  showHealth(level, { good: "Healthy", warn: "Degraded", bad: "Outage" }[level], found);
+  showHealth(...HEALTH[model.health], model.problems.map(({ severity, text }) => ({ level: LEVELS[severity], text })));
   render(byId("identity"), model.cluster === null ? "Single node" : `${model.cluster}, seen from node ${model.node}`);
   byId("cluster-page").classList.add("live", "loaded");
   showCluster(model);
   showPrefixes(model);
+  showGroups(model);
+  showPlan(model);
+  showNodes(model);
 }
 
 function showHealth(level, word, alerts) {
   document.title = level === "good" ? "Bailiwick" : `${word} · Bailiwick`;
   render(byId("health"), h(`span.state.pill.${level}`, {}, word));
-  render(byId("alerts"), alerts.map(({ level, text }) => h(`p.alert.${level}`, {}, text)));
+  const shown = alerts.map(({ level, text }) => h(`p.alert.${level}`, {}, text));
+  const more = shown.splice(ALERTS_MAX);
+  const open = byId("alerts").querySelector("details")?.open;
+  render(byId("alerts"), shown, more.length > 0 && h("details", { open }, h("summary", {}, `${more.length} more`), more));
 }
 
 function askForPassword() {
@@ -71,14 +85,15 @@ function showAccount() {
   };
 }
 
-/** Shows the page that the address names: #cluster, #keys, or #keys/ and a prefix in base64. */
+/** Shows the page that the address names. After #keys/ follows a prefix in base64. */
 function navigate() {
-  const page = location.hash.startsWith("#keys") ? "#keys" : "#cluster";
+  const [, name, rest] = location.hash.match(/^#(\w+)(?:\/(.*))?$/) ?? [];
+  const page = Object.hasOwn(PAGES, name) ? name : "cluster";
   for (const link of document.querySelectorAll("nav a")) {
-    link.setAttribute("aria-current", link.hash === page && "page");
-    document.querySelector(`${link.hash}-page`).hidden = link.hash !== page;
+    link.setAttribute("aria-current", link.hash === `#${page}` && "page");
+    document.querySelector(`${link.hash}-page`).hidden = link.hash !== `#${page}`;
   }
-  if (page === "#keys") browse(atob(location.hash.slice("#keys/".length)));
+  PAGES[page](rest);
 }
 
 addEventListener("hashchange", navigate);

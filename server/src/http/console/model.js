@@ -1,7 +1,5 @@
 // From the snapshots of /v1/cluster to what the page shows: rates, distances and costs.
 
-import { printable } from "./format.js";
-
 /** Number of a node's reports over which rates and round trips are taken. */
 const WINDOW = 6;
 /** Number of points in a chart. */
@@ -59,7 +57,7 @@ function groupOf(group, nodes) {
   return { ...group, members, leader, regions, report, color: regions.length === 1 ? members[0].color : "" };
 }
 
-function prefixOf({ id, group: groupName, open: settings }, { nodes, regions, groups }) {
+function prefixOf({ id, name, group: groupName, open: settings }, { nodes, regions, groups }) {
   const group = groups.find(({ name }) => name === groupName) ?? { name: groupName, regions: [], members: [], color: "" };
   const traffic = (from, field) => sum(from, (node) => rate(node, (report) => report.traffic[id]?.[field]));
   // Each of the groups concerned knows a part: the size, the destination, the keys that have arrived.
@@ -69,8 +67,7 @@ function prefixOf({ id, group: groupName, open: settings }, { nodes, regions, gr
   if (open && open.stage !== "opening") Object.assign(facts, { keys: open.keys, bytes: open.bytes });
   const [bytes, total] = [atob(id), traffic(nodes, "requests")];
   return {
-    id, bytes, group, facts, open,
-    name: printable(bytes),
+    id, name, bytes, group, facts, open,
     rate: total,
     byteRate: traffic(nodes, "bytes"),
     sources: regions.map((region) => ({ region, rate: traffic(region.nodes, "requests") })),
@@ -112,22 +109,4 @@ export function openCost(region, { members, copies, read, write }) {
   const rounds = members.flatMap((_, round) => byRegion.flatMap((times) => times[round] ?? []).sort(furthestFirst));
   const times = rounds.slice(0, copies).sort(furthestFirst).reverse();
   return { read: times[read - 1], write: times[write - 1] };
-}
-
-/** Returns what an operator should know, the worst first. */
-export function problems({ regions, groups, prefixes }) {
-  const found = [];
-  const add = (level, text) => found.push({ level, text });
-  for (const region of regions.filter(({ up }) => up === 0)) add("bad", `Region ${region.name} is unreachable.`);
-  for (const group of groups.filter(({ leader }) => !leader)) {
-    const names = prefixes.filter((prefix) => prefix.group === group && !prefix.open).map(({ name }) => name || "all other keys");
-    const shown = names.slice(0, 5).join(", ") + (names.length > 5 ? ", …" : "");
-    add("bad", `Group ${group.name} has no leader within reach.${shown && ` Requests wait or fail for ${shown}`}`);
-  }
-  for (const node of regions.filter(({ up }) => up > 0).flatMap(({ nodes }) => nodes)) {
-    const isFull = groups.some(({ report }) => report?.members[node.id]?.disk_full);
-    if (!node.connected) add("warn", `Node ${node.id} in ${node.region} is unreachable.`);
-    else if (isFull) add("warn", `The disk of node ${node.id} is full.`);
-  }
-  return found;
 }

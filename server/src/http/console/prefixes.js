@@ -1,10 +1,10 @@
 // The table of prefixes, and the dialogs that create, move and drop them.
 
 import { call } from "./api.js";
-import { groupTag } from "./cluster.js";
 import { ask, toast } from "./dialog.js";
 import { byId, h, render, sparkline, table } from "./dom.js";
 import { count, millis, plural, size, toBytes } from "./format.js";
+import { groupTag } from "./groups.js";
 import { cost, openCost } from "./model.js";
 
 const ROWS_MAX = 100;

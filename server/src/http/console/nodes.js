@@ -1,0 +1,52 @@
+// The table of nodes: their versions, memory and disk against their limits, and draining.
+
+import { call } from "./api.js";
+import { ask, toast } from "./dialog.js";
+import { byId, h, render, table } from "./dom.js";
+import { count, duration, size } from "./format.js";
+
+/** Share of maxmemory from which its bar warns. */
+const NEARLY_FULL = 0.9;
+
+export function showNodes(model) {
+  render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "Actions"], model.nodes.map((node) => row(node, model))));
+}
+
+function row(node, model) {
+  const { groups, plan } = model;
+  const drain = plan?.draining.find((drain) => drain.node === node.id);
+  const { id, region, zone, color, connected, version, level, report } = node;
+  const [own, led] = [groups.filter(({ members }) => members.includes(node)), groups.filter(({ leader }) => leader === node)];
+  const state = connected ? report?.not_ready && h("small.state.warn", { title: report.not_ready }, "not ready") : h("small.state.bad", {}, "down");
+  return h("tr", { "data-key": id },
+    h("td.name", {}, h("b", {}, `Node ${id}`), state || (report && h("small", { title: `${size(report.resident_bytes)} resident` }, `up for ${duration(report.uptime_ms / 1000)}`))),
+    h("td", {}, h(`span.tag.${color}`, {}, region), zone && h("small", {}, `zone ${zone}`)),
+    h("td", {}, version ?? "–", level && h("small", {}, `level ${level}`)),
+    h("td", {}, count(own.length), h("small", {}, `leads ${count(led.length)}`),
+      drain && h("small.state.notice", {}, drain.remaining > 0 ? `draining, ${count(drain.remaining)} left` : "drained")),
+    h("td", {}, report?.memory ? memory(report.memory) : "–"),
+    h("td", {}, report?.disk ? disk(report.disk) : "–"),
+    h("td.actions", {}, model.cluster !== null && actions(node, drain, own.length === 0 && id !== model.node)));
+}
+
+/** A node cannot forget itself, nor one that is still in a group. */
+function actions({ id }, drain, mayForget) {
+  const action = (label, onclick, disabled) => h("button", { "aria-label": `${label} node ${id}`, onclick, disabled }, label);
+  const confirm = (verb, text) => () => ask({ title: `${verb} node ${id}`, text, verb, submit: () => call("CLUSTER", verb.toUpperCase(), id) });
+  return [
+    drain ? action("Keep", () => call("CLUSTER", "DRAIN", id, "CANCEL").catch((error) => toast(error.message)))
+      : action("Drain", confirm("Drain", "Other nodes take its place in groups and open prefixes, while clients go on. Keep takes this back.")),
+    action("Forget", confirm("Forget", "It leaves the cluster for good. Its machine can only join again as a new node."), !mayForget || drain?.remaining > 0),
+  ];
+}
+
+function memory({ used_bytes: used, max_bytes: max, evicts }) {
+  if (max === 0) return [size(used), h("small", {}, "no limit")];
+  return [`${size(used)} of ${size(max)}`, bar("Memory", used, max, evicts ? "" : used >= max ? "bad" : used >= NEARLY_FULL * max ? "warn" : "")];
+}
+
+function disk({ free_bytes: free, size_bytes: all, full }) {
+  return [`${size(free)} free of ${size(all)}`, bar("Disk", all - free, all, full ? "bad" : "")];
+}
+
+const bar = (label, used, max, tone) => h(`progress.${tone}`, { value: used, max, "aria-label": label });
