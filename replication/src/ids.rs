@@ -61,6 +61,9 @@ impl fmt::Display for GroupId {
 pub struct ConfigurationId(pub u32);
 
 impl ConfigurationId {
+    /// The end of a group that was dropped. No configuration follows it.
+    pub const DROPPED: Self = Self(u32::MAX);
+
     /// Number of low bits that count the configurations of an era.
     const ERA_BITS: u32 = 16;
 

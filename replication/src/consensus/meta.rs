@@ -4,17 +4,20 @@
 //! count u8, members (node u64, disk u64) | promise | accepted round | decided u64 | trimmed u64 |
 //! end u64 | mark of the entry at `trimmed` u64 | source round | owed round | begins anew u8. A
 //! ballot is a byte that says whether it is there, then configuration u32, number u32, priority
-//! u32, member u64. Version 1 stops after the end of the log. The write-ahead log protects the
-//! bytes; a record of a later version is refused.
+//! u32, member u64. Version 1 stops after the end of the log. Version 3 is the record of a retired
+//! replica, and appends databases u32 | hash seed u64. The write-ahead log protects the bytes; a
+//! record of a later version is refused.
 
 use omnipaxos::ballot_leader_election::Ballot;
 
 use super::mark::Mark;
 use crate::{ConfigurationId, LogIndex, NodeId};
 
-/// The version that this build writes; it reads all earlier ones, too.
-const VERSION: u8 = 2;
-/// The version without the last four fields.
+/// The highest version that this build writes; it reads all earlier ones, too.
+const VERSION: u8 = 3;
+/// The version without a shape.
+const VERSION_2: u8 = 2;
+/// The version that also lacks the four fields before the shape.
 const VERSION_1: u8 = 1;
 /// Upper limit that no group reaches.
 const MAX_MEMBERS: usize = 16;
@@ -55,6 +58,13 @@ impl Configuration {
     }
 }
 
+/// What all replicas of a group have in common from its first entry on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupShape {
+    pub databases: u32,
+    pub hash_seed: u64,
+}
+
 /// The record beside the log on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Meta {
@@ -78,6 +88,8 @@ pub struct Meta {
     /// True if the log was discarded, and with it the previous checkpoints, whose files may still
     /// be there.
     pub(crate) begins_anew: bool,
+    /// Set if the replica has given up its data in this configuration, of which it is no member.
+    pub(crate) retired: Option<GroupShape>,
 }
 
 /// The reason why a record cannot be used.
@@ -121,6 +133,25 @@ impl Meta {
         }
     }
 
+    /// The record that replaces log and checkpoints of a replica which this configuration does not
+    /// need. It keeps the replica out of all earlier ones.
+    #[must_use]
+    pub fn of_retired(configuration: Configuration, shape: GroupShape) -> Meta {
+        Meta {
+            configuration,
+            has_marks: true,
+            begins_anew: true,
+            retired: Some(shape),
+            ..Meta::default()
+        }
+    }
+
+    /// The group's shape, if the replica has retired in this configuration.
+    #[must_use]
+    pub fn retired(&self) -> Option<GroupShape> {
+        self.retired
+    }
+
     /// The configuration.
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
@@ -161,6 +192,7 @@ impl Meta {
             owes: Some(round.unwrap_or_default()),
             begins_anew: true,
             has_marks: true,
+            retired: self.retired,
             ..Meta::default()
         }
     }
@@ -186,7 +218,12 @@ impl Meta {
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let is_basic = !self.has_marks && self.owes.is_none() && !self.begins_anew;
-        let mut out = vec![if is_basic { VERSION_1 } else { VERSION }];
+        let version = match self.retired {
+            Some(_) => VERSION,
+            None if is_basic => VERSION_1,
+            None => VERSION_2,
+        };
+        let mut out = vec![version];
         out.extend_from_slice(&self.configuration.id.0.to_le_bytes());
         out.extend_from_slice(&self.configuration.begins_after.0.to_le_bytes());
         out.push(self.configuration.members.len() as u8);
@@ -199,11 +236,15 @@ impl Meta {
         for number in [self.decided, self.trimmed, self.end] {
             out.extend_from_slice(&number.to_le_bytes());
         }
-        if !is_basic {
+        if version > VERSION_1 {
             out.extend_from_slice(&self.trimmed_mark.to_number().to_le_bytes());
             put_ballot(&mut out, self.source_round);
             put_ballot(&mut out, self.owes);
             out.push(u8::from(self.begins_anew));
+        }
+        if let Some(shape) = self.retired {
+            out.extend_from_slice(&shape.databases.to_le_bytes());
+            out.extend_from_slice(&shape.hash_seed.to_le_bytes());
         }
         out
     }
@@ -248,6 +289,12 @@ impl Meta {
             meta.owes = reader.ballot()?;
             let [begins_anew] = reader.array()?;
             meta.begins_anew = begins_anew != 0;
+        }
+        if version > VERSION_2 {
+            meta.retired = Some(GroupShape {
+                databases: reader.u32()?,
+                hash_seed: reader.u64()?,
+            });
         }
         let is_sound = meta.trimmed <= meta.decided && meta.decided <= meta.end;
         if !is_sound || reader.at != bytes.len() {
@@ -333,12 +380,18 @@ mod tests {
             source_round: Some(Ballot::with(3, 6, 1, 2)),
             owes: Some(Ballot::with(3, 7, 1, 9)),
             begins_anew: true,
+            retired: None,
         }
     }
 
     #[test]
     fn a_record_reads_back_as_it_was_written() {
-        for meta in [sample(), Meta::default()] {
+        let shape = GroupShape {
+            databases: 16,
+            hash_seed: u64::MAX,
+        };
+        let retired = Meta::of_retired(sample().configuration, shape);
+        for meta in [sample(), Meta::default(), retired] {
             assert_eq!(Meta::decode(&meta.encode()), Ok(meta));
         }
     }
@@ -349,8 +402,9 @@ mod tests {
         for len in 0..bytes.len() {
             assert!(Meta::decode(&bytes[..len]).is_err(), "{len} bytes");
         }
-        bytes[0] = 3;
-        assert_eq!(Meta::decode(&bytes), Err(MetaError::Version(3)));
+        assert_eq!(bytes[0], 2, "level 6 reads all but retired replicas");
+        bytes[0] = 4;
+        assert_eq!(Meta::decode(&bytes), Err(MetaError::Version(4)));
     }
 
     #[test]

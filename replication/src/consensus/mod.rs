@@ -25,6 +25,7 @@
 //! * **Idle groups** stop their ticks (`quiet`), and share their heartbeats (`heartbeats`).
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
+//! * **A replica that is no member** gives up its log when the caller says so (`retiring`).
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone
 //!   (`survivor`).
 //!
@@ -58,6 +59,7 @@ mod outbox;
 mod quiet;
 mod reads;
 mod receive;
+mod retiring;
 mod sessions;
 #[cfg(test)]
 mod simulation;
@@ -76,7 +78,7 @@ pub use lineage::Contradiction;
 pub use log::{LogSource, LogWrite};
 pub use mark::Mark;
 pub use message::{MessageError, Status};
-pub use meta::{Configuration, Member, Meta, MetaError};
+pub use meta::{Configuration, GroupShape, Member, Meta, MetaError};
 pub use options::{Options, Timing};
 
 use crate::link::Class;
@@ -174,6 +176,8 @@ pub struct Replica {
     seniority: u32,
     /// The tick at which the present configuration began.
     began_at: u64,
+    /// Time at which this node, as no member, was last asked to fetch entries.
+    invited_at: Option<u64>,
     /// Leader at the last tick.
     last_leader: Option<NodeId>,
     /// Time since which a leader claims a ballot below the one promised here.
@@ -247,6 +251,7 @@ impl Replica {
             early_candidate: None,
             seniority: 0,
             began_at: 0,
+            invited_at: None,
             last_leader: None,
             outdated_since: None,
             applied: applied.0,
@@ -469,6 +474,10 @@ impl Replica {
     }
 
     fn tell_status(&mut self) {
+        // Members of a later configuration would answer by having it fetch their log.
+        if self.is_vacant() {
+            return;
+        }
         {
             let log = self.log.lock();
             self.status.decided = LogIndex(log.decided());

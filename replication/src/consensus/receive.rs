@@ -86,6 +86,9 @@ impl Replica {
         now: u64,
     ) {
         let present = self.log.lock().meta.configuration.id;
+        if configuration >= present && matches!(message, Message::Sealed) && !self.is_member() {
+            self.invited_at = Some(now);
+        }
         if configuration > present {
             return self.fall_behind(from);
         }
@@ -188,6 +191,10 @@ impl Replica {
     }
 
     fn tell_sealed(&mut self, to: NodeId) {
+        // The other node would turn to this one, which has nothing to give.
+        if self.is_vacant() {
+            return;
+        }
         let ticks = self.ticks;
         let peer = self.peers.entry(to).or_default();
         if peer.told_sealed == 0 || ticks >= peer.told_sealed + RETRY_TICKS {

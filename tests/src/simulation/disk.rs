@@ -303,4 +303,11 @@ impl CheckpointStore for SimCheckpointStore {
             state
         }))
     }
+
+    fn remove_all(&mut self) -> io::Result<()> {
+        let mut files = self.disk.files();
+        files.checkpoints.clear();
+        files.partial = None;
+        Ok(())
+    }
 }

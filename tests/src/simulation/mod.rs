@@ -48,6 +48,7 @@ mod queues;
 mod quiet;
 mod replica;
 mod requests;
+mod retiring;
 mod scripts;
 mod several;
 mod subject;
@@ -193,6 +194,7 @@ impl<C: Case> Simulation<C> {
         if simulation.violation.is_none() {
             C::check_end(&mut simulation);
             simulation.check_levels_reached();
+            simulation.check_retired();
         }
         match simulation.violation.take() {
             None => Ok(simulation.summary()),

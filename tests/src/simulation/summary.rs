@@ -92,6 +92,8 @@ summary! {
     nodes_replaced: "nodes replaced",
     /// Requests that a node could not submit, since it had left the group.
     passed_on: "requests passed on",
+    /// Replicas that gave up their data, since they were no members.
+    retirements: "replicas retired",
     /// Checkpoints that were received from another node.
     transfers: "checkpoints moved",
     /// Writes that were found stalled.

@@ -62,6 +62,7 @@ impl<C: Case> Simulation<C> {
 
     /// Does one step of a turn; returns the time that the thread waits after it, if it does.
     fn step(&mut self, id: u64, group: GroupId) -> Option<u64> {
+        self.retire_if_due(id, group);
         let node = self.nodes.get_mut(&id)?;
         let moment = node.moment(self.now, &self.plan);
         let (disk, level) = (node.disks.get(&group)?.clone(), node.level);

@@ -17,7 +17,7 @@ const PAGE: &str = "../docs/reference/versions.md";
 const WRITTEN: [(&str, &str); 3] = [
     ("0.1.0", "5 5 5 1 1 2 1 1 1 1 1 1"),
     ("0.1.0", "6 6 6 1 2 2 1 1 1 1 1 1 1 1 1 1 1 1 1"),
-    ("0.2.0", "7 7 7 1 2 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
+    ("0.2.0", "7 7 7 1 3 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
 ];
 
 /// The rows of the table behind the level, with the module and the name of their constants.

@@ -135,6 +135,7 @@ impl Log {
         self.meta.accepted_round = None;
         self.meta.source_round = None;
         self.meta.owes = None;
+        self.meta.retired = None;
         self.meta.configuration = configuration;
         self.compacted = self.trimmed;
         self.dirty = true;

@@ -75,6 +75,8 @@ pub(crate) struct Log {
     /// The accepted round on disk, and the one in the present write.
     durable_round: Option<Ballot>,
     round_in_write: Option<Ballot>,
+    /// The configuration on disk.
+    durable_configuration: ConfigurationId,
     /// Those parts of the record in the last write that was handed out.
     bound: Bound,
     first_new: Option<u64>,
@@ -100,6 +102,7 @@ impl Log {
             durable: end,
             durable_round: meta.accepted_round,
             round_in_write: meta.accepted_round,
+            durable_configuration: meta.configuration.id,
             bound: bound(&meta),
             first_new: None,
             compact: None,
@@ -242,6 +245,26 @@ impl Log {
     pub(crate) fn persisted(&mut self) {
         self.durable = self.first_new.unwrap_or(self.end());
         self.durable_round = self.round_in_write;
+        self.durable_configuration = self.bound.3;
+    }
+
+    /// Whether the disk has the present configuration, and all entries that precede it.
+    pub(crate) fn has_stored_configuration(&self) -> bool {
+        let present = &self.meta.configuration;
+        self.durable_configuration == present.id
+            && self.durable.min(self.decided()) >= present.begins_after.0
+    }
+
+    /// Opens the log again, after this record has replaced it on disk.
+    pub(crate) fn reopen(&mut self, meta: Meta) {
+        struct Nothing;
+        impl LogSource for Nothing {
+            fn read(&self, _: LogIndex, _: LogIndex, _: usize) -> Vec<Bytes> {
+                Vec::new()
+            }
+        }
+        let source = std::mem::replace(&mut self.source, Box::new(Nothing));
+        *self = Log::open(meta, source);
     }
 
     /// Whether the disk shows that everything up to `index` was accepted in this round. The entries

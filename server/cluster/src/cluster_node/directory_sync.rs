@@ -14,12 +14,12 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
 use super::cluster_members::ClusterMembers;
-use super::publisher::{RecordPublisher, first_members};
+use super::publisher::{RecordPublisher, first_members, members_of};
 use super::{OwnPorts, earlier_runs};
 use crate::cluster_file::Address;
 use crate::directory::membership::{NodeFacts, ReplicaFacts};
 use crate::directory::record::GroupRecord;
-use crate::directory::{Directory, flood};
+use crate::directory::{Directory, ROOT_GROUP, flood};
 use crate::group::{Founding, Group, GroupConfig, Host, clock};
 use crate::group_replicas::GroupReplicas;
 use crate::node_key::NodeKey;
@@ -182,6 +182,10 @@ impl SyncWorker<'_> {
         for group in group_replicas.values() {
             self.look_at(group, clock::boot_ns());
         }
+        let root = group_replicas.get(&ROOT_GROUP);
+        if let Some(retired) = root.and_then(|root| root.group_replica()?.retired()) {
+            self.publisher.vouch_for_root(retired);
+        }
         drop(group_replicas);
         self.publisher.tick(now, fastrand::u64(..));
         self.send();
@@ -324,7 +328,7 @@ impl SyncWorker<'_> {
                 && let Some(group_replica) = group.group_replica()
             {
                 group_replica.learn(&record.name, record.databases as usize, record.hash_seed);
-                group_replica.note_published(record.configuration);
+                group_replica.note_published(record.configuration, members_of(record));
             }
         }
         let group_replicas = self.group_replicas;

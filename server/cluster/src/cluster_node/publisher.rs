@@ -9,8 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use bailiwick_replication::consensus::Member as MemberId;
+use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId};
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::authority::ROOT_NAME;
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 
@@ -183,6 +184,26 @@ impl RecordPublisher {
         }
     }
 
+    /// Signs the configuration of the root group in which this node has retired, if the directory
+    /// still takes it for a member. After all nodes were restarted, the directory begins with the
+    /// first members, and only they can introduce their successors.
+    pub fn vouch_for_root(&mut self, (successors, shape): (Configuration, GroupShape)) {
+        let (view, configuration) = (self.directory.view(), u64::from(successors.id.0));
+        let is_behind = (view.group(ROOT_GROUP)).is_some_and(|it| it.configuration < configuration);
+        drop(view);
+        let is_believed = |store: &Store| store.is_member(ROOT_GROUP, self.me);
+        if is_behind && self.directory.with_store(is_believed) {
+            self.publish(Record::Group(GroupRecord {
+                id: ROOT_GROUP,
+                name: ROOT_NAME.to_owned(),
+                configuration,
+                members: successors.members.into_iter().map(member).collect(),
+                hash_seed: shape.hash_seed,
+                databases: shape.databases,
+            }));
+        }
+    }
+
     /// Whether to check for missing group replicas: the directory has changed since the last call,
     /// or another node took this one for a member of a group.
     pub fn has_news(&mut self) -> bool {
@@ -294,6 +315,12 @@ pub fn first_members(record: &GroupRecord) -> Vec<MemberId> {
     if record.configuration != 1 {
         return Vec::new();
     }
+    members_of(record)
+}
+
+/// The members in a group's record.
+#[must_use]
+pub fn members_of(record: &GroupRecord) -> Vec<MemberId> {
     let members = record.members.iter().map(|member| MemberId {
         node: member.node,
         disk: member.disk,

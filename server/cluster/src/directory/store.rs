@@ -415,7 +415,8 @@ impl Store {
         owners.next().unwrap_or(ROOT_GROUP)
     }
 
-    pub(super) fn is_member(&self, group: GroupId, member: DirectoryMember) -> bool {
+    /// Whether the signed records name this member for a group.
+    pub fn is_member(&self, group: GroupId, member: DirectoryMember) -> bool {
         let record = match self.record(&Topic::Group(group)).map(SignedRecord::record) {
             Some(Record::Group(record)) => record,
             _ if group == ROOT_GROUP => {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
+use bailiwick_replication::consensus::{Configuration, GroupShape};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, ScriptObserver, ScriptView};
 use bailiwick_state_machine::copies::Copies;
@@ -58,6 +59,8 @@ pub struct Shared {
     /// The newest configuration of the group that this node's directory knows; the maximum value if
     /// there is no directory.
     published: AtomicU64,
+    /// See [`Shared::retired`].
+    pub(super) retired: RwLock<Option<(Configuration, GroupShape)>>,
     /// True if the group serves every possible key, as far as this node has applied its log.
     serves_all: AtomicBool,
     pub(super) hooks: GroupHooks,
@@ -85,6 +88,7 @@ impl Shared {
             databases: AtomicUsize::new(0),
             name: RwLock::default(),
             published: AtomicU64::new(u64::MAX),
+            retired: RwLock::default(),
             hooks,
             standby: Arc::default(),
         }
@@ -130,6 +134,12 @@ impl Shared {
     /// Whether the directory knows the members of this configuration.
     pub(super) fn is_published(&self, configuration: ConfigurationId) -> bool {
         self.published.load(Ordering::Relaxed) >= u64::from(configuration.0)
+    }
+
+    /// The configuration in which this node's replica last gave up its data, and the group's shape.
+    #[must_use]
+    pub fn retired(&self) -> Option<(Configuration, GroupShape)> {
+        self.retired.read().clone()
     }
 
     /// The group's name for people; empty until it is known.

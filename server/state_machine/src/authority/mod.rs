@@ -72,6 +72,9 @@ pub const MAX_PREFIX_BYTES: usize = 512;
 /// The group that owns the empty prefix from the start and creates all other groups.
 const ROOT: GroupId = GroupId(0);
 
+/// The root group's name among groups, whatever a cluster file calls it.
+pub const ROOT_NAME: &str = "root";
+
 /// The authority of one group.
 ///
 /// Invariants: no domain is empty; a prefix is not both owned and arriving; a delegated prefix has
@@ -173,7 +176,7 @@ impl Authority {
             };
             authority.put(b"", domain);
             let root = GroupRecord {
-                name: b"root"[..].into(),
+                name: ROOT_NAME.as_bytes().into(),
                 configuration: 0,
                 founders: Vec::new(),
                 members: Vec::new(),

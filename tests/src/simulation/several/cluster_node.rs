@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_cluster::cluster_node::publisher::RecordPublisher;
+use bailiwick_cluster::cluster_node::publisher::{RecordPublisher, members_of};
 use bailiwick_cluster::directory::record::GroupRecord;
-use bailiwick_cluster::directory::{Directory, View};
+use bailiwick_cluster::directory::{Directory, ROOT_GROUP, View};
 use bailiwick_cluster::group::proxy_message::{ProxyMessage, RequestBatch};
 use bailiwick_cluster::group::wakeups::WakeReason;
 use bailiwick_cluster::node_key::NodeKey;
@@ -20,7 +20,7 @@ use bailiwick_cluster::service::Service;
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::ReadView;
 use bailiwick_state_machine::state::{Origin, PROXIED, decode_proposal_head};
@@ -129,6 +129,10 @@ impl SimClusterNode {
                 .survey(group, leads, &group_replica.shared.state());
             self.publisher.proclaim(records);
         }
+        let root = group_replicas.get(&ROOT_GROUP);
+        if let Some(retired) = root.and_then(|root| root.shared.retired()) {
+            self.publisher.vouch_for_root(retired);
+        }
         self.publisher.tick(moment.clock, random);
         for (to, payload) in self.publisher.take_messages() {
             let frame = Service::Directory.frame(payload);
@@ -140,6 +144,8 @@ impl SimClusterNode {
                     group_replica.shared.note_published(record.configuration);
                     let member = &mut group_replica.member;
                     member.learn_shape(record.databases as usize, record.hash_seed);
+                    let configuration = ConfigurationId(record.configuration as u32);
+                    member.note_members(configuration, &members_of(record));
                 }
             }
             out.vacancies = self

@@ -124,6 +124,12 @@ impl Checkpoints {
         self.trimmed.store(0, Ordering::Release);
     }
 
+    /// Notes that the group's checkpoints were removed.
+    pub(crate) fn forget(&self) {
+        self.trimmed.store(0, Ordering::Release);
+        *self.sizes.lock() = CheckpointSizes::default();
+    }
+
     /// Requests a checkpoint of the current state; returns the ticket to wait for, and false if one
     /// is already being written.
     pub fn request(&self) -> (u64, bool) {

@@ -238,6 +238,21 @@ impl CheckpointStore for CheckpointFiles {
         }
         outcome
     }
+
+    fn remove_all(&mut self) -> io::Result<()> {
+        self.open.clear();
+        self.partial = None;
+        self.newest.store(0, Ordering::Release);
+        remove_directory(&self.directory)
+    }
+}
+
+/// Removes the directory of a group's checkpoints, if there is one.
+pub(crate) fn remove_directory(directory: &Path) -> io::Result<()> {
+    match std::fs::remove_dir_all(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        outcome => outcome,
+    }
 }
 
 impl Drop for CheckpointFiles {

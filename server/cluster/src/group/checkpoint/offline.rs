@@ -54,6 +54,9 @@ pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
             path: data.log_path(),
             reason: error.to_string(),
         })?;
+        if meta.retired().is_some() {
+            continue;
+        }
         let (mut state, _, refused) = load_checkpoint(&data, group, &progress)?;
         if state.applied < meta.trimmed() {
             return Err(RecoverError::Gap {

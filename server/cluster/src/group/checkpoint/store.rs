@@ -61,4 +61,11 @@ pub trait CheckpointStore: Send {
     /// The outcome of [`CheckpointStore::load`], once. An invalid checkpoint is removed and gives
     /// an error.
     fn loaded(&mut self) -> Option<Result<State, String>>;
+
+    /// Removes all checkpoints, and what was received of one. None may be written or loaded
+    /// meanwhile.
+    ///
+    /// # Errors
+    /// The disk has failed.
+    fn remove_all(&mut self) -> io::Result<()>;
 }

@@ -6,11 +6,12 @@ use super::Member;
 
 impl Member {
     /// The other members, a node that is being added, and on the leader the nodes whose clients wait
-    /// for keys. This node may be among them.
+    /// for keys; on a node that is no member, those that it asks before it retires. This node may be
+    /// among them.
     #[must_use]
-    pub fn needed_nodes(&self) -> Vec<NodeId> {
+    pub fn needed_nodes(&self, now: u64) -> Vec<NodeId> {
         let (own, configuration) = (self.replica.member().node, self.replica.configuration());
-        let mut nodes = Vec::new();
+        let mut nodes = self.members_to_ask(now);
         if configuration.id.0 == 0 {
             nodes.extend(self.bootstrap.needed_by(own));
         }
@@ -25,14 +26,16 @@ impl Member {
         nodes
     }
 
-    /// Whether this node has never had to do with the group, so that no timer of it matters.
+    /// Whether this node has never had to do with the group or has retired, so that no timer of it matters.
     #[must_use]
     pub fn is_bystander(&self) -> bool {
         let is_founder = !self
             .bootstrap
             .needed_by(self.replica.member().node)
             .is_empty();
-        self.replica.configuration_id().0 == 0 && !is_founder && !self.has_business()
+        let is_new = self.replica.configuration_id().0 == 0 && !is_founder;
+        let has_retired = self.replica.retired().is_some() && self.replica.is_vacant();
+        (is_new || has_retired) && !self.has_business()
     }
 
     fn has_business(&self) -> bool {

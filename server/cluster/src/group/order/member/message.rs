@@ -8,7 +8,7 @@
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
 #[cfg(doc)]
 use bailiwick_replication::Level;
-use bailiwick_replication::consensus::Member;
+use bailiwick_replication::consensus::{Configuration, GroupShape, Member};
 use bailiwick_replication::{ConfigurationId, LogIndex};
 use bailiwick_state_machine::configuration::{put_members, take_members};
 use bytes::Bytes;
@@ -59,6 +59,11 @@ pub(crate) enum Message {
     Pressure(MemoryPressure),
     /// Notes on the keys that were read there. Only sent to members of [`Level::V7`].
     Reads(Bytes),
+    /// Asks for [`Message::Members`]. Only sent to nodes of [`Level::V7`].
+    MembersWanted,
+    /// The sender's configuration, and the group's shape if the sender is a member that needs no
+    /// node outside it. Only sent to nodes of [`Level::V7`].
+    Members(Configuration, Option<GroupShape>),
 }
 
 /// A member's report on itself to the others.
@@ -92,6 +97,8 @@ const CHOSEN: u8 = 11;
 const BUSY: u8 = 12;
 const PRESSURE: u8 = 13;
 const READS: u8 = 14;
+const MEMBERS_WANTED: u8 = 20;
+const MEMBERS: u8 = 21;
 
 impl Message {
     pub(crate) fn encode(&self) -> Bytes {
@@ -160,6 +167,15 @@ impl Message {
             Self::Reads(notes) => {
                 put_tagged(&mut out, READS, &[]);
                 out.extend_from_slice(notes);
+            }
+            Self::MembersWanted => put_tagged(&mut out, MEMBERS_WANTED, &[]),
+            Self::Members(configuration, shape) => {
+                // A group has at least one database.
+                let shape = shape.unwrap_or_default();
+                let begins_after = configuration.begins_after.0;
+                let fields = [begins_after, shape.databases.into(), shape.hash_seed];
+                put_tagged(&mut out, MEMBERS, &fields);
+                put_members(&mut out, configuration.id, &configuration.members);
             }
             Self::Chosen => put_tagged(&mut out, CHOSEN, &[]),
             Self::Busy { length_ns } => put_tagged(&mut out, BUSY, &[*length_ns]),
@@ -234,6 +250,21 @@ impl Message {
                 })
             }
             READS => Self::Reads(rest(payload, &reader)),
+            MEMBERS_WANTED => Self::MembersWanted,
+            MEMBERS => {
+                let begins_after = LogIndex(reader.varint()?);
+                let shape = GroupShape {
+                    databases: reader.varint()? as u32,
+                    hash_seed: reader.varint()?,
+                };
+                let (id, members) = take_members(&mut reader)?;
+                let configuration = Configuration {
+                    id,
+                    members,
+                    begins_after,
+                };
+                Self::Members(configuration, (shape.databases > 0).then_some(shape))
+            }
             CHOSEN => Self::Chosen,
             BUSY => Self::Busy {
                 length_ns: reader.varint()?,
@@ -262,7 +293,19 @@ mod tests {
             node: NodeId(node),
             disk: u64::MAX - node,
         };
+        let configuration = Configuration {
+            id: ConfigurationId(4),
+            members: vec![member(2)],
+            begins_after: index,
+        };
+        let shape = GroupShape {
+            databases: 16,
+            hash_seed: u64::MAX,
+        };
         let messages = [
+            Message::MembersWanted,
+            Message::Members(configuration.clone(), None),
+            Message::Members(configuration, Some(shape)),
             Message::Introduction {
                 configuration: ConfigurationId(3),
                 members: vec![member(1), member(300)],

@@ -15,7 +15,7 @@
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
 //! (`changes`), full disks (`room`), the limit of memory (`memory`), idleness (`quiet`), and
 //! clients' requests when there is no answer (`giving_up`), no link to the leader (`cut_off`), or
-//! when this node is no longer a member (`leaving`).
+//! when this node is no longer a member (`leaving`), after which its data goes (`retiring`).
 //!
 //! The thread around it (`runtime`), or the simulator, first passes in the input
 //! ([`submit`](Member::submit), [`receive`](Member::receive), links) and calls
@@ -53,6 +53,7 @@ mod proposal_batches;
 mod proxied;
 mod quiet;
 mod reads;
+mod retiring;
 mod room;
 mod shipping;
 mod skipping;
@@ -96,6 +97,7 @@ use memory::MemoryReports;
 use message::Message;
 use proposal_batches::ProposalBatches;
 use proxied::Proxied;
+use retiring::Retiring;
 use room::DiskRoom;
 use shipping::{Arrival, Shipping};
 use succession::ElectionClock;
@@ -137,6 +139,8 @@ struct Peer {
     disk: u64,
     /// Its progress, if it is to join: entries, and bytes of a checkpoint.
     progress: Option<(LogIndex, u64)>,
+    /// Earliest time at which it is told again that its configuration has ended.
+    corrects_at: u64,
 }
 
 /// The next I/O: send, then write.
@@ -198,6 +202,7 @@ pub struct Member {
     is_full: bool,
     disk_room: DiskRoom,
     progress_told_at: u64,
+    retiring: Retiring,
 }
 
 impl Member {
@@ -249,9 +254,11 @@ impl Member {
             is_full: false,
             disk_room: DiskRoom::default(),
             progress_told_at: 0,
+            retiring: Retiring::default(),
             options,
         };
         member.begin();
+        member.note_retired();
         member.election_clock.configuration = member.replica.configuration_id();
         member
     }
@@ -288,6 +295,7 @@ impl Member {
         let peer = Peer {
             disk,
             progress: None,
+            corrects_at: 0,
         };
         self.peers.insert(node, peer);
         self.proposal_batches.forget_sent_to(node);
@@ -318,6 +326,7 @@ impl Member {
         self.replica
             .receive(from, configuration, payload, now)
             .map_err(|error| error.to_string())?;
+        self.correct(from, configuration, now);
         while let Some((from, payload)) = self.replica.take_received() {
             let message = Message::decode(&payload).map_err(|error| error.to_string())?;
             self.handle((from, configuration), message, now)?;
@@ -341,6 +350,7 @@ impl Member {
         self.keep_time(now, clock_ms);
         self.exchange_memory(now);
         self.pass_on();
+        self.ask_members(now);
         self.avoid_lost_link(now);
         self.give_up(now);
         self.advance_download(now);
@@ -485,7 +495,12 @@ impl Member {
             Message::Introduction {
                 configuration,
                 members,
-            } => self.note_introduction(from, configuration, members),
+            } => {
+                self.note_members(configuration, &members);
+                self.note_introduction(from, configuration, members);
+            }
+            Message::MembersWanted => self.name_members(from),
+            Message::Members(of, shape) => self.note_answer(from, of, shape, now),
             Message::Forward { proposal } => self.take_forwarded(from, sent_in, proposal)?,
             Message::Refused { sequence, reason } => self.note_refused(sequence, reason),
             Message::Progress { decided, received } => {

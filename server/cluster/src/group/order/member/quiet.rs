@@ -42,11 +42,16 @@ impl Member {
             .share_heartbeats(self.options.group, heartbeats, observer);
     }
 
-    /// The rest that the member may take; `None` unless the group is quiet.
+    /// The rest that the member may take; `None` unless the group is quiet, or this node has nothing
+    /// to do with it.
     #[must_use]
     pub fn rest(&self, now: u64) -> Option<Rest> {
         if !self.replica.is_quiet() {
-            return None;
+            let is_idle = self.replica.is_vacant() && self.is_bystander() && !self.has_requests();
+            return is_idle.then_some(Rest {
+                until: now + REST_NS,
+                pressure: None,
+            });
         }
         let pressure = self.memory.told_pressure();
         let is_short = pressure.is_some()
@@ -63,11 +68,7 @@ impl Member {
 
     /// Tells the replica whether anything here needs ticks.
     pub(super) fn note_work(&mut self, now: u64) {
-        let has_requests = !self.waiting.is_empty()
-            || self.proposal_batches.len() > 0
-            || !self.forwarded.is_empty()
-            || !self.reads.is_empty();
-        let is_busy = has_requests
+        let is_busy = self.has_requests()
             || !self.orders.is_empty()
             || self.change.is_some()
             || self.lost.is_some()
@@ -76,5 +77,12 @@ impl Member {
             || self.executor.has_unconfirmed_skip()
             || self.heavy_writes.is_announced(now);
         self.replica.set_busy(is_busy);
+    }
+
+    fn has_requests(&self) -> bool {
+        !self.waiting.is_empty()
+            || self.proposal_batches.len() > 0
+            || !self.forwarded.is_empty()
+            || !self.reads.is_empty()
     }
 }

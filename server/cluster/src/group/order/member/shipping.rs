@@ -87,6 +87,12 @@ impl Shipping {
         self.download.as_ref().is_some_and(|it| it.loading)
     }
 
+    /// Ends a download, and removes all checkpoints.
+    pub(super) fn remove_checkpoints(&mut self) -> io::Result<()> {
+        self.download = None;
+        self.checkpoint_store.remove_all()
+    }
+
     /// Takes the messages to be sent.
     pub(super) fn take_messages(&mut self) -> Vec<(NodeId, Class, Message)> {
         std::mem::take(&mut self.out)

@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::consensus::{Configuration, Member as MemberId, Meta, Options, Replica};
+use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId, Meta, Options, Replica};
 use bailiwick_replication::{ConfigurationId, DataDir, Error, GroupId, NodeId, WalSource};
 use bailiwick_state_machine::state::Origin;
 use parking_lot::Mutex;
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use super::inbox::{Event, Inbox};
 use super::runtime::Runtime;
 use crate::cluster_file::Cluster;
-use crate::group::checkpoint::files::CheckpointFiles;
+use crate::group::checkpoint::files::{CheckpointFiles, remove_directory};
 use crate::group::checkpoint::recovery::{entropy, load_checkpoint};
 use crate::group::checkpoint::replay_record::ReplayRecord;
 use crate::group::clock::boot_ns;
@@ -69,8 +69,8 @@ pub struct GroupReplica {
     pub(crate) inbox: Arc<Inbox>,
     /// True if the replica's thread was told the shape of a new group.
     has_shape: AtomicBool,
-    /// The latest era of the group that the directory knows.
-    era: AtomicU32,
+    /// The latest configuration of the group that the directory knows.
+    published: AtomicU32,
     /// The runtime, until the threads are started.
     runtime: Mutex<Option<Runtime>>,
 }
@@ -91,12 +91,21 @@ impl GroupReplica {
     }
 
     /// Notes that the directory knows the members of this configuration.
-    pub fn note_published(&self, configuration: u64) {
+    pub fn note_published(&self, configuration: u64, members: Vec<MemberId>) {
         self.shared.note_published(configuration);
-        let configuration = ConfigurationId(u32::try_from(configuration).unwrap_or(u32::MAX));
-        if configuration.era() > self.era.fetch_max(configuration.era(), Ordering::Relaxed) {
-            self.call(move |member, _| member.note_era(configuration));
+        let id = ConfigurationId(u32::try_from(configuration).unwrap_or(u32::MAX));
+        if id.0 > self.published.fetch_max(id.0, Ordering::Relaxed) {
+            self.call(move |member, _| {
+                member.note_era(id);
+                member.note_members(id, &members);
+            });
         }
+    }
+
+    /// See [`Shared::retired`].
+    #[must_use]
+    pub fn retired(&self) -> Option<(Configuration, GroupShape)> {
+        self.shared.retired()
     }
 
     /// The node of this group replica.
@@ -289,7 +298,9 @@ impl Group {
         let (id, data, wal) = (group_config.id, &host.data, &host.wal);
         let meta = read_meta(data, wal, id)?;
         let meta = meta.unwrap_or_else(|| Meta::new(Configuration::default()));
-        if meta.begins_anew() {
+        if meta.begins_anew() && meta.retired().is_some() {
+            finish_retiring(data, id);
+        } else if meta.begins_anew() {
             set_aside(data, id)?;
         }
         let (state, checkpoint_time_ms, refused) = load_checkpoint(data, id, progress)?;
@@ -378,9 +389,16 @@ impl GroupReplica {
             shared: shared.clone(),
             inbox,
             has_shape: AtomicBool::new(group_config.databases > 0),
-            era: AtomicU32::new(0),
+            published: AtomicU32::new(0),
             runtime: Mutex::new(Some(runtime)),
         }
+    }
+}
+
+/// Removes the checkpoints that a crash may have left of a retired replica.
+fn finish_retiring(data: &DataDir, group: GroupId) {
+    if let Err(error) = remove_directory(&data.group_checkpoint_path(group)) {
+        tracing::warn!(%group, %error, "checkpoints that are no longer needed cannot be removed");
     }
 }
 

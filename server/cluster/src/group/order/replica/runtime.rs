@@ -13,10 +13,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::consensus::{Contradiction, LogWrite, Outgoing};
+use bailiwick_replication::consensus::{Contradiction, LogWrite, Meta, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
 use bailiwick_state_machine::state::{is_seal, may_bind_groups};
@@ -74,7 +75,7 @@ pub(crate) struct Runtime {
     unsynced: Vec<Sender<()>>,
     pace: Pace,
     traces: WriteTraces,
-    /// Called once, when the state can serve clients.
+    /// Called once, when the state can serve clients, or other members do so.
     pub(crate) on_ready: Option<Box<dyn FnOnce() + Send>>,
 }
 
@@ -201,7 +202,7 @@ impl Runtime {
             self.member.submit(proposals, now);
         }
         if !self.member.replica().is_stalled() {
-            self.use_disk();
+            self.use_disk(now);
         }
         self.member.advance(now, clock_ms);
         self.need_links(now);
@@ -213,7 +214,10 @@ impl Runtime {
     }
 
     /// Does the part of a turn that would wait for a stalled disk.
-    fn use_disk(&mut self) {
+    fn use_disk(&mut self, now: u64) {
+        if let Some(record) = self.member.retirement(now) {
+            self.retire(record);
+        }
         if let Some(contradiction) = self.member.replica().contradiction() {
             self.begin_anew(contradiction);
         }
@@ -232,6 +236,24 @@ impl Runtime {
         self.look_for_room();
     }
 
+    /// Deletes the group's data, unless a checkpoint is being written or the disk has no room for
+    /// the record; then a later turn does it.
+    fn retire(&mut self, record: Meta) {
+        let checkpoints = self.checkpoints.clone();
+        let Some(_no_checkpoint) = checkpoints.writing.try_lock() else {
+            return;
+        };
+        match self.wal.begin_anew(self.id, &record.encode()) {
+            Ok(()) => {}
+            Err(error) if error.is_refusal() => return,
+            Err(error) => stop_process(&error.to_string()),
+        }
+        (self.stuck, self.covered, self.trimmed) = (None, LogIndex::ZERO, LogIndex::ZERO);
+        self.member.retire(record);
+        checkpoints.forget();
+        checkpoints.request_purge();
+    }
+
     /// The write that found no room, if it is time for the next attempt.
     fn take_stuck(&mut self) -> Option<LogWrite> {
         let stuck = self.stuck.take_if(|(_, retry_at)| boot_ns() >= *retry_at);
@@ -241,7 +263,7 @@ impl Runtime {
     fn need_links(&mut self, now: u64) {
         if now >= self.needs_at && !self.links.is_mesh() {
             self.needs_at = now + NEED_NS;
-            for node in self.member.needed_nodes() {
+            for node in self.member.needed_nodes(now) {
                 self.links.need(node);
             }
         }
@@ -294,7 +316,11 @@ impl Runtime {
                 );
                 self.links.cut(from);
             }
-            Event::Covered(index) => self.covered = self.covered.max(index),
+            Event::Covered(index) => {
+                // The replica may have retired since, and removed that checkpoint.
+                let newest = LogIndex(self.checkpoints.newest().load(Ordering::Acquire));
+                self.covered = self.covered.max(index.min(newest));
+            }
             Event::KeepsFiles => self.checkpoints.request_for_others(clock_ms()),
             Event::Proxied(from, proposal) => {
                 if let Err(error) = self.member.receive_proxied(from, proposal) {
@@ -350,7 +376,11 @@ impl Runtime {
         if !garbage.is_empty() {
             self.checkpoints.release(garbage);
         }
-        if self.on_ready.is_some() && self.shared.state.read().keyspace.databases() > 0 {
+        let is_ready = || {
+            self.shared.state.read().keyspace.databases() > 0
+                || self.member.replica().retired().is_some()
+        };
+        if self.on_ready.is_some() && is_ready() {
             self.on_ready.take().into_iter().for_each(|ready| ready());
         }
     }
@@ -465,13 +495,13 @@ impl Runtime {
 
     fn note_full(&mut self, error: Option<&WalError>) {
         let refused = &self.shared.totals.refused_commits;
-        let was_full = refused.load(std::sync::atomic::Ordering::Relaxed) > 0;
+        let was_full = refused.load(Ordering::Relaxed) > 0;
         let is_full = error.is_some();
         self.member.set_full(is_full);
         if was_full == is_full {
             return;
         }
-        refused.store(u64::from(is_full), std::sync::atomic::Ordering::Relaxed);
+        refused.store(u64::from(is_full), Ordering::Relaxed);
         let group = self.shared.name();
         match error {
             Some(error) => {

@@ -19,7 +19,7 @@ use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
 use super::runtime::Runtime;
-use crate::group::clock::{SET_US, both_clocks};
+use crate::group::clock::{SET_US, boot_ns, both_clocks};
 use crate::group::disk::stall::StallLooks;
 use crate::group::order::member::Rest;
 use crate::group::shared::Shared;
@@ -170,7 +170,7 @@ impl Scheduler {
     fn run(self: &Arc<Self>, task: &Arc<Task>) {
         let mut runtime = task.runtime.lock();
         while let Some(rest) = Runtime::take_turns(&mut runtime) {
-            let needed = runtime.member.needed_nodes();
+            let needed = runtime.member.needed_nodes(boot_ns());
             if let Some(watched) = self.inner.lock().replicas.get_mut(&task.id) {
                 watched.rest = Some((rest, needed));
             }
