@@ -430,7 +430,7 @@ fn load_groups(
             &replicas.loading,
         )
     };
-    let mut groups = host.known_groups();
+    let mut groups = host.groups_to_load();
     groups.retain(|group| *group != ROOT_GROUP);
     replicas.add(load(GroupConfig::of_root(host))?, on_root_ready);
     for group in groups {

@@ -49,6 +49,7 @@ fn faults_break_no_promise_to_clients() {
     let has_all = total.answered > 0
         && total.changes > 0
         && total.transfers > 0
+        && total.retirements > 0
         && total.wipes > 0
         && total.stalls > 0
         && total.overruns > 0

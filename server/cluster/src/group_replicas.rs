@@ -1,8 +1,8 @@
 //! The groups in which this node has a group replica.
 //!
 //! A node that runs without a cluster has a single group; a cluster node has any number and may
-//! gain more at any time. Lookups take no lock. The groups' threads are kept here and joined when
-//! the node ends.
+//! gain or lose some at any time. Lookups take no lock. The groups' threads are kept here and joined
+//! when the node ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -139,6 +139,14 @@ impl GroupReplicas {
         threads.extend(group.start(on_ready));
         // They may have changed since the group was made.
         group.set_tuning(self.tuning());
+    }
+
+    /// Removes a dropped group. Its replica ends when the last thread has let go of it.
+    pub(crate) fn remove(&self, id: GroupId) {
+        let _threads = self.threads.lock();
+        let mut by_id = ById::clone(&self.by_id.load());
+        by_id.remove(&id);
+        self.by_id.store(Arc::new(by_id));
     }
 
     /// Changes the settings of all groups, present and future.

@@ -244,6 +244,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         C::GroupCreate => group::rule::create(context),
         C::GroupSet => group::rule::set(context),
+        C::GroupDrop => group::drop::drop_group(context),
         C::GroupRecover => group::recover::recover(context),
         C::PrefixCreate => prefix::create(context),
         C::PrefixDrop => prefix::drop(context),

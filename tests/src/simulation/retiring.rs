@@ -26,7 +26,9 @@ impl<C: Case> Simulation<C> {
         let members = next.members.iter();
         let stored = members.filter(|member| self.has_stored(**member, group, next));
         if stored.count() < next.majority() {
-            return self.fail(format!("node {id} retires from {group}, but {next:?} needs it"));
+            return self.fail(format!(
+                "node {id} retires from {group}, but {next:?} needs it"
+            ));
         }
         self.tell(|| format!("node {id} retires from group {group}"));
         self.counts.retirements += 1;
@@ -61,7 +63,10 @@ impl<C: Case> Simulation<C> {
     pub(super) fn check_retired(&mut self) {
         if self.counts.lost == 0 && self.plan.injected.is_none() {
             self.run_until(RECOVERY_NS, Self::have_retired);
-            self.demand("a node keeps data of a group that it has left", Self::have_retired);
+            self.demand(
+                "a node keeps data of a group that it has left",
+                Self::have_retired,
+            );
         }
     }
 

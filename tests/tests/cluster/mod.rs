@@ -13,7 +13,7 @@
 //! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
 //! `distance` members that are far apart, `quiet` groups that are idle, `planner` rules.
 //! `settings` tests those that are set for the whole cluster, `storage_memory` members without a
-//! disk.
+//! disk, `retiring` the data of groups that a node has left or that were dropped.
 
 mod blocking;
 mod caching;
@@ -37,6 +37,7 @@ mod reach;
 mod reference;
 mod refusals;
 mod replies;
+mod retiring;
 mod ring;
 mod sentinel;
 mod sentinel_clients;

@@ -2,14 +2,15 @@
 //!
 //! It drives the publisher (`publisher`): it carries messages between the publisher and the links,
 //! shows it the groups of this node, and creates the group replicas that it asks for. It also
-//! carries gossip, provides this node's facts for it, and drives the ring.
+//! ends those of dropped groups, carries gossip, provides this node's facts for it, and drives the
+//! ring.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_replication::link::{Frame, Hello};
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{ConfigurationId, GroupId, Level, NodeId};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
@@ -182,6 +183,7 @@ impl SyncWorker<'_> {
         for group in group_replicas.values() {
             self.look_at(group, clock::boot_ns());
         }
+        self.end_dropped(&group_replicas);
         let root = group_replicas.get(&ROOT_GROUP);
         if let Some(retired) = root.and_then(|root| root.group_replica()?.retired()) {
             self.publisher.vouch_for_root(retired);
@@ -320,6 +322,20 @@ impl SyncWorker<'_> {
         self.publisher.proclaim(records);
     }
 
+    /// Has the replicas of dropped groups delete their data, and then removes them.
+    fn end_dropped(&mut self, groups: &BTreeMap<GroupId, Arc<Group>>) {
+        let view = self.directory_sync.directory.snapshot();
+        for (&id, group) in groups.iter().filter(|(id, _)| view.is_dropped(**id)) {
+            if group.standing().configuration() == ConfigurationId::DROPPED {
+                self.group_replicas.remove(id);
+                self.publisher.forget(id);
+                self.rests_until.remove(&id);
+            } else if let Some(group_replica) = group.group_replica() {
+                group_replica.note_dropped();
+            }
+        }
+    }
+
     /// Creates the group replicas that this node should have but lacks.
     fn take_group_replicas(&mut self) {
         let view = self.directory_sync.directory.snapshot();
@@ -342,6 +358,10 @@ impl SyncWorker<'_> {
 
     fn take_group_replica(&mut self, record: &GroupRecord) {
         let host = &self.directory_sync.host;
+        // After a restart, the directory may have begun with a record from before.
+        if host.has_dropped(record.id) {
+            return;
+        }
         let priority = host.config().cluster.group(&record.name);
         let group_config = GroupConfig {
             id: record.id,

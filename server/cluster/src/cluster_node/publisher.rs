@@ -176,6 +176,12 @@ impl RecordPublisher {
         }
     }
 
+    /// Forgets a group whose replica is gone.
+    pub fn forget(&mut self, group: GroupId) {
+        self.seen.remove(&group);
+        self.led.remove(&group);
+    }
+
     /// Publishes decisions of this node's groups. Signing takes time, so no group's state should be
     /// held meanwhile.
     pub fn proclaim(&mut self, records: Vec<Record>) {
@@ -215,6 +221,7 @@ impl RecordPublisher {
     /// The known groups in which this node should have a group replica but has none.
     pub fn vacancies(&mut self, is_seated: impl Fn(GroupId) -> bool) -> Vec<Arc<GroupRecord>> {
         let view = self.directory.snapshot();
+        self.called_for.retain(|group| !view.is_dropped(*group));
         let mut vacant = Vec::new();
         for record in view.groups() {
             let is_called = self.called_for.remove(&record.id);
@@ -276,7 +283,7 @@ impl RecordPublisher {
         });
         let prefixes = delegated.chain(retired).map(Record::Prefix);
         let groups = authority
-            .groups()
+            .groups_ever()
             .filter(|(_, group)| !group.members.is_empty());
         let groups = groups.map(|(id, group)| {
             Record::Group(GroupRecord {

@@ -15,7 +15,7 @@
 //! and fails at the first invalid byte.
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{ConfigurationId, GroupId, NodeId};
 use bailiwick_state_machine::authority::{OPEN_RECORD_MAX_BYTES, OpenRecord};
 use bytes::Bytes;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -82,13 +82,20 @@ pub struct GroupRecord {
     pub id: GroupId,
     /// Its name, at most [`NAME_BYTES_MAX`].
     pub name: String,
-    /// Rises with each change of the members.
+    /// Rises with each change of the members, and to [`ConfigurationId::DROPPED`] at the end.
     pub configuration: u64,
     /// The members, distinct, at least one and at most [`GROUP_MEMBERS_MAX`].
     pub members: Vec<DirectoryMember>,
     /// The seed of its tables.
     pub hash_seed: u64,
     pub databases: u32,
+}
+
+impl GroupRecord {
+    /// Whether the group was dropped; the record then names its last members.
+    pub fn is_dropped(&self) -> bool {
+        self.configuration == u64::from(ConfigurationId::DROPPED.0)
+    }
 }
 
 /// The content of a record.

@@ -447,3 +447,26 @@ fn a_scan_goes_on_behind_any_topic() {
         assert_eq!(in_leaves, all);
     });
 }
+
+#[test]
+fn a_dropped_group_leaves_the_view_and_its_name_in_any_order_of_records() {
+    let named = |id, configuration| {
+        let mut record = group(id, configuration, &[4]);
+        "spare".clone_into(&mut record.name);
+        sign(Record::Group(record), 1)
+    };
+    let records = [named(3, 1), named(3, u32::MAX.into()), named(4, 1)];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [2, 0, 1], [2, 1, 0]] {
+        let directory = directory_with(&[]);
+        for at in order {
+            offer(&directory, &records[at]);
+        }
+        let view = directory.view();
+        assert_eq!(view.group_named("spare").map(|it| it.id), Some(GroupId(4)));
+        assert_eq!(
+            Vec::from_iter(view.groups().map(|it| it.id.0)),
+            [0, 1, 2, 4]
+        );
+        assert!(view.is_dropped(GroupId(3)) && !view.is_dropped(GroupId(4)));
+    }
+}

@@ -33,6 +33,8 @@ pub struct View {
     /// Groups by the big-endian bytes of their number.
     groups: PrefixMap<Arc<GroupRecord>>,
     names: PrefixMap<GroupId>,
+    /// Groups that were dropped, by the same bytes.
+    dropped: PrefixMap<()>,
     pub(super) open: OpenPrefixes,
     generation: u64,
 }
@@ -43,6 +45,7 @@ impl View {
             owners: PrefixMap::new(),
             groups: PrefixMap::new(),
             names: PrefixMap::new(),
+            dropped: PrefixMap::new(),
             open: OpenPrefixes::new(),
             generation: 0,
         };
@@ -118,6 +121,11 @@ impl View {
         self.groups.iter().map(|(_, group)| group)
     }
 
+    /// Whether the group is known to have been dropped. No other method shows such a group.
+    pub fn is_dropped(&self, id: GroupId) -> bool {
+        self.dropped.get(&id.0.to_be_bytes()).is_some()
+    }
+
     /// Rises with each view.
     pub fn generation(&self) -> u64 {
         self.generation
@@ -137,10 +145,20 @@ impl View {
 
     pub(super) fn set_group(&mut self, group: Arc<GroupRecord>) {
         let id = group.id.0.to_be_bytes();
-        let before = self.groups.insert(&id, Arc::clone(&group));
-        if let Some(before) = before.filter(|before| before.name != group.name) {
+        if let Some(before) = self.groups.remove(&id)
+            && self.names.get(before.name.as_bytes()) == Some(&group.id)
+        {
             self.names.remove(before.name.as_bytes());
         }
-        self.names.insert(group.name.as_bytes(), group.id);
+        if group.is_dropped() {
+            self.dropped.insert(&id, ());
+            return;
+        }
+        // A name is only used again after a drop, of which this node may not have heard yet.
+        let named = self.names.get(group.name.as_bytes());
+        if named.is_none_or(|named| *named < group.id) {
+            self.names.insert(group.name.as_bytes(), group.id);
+        }
+        self.groups.insert(&id, group);
     }
 }

@@ -7,12 +7,14 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
+use super::source::{COMMITTED, Stage};
 use super::step::{Answer, End, Step};
 use super::turns::Lane;
 use super::{Handoffs, JobKind, Key, LeaderTask, Parent, Source, Yield, bootstrap};
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
-use crate::routing::{internal_request, libraries};
+use crate::routing::internal_request::{self, Failure};
+use crate::routing::libraries;
 
 /// Interval for asking the destination whether it serves.
 const POLL: Duration = Duration::from_millis(10);
@@ -80,6 +82,12 @@ fn hand_over(
             bytes,
         });
         match step {
+            Step::Ask { group: to, .. }
+                if matches!(source.stage(), Stage::Aborting { .. })
+                    && has_passed_dropped(node, group, prefix, to) =>
+            {
+                answer = Some(Err(Failure::Refused(COMMITTED.to_owned())));
+            }
             Step::Ask { group, command } => {
                 sent.clear();
                 answer = Some(ask(node, group, &command));
@@ -109,6 +117,22 @@ fn hand_over(
         }
     }
     end
+}
+
+/// Whether a prefix has arrived in a group that has passed it on and was dropped, so that nobody
+/// is left to tell a source that was away meanwhile.
+fn has_passed_dropped(node: &NodeCore, source: &Group, prefix: &[u8], to: GroupId) -> bool {
+    let directory = node.cluster_node().map(|it| &it.directory);
+    let Some(directory) = directory.filter(|it| it.view().is_dropped(to)) else {
+        return false;
+    };
+    let owned = source
+        .state()
+        .authority
+        .domain(prefix)
+        .and_then(|it| it.owned);
+    let claim = directory.with_store(|store| store.claim(prefix));
+    (owned.zip(claim)).is_some_and(|(owned, (epoch, _))| owned.is_frozen() && epoch > owned.epoch)
 }
 
 /// Handles a delegation until it has changed hands, or others have their turn.

@@ -6,7 +6,8 @@
 //! over ([`authority`](bailiwick_state_machine::authority) has the rules that each step obeys). The
 //! destination only answers. A driver keeps no essential state: the next leader continues from what
 //! the logs say. If one of the groups is lost for good, an operator can have the others go on
-//! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]).
+//! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]). A group without prefixes can
+//! be dropped ([`drop_group`]).
 //!
 //! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
 //! once, because a job waits for remote groups. Jobs take turns by the groups that they need
@@ -20,6 +21,7 @@
 
 pub mod bootstrap;
 pub(crate) mod copy;
+mod dropping;
 mod job;
 pub mod order;
 mod parent;
@@ -42,6 +44,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{Authority, Phase};
 use parking_lot::{Condvar, Mutex};
 
+pub use dropping::{AskGroups, DropError, drop_group};
 pub use parent::Parent;
 pub use progress::{Progress, Sample};
 pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};

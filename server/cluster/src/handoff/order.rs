@@ -51,8 +51,14 @@ pub enum Decision {
 /// # Errors
 /// The group has decided otherwise before, or cannot be asked.
 pub fn decide(node: &NodeCore, prefix: &[u8], decision: Decision) -> Result<(), CommandError> {
-    check_reachable(node, prefix, decision)?;
-    log_decision(node, prefix, decision)
+    // A group that has got the parent prefix after the check may have missed that the destination
+    // was dropped since.
+    let mut checked_for = None;
+    let mut check = |decider| match checked_for.replace(decider) == Some(decider) {
+        true => Ok(()),
+        false => check_reachable(node, prefix, decision),
+    };
+    ask_owner(node, prefix, decision, &mut check)
 }
 
 /// Refuses a decision that could not be carried out: OK means that it will be.
@@ -70,7 +76,11 @@ pub(crate) fn check_reachable(
     let command = Order::new("_OWNS", prefix).into_command();
     let concerned = source.into_iter().chain(destination);
     for group in concerned.collect::<BTreeSet<_>>() {
-        if let Err(Failure::Refused(reason)) = run(node, group, &command) {
+        let answer = run(node, group, &command);
+        if let Some(failure) = answer.as_ref().err().filter(|it| is_cordon(it)) {
+            return Err(explain(node, failure));
+        }
+        if let Err(Failure::Refused(reason)) = answer {
             let group = node.group_name(group);
             tracing::info!(group, reason, "a group cannot take part in a move");
             return Err(CommandError::composed(format!(
@@ -91,14 +101,7 @@ pub fn log_decision(
     prefix: &[u8],
     decision: Decision,
 ) -> Result<(), CommandError> {
-    let command = match decision {
-        Decision::Create(to) => Order::new("_DELEGATE", prefix).group(to),
-        Decision::Move(to) => Order::new("_MOVE", prefix).group(to),
-        Decision::Drop => Order::new("_DROP", prefix),
-    };
-    let command = command.into_command();
-    let parent = |view: &View| parent_owner(view, prefix);
-    ask_owner(node, &command, parent).map(drop)
+    ask_owner(node, prefix, decision, &mut |_| Ok(()))
 }
 
 /// Refuses a pattern where a prefix is expected: `eu:*` would be the prefix of keys that begin with
@@ -220,16 +223,23 @@ pub fn name_after(prefix: &[u8]) -> String {
     shown.collect()
 }
 
-/// Executes a command in the group that owns something: the group named by the directory, or by a
-/// group that was asked wrongly.
+/// Logs a decision in the group that owns the parent prefix: the group named by the directory, or
+/// by a group that was asked wrongly. `check` is called with each group before it is asked.
 ///
 /// # Errors
-/// The group refuses, or no owner was found within a client's timeout.
+/// The check or the group refuses, or no owner was found within a client's timeout.
 fn ask_owner(
     node: &NodeCore,
-    command: &[Vec<u8>],
-    owner: impl Fn(&View) -> GroupId,
-) -> Result<Reply, CommandError> {
+    prefix: &[u8],
+    decision: Decision,
+    check: &mut dyn FnMut(GroupId) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    let command = match decision {
+        Decision::Create(to) => Order::new("_DELEGATE", prefix).group(to),
+        Decision::Move(to) => Order::new("_MOVE", prefix).group(to),
+        Decision::Drop => Order::new("_DROP", prefix),
+    };
+    let command = command.into_command();
     let cluster_node = cluster_node(node)?;
     let until = deadline(node);
     let mut hint = None;
@@ -239,12 +249,12 @@ fn ask_owner(
             Some(group) if hints < MAX_HINTS => group,
             _ => {
                 hints = 0;
-                owner(&cluster_node.directory.view())
+                parent_owner(&cluster_node.directory.view(), prefix)
             }
         };
-        let failure = match run(node, group, command) {
-            Ok(reply) => return Ok(reply),
-            Err(failure) => failure,
+        check(group)?;
+        let Err(failure) = run(node, group, &command) else {
+            return Ok(());
         };
         let Failure::NotServed(not_served) = &failure else {
             return Err(explain(node, &failure));
@@ -299,9 +309,15 @@ pub fn explain(node: &NodeCore, failure: &Failure) -> CommandError {
     let name = |id: &str| Some(node.group_name(GroupId(id.parse().ok()?)));
     let named = match failure.code() {
         "EXISTS" | "MOVING" => with_last_group_named(&text, name),
+        _ if is_cordon(failure) => with_last_group_named(&text, name),
         _ => None,
     };
     CommandError::composed(named.unwrap_or(text))
+}
+
+/// Whether a prefix was refused because its destination is being dropped.
+fn is_cordon(failure: &Failure) -> bool {
+    failure.to_string().starts_with("TRYAGAIN GROUP DROP ")
 }
 
 /// Replaces the group number, as in `EXISTS Prefix 'a' belongs to group 3`, with the group's name.

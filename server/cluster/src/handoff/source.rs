@@ -37,7 +37,7 @@ use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
 use super::step::{Answer, End, Order, Step, code, failed};
 
 /// The error code when an attempt cannot be aborted because it was committed.
-const COMMITTED: &str = "COMMITTED";
+pub(super) const COMMITTED: &str = "COMMITTED";
 
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
 const MAX_PENDING: usize = 4;

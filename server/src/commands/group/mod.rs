@@ -5,6 +5,7 @@
 
 pub(super) mod builds;
 pub(super) mod change;
+pub(super) mod drop;
 pub(super) mod info;
 pub(super) mod list;
 pub(super) mod overview;

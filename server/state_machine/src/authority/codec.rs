@@ -4,6 +4,7 @@
 //! authority   = group | domains | departed | retired | groups, each after its count | founded u8
 //!             | (OPENED u8 | open record)*, since level 6
 //!             | [PLACEMENT u8 | placement], since level 7
+//!             | (CORDON u8 | group | stamp)*, since level 7
 //! domain      = prefix | parts u8 | [owned] | [arriving] | [delegated]
 //! owned       = epoch | phase u8 | [to] | [attempt]
 //! arriving    = epoch | from | attempt | staged u8 | [next chunk | count | digest u64]
@@ -33,6 +34,8 @@ const DELEGATED: u8 = 4;
 const OPENED: u8 = 0xff;
 /// First byte of the placement.
 const PLACEMENT: u8 = 0xfe;
+/// First byte of the record of a cordon.
+const CORDON: u8 = 0xfd;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -124,6 +127,11 @@ impl Authority {
             out.push(PLACEMENT);
             put_bytes(out, &self.placement.encode());
         }
+        for (&id, &stamp) in &self.cordons {
+            out.push(CORDON);
+            put_group(out, id);
+            put_varint(out, stamp);
+        }
     }
 
     /// Reads the output of [`Authority::put_all`].
@@ -169,6 +177,10 @@ impl Authority {
             reader.range(1)?;
             let read = Placement::decode(reader.string()?)?;
             authority.change_placement(|placement| *placement = read);
+        }
+        while reader.bytes().get(reader.at()) == Some(&CORDON) {
+            reader.range(1)?;
+            authority.set_cordon(take_group(reader)?, reader.varint()?);
         }
         Ok(authority)
     }

@@ -102,6 +102,7 @@ impl Authority {
         if !delegations.are_below(prefix) {
             return Err(Refusal::Invalid("a delegation is not below its prefix"));
         }
+        self.refuse_uses(&delegations)?;
         let mut domain = self.domain_or_empty(prefix);
         domain.arriving = None;
         let served_at = if injected_bug::is_on(InjectedBug::EpochNotRaised) {

@@ -1,8 +1,9 @@
 //! The groups of the cluster. They are created in the root group's log, so names are unique and ids
-//! are never reused.
+//! are never reused. A dropped group keeps its record, with [`ConfigurationId::DROPPED`], so that
+//! members that were away can be told.
 
-use bailiwick_replication::GroupId;
 use bailiwick_replication::consensus::Member;
+use bailiwick_replication::{ConfigurationId, GroupId};
 
 use super::{Authority, GroupRecord, ROOT, Refusal};
 use crate::configuration::MAX_MEMBERS;
@@ -14,6 +15,14 @@ const MAX_NAME_BYTES: usize = 128;
 /// of members.
 const FIRST_CONFIGURATION: u32 = 1;
 
+impl GroupRecord {
+    /// Whether the group was dropped.
+    #[must_use]
+    pub fn is_dropped(&self) -> bool {
+        self.configuration == ConfigurationId::DROPPED.0
+    }
+}
+
 impl Authority {
     /// Creates a group with these members, or returns an existing one that was created with the
     /// same name and members.
@@ -23,8 +32,7 @@ impl Authority {
             return Err(Refusal::Invalid("the name of a group has 1 to 128 bytes"));
         }
         let members = sorted(members)?;
-        let found = self.groups.iter().find(|(_, group)| *group.name == *name);
-        if let Some((&id, group)) = found {
+        if let Some((id, group)) = self.groups().find(|(_, group)| *group.name == *name) {
             // Later changes of members do not make it another group.
             return if group.founders == members {
                 Ok(id)
@@ -62,6 +70,32 @@ impl Authority {
             self.set_group(group, record);
         }
         Ok(())
+    }
+
+    /// Drops a group, after the groups up to `last` have cordoned it off with this stamp, and have
+    /// found no [use](Authority::use_of) of it.
+    pub fn drop_group(&mut self, group: GroupId, stamp: u64, last: GroupId) -> Result<(), Refusal> {
+        self.check_root()?;
+        let record = self.groups.get(&group).filter(|_| group != ROOT).cloned();
+        let mut record = record.ok_or(Refusal::Invalid("there is no such group"))?;
+        if record.is_dropped() {
+            return Ok(());
+        }
+        let is_cordoned = self.is_cordoned(group) && self.cordon_stamp(group) == stamp;
+        if !is_cordoned || self.groups().any(|(id, _)| id > last) {
+            return Err(Refusal::GroupsChanged);
+        }
+        record.configuration = ConfigurationId::DROPPED.0;
+        record.founders.clear();
+        self.set_group(group, record);
+        self.change_placement(|placement| drop(placement.rules.remove(&group)));
+        Ok(())
+    }
+
+    /// Whether the root group has dropped this group; false in any other group.
+    #[must_use]
+    pub fn has_dropped(&self, group: GroupId) -> bool {
+        self.groups.get(&group).is_some_and(GroupRecord::is_dropped)
     }
 
     /// Records that the groups and prefixes in the cluster file have been created.

@@ -29,6 +29,7 @@
 //! moves.
 
 mod codec;
+mod cordons;
 mod destination;
 mod domain;
 mod groups;
@@ -55,6 +56,7 @@ use bailiwick_replication::{GroupId, LogIndex};
 use bailiwick_keyspace::PrefixMap;
 
 pub use codec::Delegations;
+pub use cordons::{GroupUse, UseKind};
 pub use domain::{Arriving, Delegated, Departed, Domain, Moving, Owned, Phase, Staged};
 pub use holdings::Holdings;
 pub use not_served::NotServed;
@@ -96,6 +98,8 @@ pub struct Authority {
     /// All groups of the cluster. Kept only by the root group.
     groups: BTreeMap<GroupId, GroupRecord>,
     placement: Placement,
+    /// Stamps of the cordons around groups that are being dropped, or were to be.
+    cordons: BTreeMap<GroupId, u64>,
     /// Sum of the hashes of all records, for comparing replicas.
     digest: u64,
     /// Domains that are frozen.
@@ -258,8 +262,13 @@ impl Authority {
         self.departed.get(prefix).copied()
     }
 
-    /// Returns all groups by id; none unless this is the root group.
+    /// Returns the groups that exist, by id; none unless this is the root group.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, &GroupRecord)> {
+        self.groups_ever().filter(|(_, it)| !it.is_dropped())
+    }
+
+    /// Like [`Authority::groups`], with those that were dropped.
+    pub fn groups_ever(&self) -> impl Iterator<Item = (GroupId, &GroupRecord)> {
         self.groups.iter().map(|(&id, record)| (id, record))
     }
 
@@ -315,6 +324,7 @@ impl Authority {
             opened: BTreeMap::new(),
             groups: BTreeMap::new(),
             placement: Placement::default(),
+            cordons: BTreeMap::new(),
             digest: 0,
             frozen: BTreeSet::new(),
             unsettled: BTreeSet::new(),

@@ -184,6 +184,11 @@ impl Authority {
         if present.stage == Closed {
             self.check_may_open(&prefix)?;
         }
+        if let AfterClosing::Move(to) = next.after
+            && next.after != present.after
+        {
+            self.refuse_cordoned(to)?;
+        }
         let effect = match (present.stage, next.stage) {
             (Closed | Filling, Filling) | (Filling, Closed) | (Open, Open) | (Draining, Sealed) => {
                 Effect::None

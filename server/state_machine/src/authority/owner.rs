@@ -31,6 +31,7 @@ impl Authority {
             return Err(Refusal::Exists(prefix.to_vec(), self.group));
         }
         self.refuse_below_open(prefix)?;
+        self.refuse_cordoned(to)?;
         let place = self.place(prefix);
         if place != Place::Here {
             return Err(
@@ -152,6 +153,7 @@ impl Authority {
                 Err(Refusal::Moving(prefix.to_vec(), moving.to))
             };
         }
+        self.refuse_cordoned(to)?;
         let mut domain = self.domain_or_empty(prefix);
         domain.delegated = Some(Delegated {
             moving: Some(Moving {

@@ -101,6 +101,15 @@ impl Authority {
         });
     }
 
+    /// Replaces the stamp of the cordon around a group.
+    pub(super) fn set_cordon(&mut self, id: GroupId, stamp: u64) {
+        let before = self.cordons.insert(id, stamp);
+        self.rehash(&id.0.to_le_bytes(), before, Some(stamp), |out, &stamp| {
+            out.push(CORDON);
+            put_varint(out, stamp);
+        });
+    }
+
     /// Records that the contents of the cluster file have been created.
     pub(super) fn set_founded(&mut self) {
         let before = self.is_founded.then_some(());
@@ -133,5 +142,6 @@ const DEPARTED: u8 = 0x10;
 const RETIRED: u8 = 0x11;
 const GROUP: u8 = 0x12;
 const FOUNDED: u8 = 0x13;
+const CORDON: u8 = 0x17;
 const OPENED: u8 = 0x18;
 const PLACEMENT: u8 = 0x1e;

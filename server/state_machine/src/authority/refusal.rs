@@ -50,6 +50,14 @@ pub enum Refusal {
     /// The name of a group is taken.
     #[error("EXISTS Group '{}' is group {} and has other members", .0.escape_ascii(), .1)]
     GroupExists(Vec<u8>, GroupId),
+    /// The group is being dropped, or was.
+    #[error(
+        "TRYAGAIN GROUP DROP was ordered for group {0}, so it takes no prefix; repeat that order if it was interrupted"
+    )]
+    Cordoned(GroupId),
+    /// Another order to create or drop a group has come between the steps of this one.
+    #[error("TRYAGAIN Groups were created or dropped meanwhile; try again")]
+    GroupsChanged,
     /// The arguments are invalid.
     #[error("ERR {0}")]
     Invalid(&'static str),

@@ -4,10 +4,11 @@ use bailiwick_frame::{Args, Encoder};
 
 use super::flags::{INTERNAL, READONLY};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler};
-use crate::authority::{Holdings, NotServed, Status};
+use crate::authority::{Holdings, NotServed, Refusal, Status};
 
 pub(super) static COMMANDS: &[Command] = &[
-    // prefix -> the epoch at which the group serves it; 0 if it does not.
+    // prefix -> the epoch at which the group serves it; 0 if it does not, or an error if it has
+    // cordoned itself off and so will not.
     row("_owns", owns),
     // prefix -> a line that `Status` parses.
     row("_status", status),
@@ -40,6 +41,10 @@ fn owns(context: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         .authority
         .domain(args.arg(1))
         .and_then(|domain| domain.owned);
+    let own = context.authority.group();
+    if owned.is_none() && context.authority.is_cordoned(own) {
+        return Err(Refusal::Cordoned(own).into());
+    }
     out.integer(owned.map_or(0, |owned| owned.epoch as i64));
     Ok(())
 }

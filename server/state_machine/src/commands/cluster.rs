@@ -522,6 +522,19 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
         ..DEFAULT
     },
     Command {
+        name: "drop",
+        arity: 3,
+        flags: CHANGES_GROUP,
+        group: Group::Cluster,
+        since: SINCE,
+        complexity: "O(N) where N is the number of groups and prefixes",
+        summary: "Drops a group that has no prefixes.",
+        syntax: "group",
+        parent: "group",
+        handler: Handler::Node(NodeCommand::GroupDrop),
+        ..DEFAULT
+    },
+    Command {
         name: "help",
         arity: 2,
         flags: ANYTIME,

@@ -31,6 +31,7 @@ mod decimal;
 mod diagnostics;
 pub mod docs;
 mod double;
+mod dropping;
 mod dump;
 pub mod effects;
 mod error;

@@ -98,6 +98,7 @@ pub enum NodeCommand {
     GroupInfo,
     GroupAdd,
     GroupCreate,
+    GroupDrop,
     GroupRecover,
     GroupSet,
     GroupRemove,

@@ -82,6 +82,7 @@ static TABLES: &[&[Command]] = &[
     super::diagnostics::COMMANDS,
     super::authority::COMMANDS,
     super::authority_reads::COMMANDS,
+    super::dropping::COMMANDS,
     super::thresholds::COMMANDS,
     super::nodes::COMMANDS,
     super::placement::COMMANDS,

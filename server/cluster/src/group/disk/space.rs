@@ -107,6 +107,7 @@ impl DiskSpace {
     /// Adds a group; true if it is the first, whose node then has to start [`DiskSpace::run`].
     pub(crate) fn add(&self, group: &Arc<Group>) -> bool {
         let mut inner = self.inner.lock();
+        inner.groups.retain(|group| group.strong_count() > 0);
         inner.groups.push(Arc::downgrade(group));
         inner.groups.len() == 1
     }

@@ -4,6 +4,7 @@
 //! long, and what happens to the orders between groups: an order can be executed without an answer,
 //! executed much later, twice, or never.
 
+mod dropping;
 mod lost;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -16,6 +16,7 @@ static ADDED: &[&[&str]] = &[
     &["cluster", "slot-stats"],
     &["cluster", "status"],
     &["config", "cluster"],
+    &["group", "drop"],
     &["group", "recover"],
     &["prefix", "reclaim"],
     &["prefix", "set"],

@@ -92,9 +92,10 @@ pub fn is_seal(entry: &[u8]) -> bool {
 }
 
 /// Commands by which groups transfer prefixes to each other.
-const ORDERS: [&[u8]; 16] = [
+const ORDERS: [&[u8]; 17] = [
     b"_ABORT",
     b"_COMMIT",
+    b"_CORDON",
     b"_DELEGATE",
     b"_DEPART",
     b"_DROP",

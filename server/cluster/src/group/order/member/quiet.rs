@@ -48,7 +48,8 @@ impl Member {
     pub fn rest(&self, now: u64) -> Option<Rest> {
         if !self.replica.is_quiet() {
             let is_idle = self.replica.is_vacant() && self.is_bystander() && !self.has_requests();
-            return is_idle.then_some(Rest {
+            // A full disk is reported until a turn finds room.
+            return (is_idle && !self.is_full).then_some(Rest {
                 until: now + REST_NS,
                 pressure: None,
             });

@@ -125,11 +125,19 @@ impl Member {
         if self.retiring.is_dropped {
             return tracing::info!(group, keys, "the group was dropped; its data is deleted");
         }
-        tracing::info!(group, keys, "this node is no member; its data of the group is deleted");
+        tracing::info!(
+            group,
+            keys,
+            "this node is no member; its data of the group is deleted"
+        );
         // A leader would otherwise add this node without waiting for it to catch up.
         let (decided, received) = (LogIndex::ZERO, 0);
         for node in Vec::from_iter(self.peers.keys().copied()) {
-            self.send(node, Class::Ordered, &Message::Progress { decided, received });
+            self.send(
+                node,
+                Class::Ordered,
+                &Message::Progress { decided, received },
+            );
         }
     }
 

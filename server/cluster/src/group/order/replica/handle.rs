@@ -9,7 +9,9 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId, Meta, Options, Replica};
+use bailiwick_replication::consensus::{
+    Configuration, GroupShape, Member as MemberId, Meta, Options, Replica,
+};
 use bailiwick_replication::{ConfigurationId, DataDir, Error, GroupId, NodeId, WalSource};
 use bailiwick_state_machine::state::Origin;
 use parking_lot::Mutex;
@@ -100,6 +102,11 @@ impl GroupReplica {
                 member.note_members(id, &members);
             });
         }
+    }
+
+    /// Notes that the group was dropped.
+    pub fn note_dropped(&self) {
+        self.call(|member, _| member.note_dropped());
     }
 
     /// See [`Shared::retired`].
@@ -280,6 +287,35 @@ impl GroupReplica {
 
     fn call(&self, call: impl FnOnce(&mut Member, u64) + Send + 'static) {
         self.inbox.push(Event::Call(Box::new(call)));
+    }
+}
+
+impl Drop for GroupReplica {
+    fn drop(&mut self) {
+        if self.shared.standing().configuration() == ConfigurationId::DROPPED {
+            self.host.router.disconnect(self.id);
+            self.inbox.push(Event::Abandoned);
+        }
+    }
+}
+
+impl Host {
+    /// Whether this node's log records that the group was dropped.
+    #[must_use]
+    pub fn has_dropped(&self, group: GroupId) -> bool {
+        let meta = read_meta(&self.data, &self.wal, group).ok().flatten();
+        meta.is_some_and(|meta| meta.configuration().id == ConfigurationId::DROPPED)
+    }
+
+    /// The groups in this node's log that were not dropped. Removes what a crash has left of the
+    /// others.
+    #[must_use]
+    pub fn groups_to_load(&self) -> Vec<GroupId> {
+        let mut groups = self.known_groups();
+        for group in groups.extract_if(.., |group| self.has_dropped(*group)) {
+            finish_retiring(&self.data, group);
+        }
+        groups
     }
 }
 

@@ -38,6 +38,8 @@ pub(crate) enum Event {
     Call(ReplicaTask),
     /// Notify the sender when everything done before this is on disk.
     Synced(Sender<()>),
+    /// The group was dropped, and no thread can submit anything any more.
+    Abandoned,
     /// Wakes the thread without other work.
     Look,
 }

@@ -336,6 +336,8 @@ impl Runtime {
             Event::Traced(from, notice) => self.traces.begin(notice, Some(from), now),
             Event::Call(call) => call(&mut self.member, now),
             Event::Synced(waiting) => self.unsynced.push(waiting),
+            // Proposals that came before are passed on in this turn.
+            Event::Abandoned => self.inbox.close(),
             Event::Look => {}
         }
     }

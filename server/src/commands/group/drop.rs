@@ -1,0 +1,106 @@
+//! `GROUP DROP`: ends a group that has no prefixes.
+//!
+//! [`drop_group`](bailiwick_cluster::handoff::drop_group) has the steps; this module sends them,
+//! and puts their outcome into words.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::handoff::{self, Answer, DropError, order};
+use bailiwick_cluster::routing::internal_request::{self, Failure};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::{GroupUse, ROOT_NAME, UseKind};
+use bailiwick_state_machine::commands::CommandError;
+
+use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
+
+/// Maximum time until this node has heard of the decision.
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval between two looks at its directory.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// `GROUP DROP group`.
+pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let (node, name) = (context.node.clone(), context.args.arg(2).to_vec());
+    let shown = name[..name.len().min(SHOWN_MAX_BYTES)]
+        .escape_ascii()
+        .to_string();
+    let client = &context.session.client.address;
+    tracing::info!(client, group = shown, "ordered to drop a group");
+    context.blocking(move |out| {
+        let core = &node.core;
+        let directory = &order::cluster_node(core)?.directory;
+        let name = match name == core.root_name().as_bytes() {
+            true => ROOT_NAME.as_bytes(),
+            false => &name,
+        };
+        let dropped = handoff::drop_group(&mut |groups, command| ask(core, groups, command), name);
+        let id = dropped.map_err(|error| explain(core, &shown, &error))?;
+        // So the next command on this node does not see the group any more.
+        let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();
+        let until = Instant::now() + TIMEOUT;
+        while !is_gone() && Instant::now() < until {
+            thread::sleep(LOOK_AGAIN);
+        }
+        out.ok();
+        Ok(())
+    })
+}
+
+/// Asks groups at the same time, except for those that would only make the others wait.
+fn ask(node: &NodeCore, groups: &[GroupId], command: &[Vec<u8>]) -> Vec<Answer> {
+    let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    let is_known = |group| {
+        let view = node.cluster_node().map(|it| it.directory.view());
+        view.is_some_and(|view| view.group(group).is_some())
+    };
+    let send = |&group: &GroupId| {
+        let is_lost = group != ROOT_GROUP && is_known(group) && node.seems_lost(group);
+        (!is_lost).then(|| internal_request::send(node, group, &words))
+    };
+    let lost = || Err(Failure::Refused("CLUSTERDOWN".to_owned()));
+    let sent: Vec<_> = groups.iter().map(send).collect();
+    let answers = sent.into_iter();
+    answers
+        .map(|sent| sent.map_or_else(lost, |sent| sent.wait()))
+        .collect()
+}
+
+fn explain(node: &NodeCore, name: &str, error: &DropError) -> CommandError {
+    CommandError::composed(match error {
+        DropError::Unknown => format!("ERR unknown group '{name}'; see GROUP LIST"),
+        DropError::Root => "ERR the root group cannot be dropped".to_owned(),
+        DropError::InUse(GroupUse { kind, prefix, .. }) => {
+            let prefix = prefix.escape_ascii();
+            let (first, wait) = ("first PREFIX MOVE or PREFIX DROP it", "see PREFIX INFO");
+            match kind {
+                UseKind::Owns => format!(
+                    "ERR group '{name}' owns prefix '{prefix}'; {first}, or PREFIX RECLAIM it if \
+                     the group is lost for good"
+                ),
+                UseKind::IsHome => {
+                    format!("ERR group '{name}' is the home of open prefix '{prefix}'; {first}")
+                }
+                UseKind::Gives => {
+                    format!("ERR prefix '{prefix}' is still moving from group '{name}'; {wait}")
+                }
+                UseKind::Receives => {
+                    format!("ERR prefix '{prefix}' is moving to group '{name}'; {wait}")
+                }
+            }
+        }
+        DropError::Silent(group) => format!(
+            "CLUSTERDOWN Group '{}' does not answer, and may have given a prefix to group \
+             '{name}'; repeat this when it is back, or after PREFIX RECLAIM if it is lost for good",
+            node.group_name(*group)
+        ),
+        DropError::Failed(group, failure) if failure.is_unsupported() => format!(
+            "ERR group '{}' is not at level 7 yet, which dropping a group needs; finish the \
+             upgrade first",
+            node.group_name(*group)
+        ),
+        DropError::Failed(_, failure) => return order::explain(node, failure),
+    })
+}
