@@ -35,6 +35,7 @@ pub mod daemon;
 pub mod demo;
 pub mod follow;
 mod greeting;
+pub mod hotkeys;
 mod http;
 pub mod import_export;
 pub mod latency;

@@ -42,7 +42,7 @@ use crate::follow::takeover::Takeover;
 use crate::listener::{self, ListenError, Listeners};
 use crate::logging::Logging;
 use crate::memory::MemoryThread;
-use crate::node::{Node, Shutdown, thresholds};
+use crate::node::{DiagnosticsService, Node, Shutdown, thresholds};
 use crate::open_files::Demand;
 use crate::random::{random_bytes, random_id};
 use crate::status::StatusService;
@@ -377,6 +377,10 @@ fn start_member(
             tables.add(settings.clone(), &host),
             (Service::Status, Arc::new(StatusService::of(node))),
             (Service::Remote, commands::remote::attach(node, &host)),
+            (
+                Service::Diagnostics,
+                Arc::new(DiagnosticsService(Arc::downgrade(node))),
+            ),
             (Service::Open, node.core.open_prefixes.clone()),
             (Service::OpenReport, node.core.open_prefixes.clone()),
         ],

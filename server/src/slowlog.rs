@@ -51,7 +51,8 @@ pub struct SlowCommand {
 }
 
 impl Slowlog {
-    /// Adds a command; drops the oldest ones beyond `max_len` entries.
+    /// Adds a command; drops the oldest ones beyond `max_len` entries. Returns its id if it is
+    /// kept.
     pub fn record(
         &mut self,
         args: Args<'_>,
@@ -60,7 +61,7 @@ impl Slowlog {
         client_address: &str,
         client_name: &str,
         max_len: usize,
-    ) {
+    ) -> Option<u64> {
         if max_len > 0 {
             self.entries.push_front(SlowCommand {
                 id: self.next_id,
@@ -76,6 +77,17 @@ impl Slowlog {
         self.totals.sum_us = self.totals.sum_us.saturating_add(duration_us);
         self.totals.max_us = self.totals.max_us.max(duration_us);
         self.entries.truncate(max_len);
+        self.entries.front().map(|entry| entry.id)
+    }
+
+    /// Completes an entry that so far names only the [node](via_node) of its client.
+    pub fn name_client(&mut self, id: u64, node: u64, address: String, name: &str) {
+        let found = self.entries.binary_search_by(|entry| id.cmp(&entry.id));
+        if let Some(entry) = found.ok().map(|at| &mut self.entries[at])
+            && entry.client_name == via_node("", node)
+        {
+            (entry.client_address, entry.client_name) = (address, via_node(name, node));
+        }
     }
 
     /// Returns the newest `count` entries, newest first.
@@ -115,6 +127,13 @@ impl Slowlog {
             encoder.bulk(entry.client_name.as_bytes());
         }
     }
+}
+
+/// Returns the name under which a client of another node is shown. Tools parse the address, so the
+/// node is not put there; and the names of clients have no spaces.
+#[must_use]
+pub fn via_node(name: &str, node: u64) -> String {
+    format!("{name} via node {node}").trim_start().to_owned()
 }
 
 /// Copies the arguments within the bounds, with a remark in place of what was cut.

@@ -724,7 +724,7 @@ fn help_and_documentation_are_there() {
     let node = start(DEBUG).unwrap();
     let mut client = node.lines();
     for container in [
-        "CLIENT", "CONFIG", "COMMAND", "MEMORY", "SLOWLOG", "LATENCY", "DEBUG",
+        "CLIENT", "CONFIG", "COMMAND", "MEMORY", "SLOWLOG", "LATENCY", "HOTKEYS", "DEBUG",
     ] {
         let help = client.call(&format!("{container} HELP"));
         assert!(

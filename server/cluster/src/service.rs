@@ -36,6 +36,8 @@ pub enum Service {
     Settings = 20,
     /// Requests of operators and of the planner for a certain node.
     Remote = 24,
+    /// Questions and answers for SLOWLOG and HOTKEYS.
+    Diagnostics = 27,
 }
 
 impl Service {
@@ -59,6 +61,7 @@ impl Service {
             17 => Self::Heartbeat,
             20 => Self::Settings,
             24 => Self::Remote,
+            27 => Self::Diagnostics,
             _ => return None,
         })
     }
@@ -99,7 +102,7 @@ mod tests {
                 Class::Ordered
             };
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
-            let is_known = matches!(number, 1..=12 | 16 | 17 | 20 | 24);
+            let is_known = matches!(number, 1..=12 | 16 | 17 | 20 | 24 | 27);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));
         }
     }

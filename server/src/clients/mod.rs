@@ -4,7 +4,7 @@
 
 pub(crate) mod push_queue;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::atomic::{
     AtomicBool, AtomicI64, AtomicU8, AtomicU16, AtomicU32, AtomicU64, Ordering,
@@ -55,6 +55,10 @@ pub enum ClientFlag {
     /// Connected to a port for Redis Cluster clients.
     ClusterPort = 8192,
 }
+
+/// Number of closed connections whose [labels](Clients::label) are kept, and the bytes of a name.
+const CLOSED_LABELS: usize = 4096;
+const LABEL_NAME_BYTES: usize = 128;
 
 /// The client does not wait for keys.
 const IDLE: u8 = 0;
@@ -352,6 +356,8 @@ pub fn bump(counter: &AtomicU64, by: u64) {
 #[derive(Default)]
 pub struct Clients {
     connected: Mutex<BTreeMap<u64, Arc<Client>>>,
+    /// Ids and labels of the connections that were closed last.
+    closed: Mutex<VecDeque<(u64, (String, String))>>,
     next_id: AtomicU64,
     /// Connections accepted since the start.
     pub accepted: AtomicU64,
@@ -383,9 +389,23 @@ impl Clients {
 
     /// Removes a connection that has ended.
     pub fn remove(&self, id: u64) {
-        if self.connected.lock().remove(&id).is_some() {
+        let mut connected = self.connected.lock();
+        if let Some(client) = connected.remove(&id) {
+            let mut closed = self.closed.lock();
+            closed.truncate(CLOSED_LABELS - 1);
+            closed.push_front((id, label_of(&client)));
             open_files::release();
         }
+    }
+
+    /// Returns the address and the name of a client, also shortly after it has gone: other nodes ask
+    /// for the client of a slow command when that may already have its reply.
+    #[must_use]
+    pub fn label(&self, id: u64) -> Option<(String, String)> {
+        self.get(id).map(|client| label_of(&client)).or_else(|| {
+            let closed = self.closed.lock();
+            closed.iter().find(|it| it.0 == id).map(|it| it.1.clone())
+        })
     }
 
     /// Returns the connection with this number.
@@ -411,4 +431,9 @@ impl Clients {
     pub fn all(&self) -> Vec<Arc<Client>> {
         self.connected.lock().values().cloned().collect()
     }
+}
+
+fn label_of(client: &Client) -> (String, String) {
+    let name = client.name.lock().chars().take(LABEL_NAME_BYTES).collect();
+    (client.address.clone(), name)
 }

@@ -12,6 +12,7 @@ pub mod copies;
 mod debug;
 mod docs;
 mod group;
+mod hotkeys;
 mod info;
 mod memory;
 mod monitoring;
@@ -286,6 +287,10 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::MemoryDoctor => memory::doctor(context),
         C::MemoryPurge => memory::purge(context),
         C::MemoryMallocStats => memory::allocator_stats(context),
+        C::HotkeysGet => hotkeys::get(context),
+        C::HotkeysReset => hotkeys::reset(context),
+        C::HotkeysStart => hotkeys::start(context),
+        C::HotkeysStop => hotkeys::stop(context),
         C::SlowlogGet => monitoring::slowlog_get(context),
         C::SlowlogLen => monitoring::slowlog_len(context),
         C::SlowlogReset => monitoring::slowlog_reset(context),

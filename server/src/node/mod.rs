@@ -5,6 +5,7 @@
 //! (`commands`) or data (`group`).
 
 mod cluster_settings;
+mod diagnostics;
 mod entrance;
 mod error_counts;
 mod following;
@@ -31,6 +32,7 @@ use std::time::Instant;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::attention::{Attention, Condition};
 use bailiwick_cluster::cluster_file::{Address, Cluster, Port, TlsAddresses};
+use bailiwick_cluster::group::profiler::Profiler;
 use bailiwick_cluster::handoff::Handoffs;
 use bailiwick_cluster::joining::RosterService;
 use bailiwick_cluster::node_core::Place;
@@ -43,6 +45,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub use cluster_settings::ClusterSettings;
+pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
@@ -53,6 +56,7 @@ use crate::clients::{Client, Clients, bump};
 use crate::clock::{now_ms, now_us};
 use crate::config;
 use crate::follow::Following;
+use crate::hotkeys::Hotkeys;
 use crate::latency::Latency;
 use crate::logging::Logging;
 use crate::notifications::Notifications;
@@ -148,9 +152,10 @@ pub struct Node {
     pub rates: Mutex<Rates>,
     /// Replication id that INFO shows; as long and random as `run_id`.
     pub replication_id: Mutex<String>,
-    /// True if the slow log shall have commands of less than a millisecond. Otherwise runs of fast
-    /// commands are timed together.
-    pub watches_fast: AtomicBool,
+    /// Says which commands are timed by themselves. Runs of other, fast ones are timed together.
+    pub profiler: Arc<Profiler>,
+    /// Time and traffic by key.
+    pub hotkeys: Hotkeys,
     /// The process's log.
     pub logging: Logging,
     /// True if expired keys are removed in the background; `DEBUG SET-ACTIVE-EXPIRE`.
@@ -247,10 +252,17 @@ impl Node {
         let attention = Arc::<Attention>::default();
         attention.set(Condition::Loading, true);
         let (clients, pubsub) = (Arc::<Clients>::default(), Arc::<PubSub>::default());
+        let (profiler, profiled) = (Arc::<Profiler>::default(), this.clone());
+        profiler.attach(Box::new(move |batch, timed| {
+            if let Some(node) = profiled.upgrade() {
+                node.note_for_others(batch, timed);
+            }
+        }));
         let notifications = Arc::new(Notifications::new(
             pubsub.clone(),
             clients.clone(),
             attention.clone(),
+            profiler.clone(),
             Box::new(move |calls| {
                 if let Some(node) = this.upgrade() {
                     node.note_calls(calls);
@@ -305,7 +317,8 @@ impl Node {
             active_expire: AtomicBool::new(true),
             digest_like: 0.into(),
             debug_in_scripts: AtomicBool::new(false),
-            watches_fast: AtomicBool::new(false),
+            hotkeys: Hotkeys::new(profiler.clone(), || system::cpu_time().millis()),
+            profiler,
             addresses,
             workers: Mutex::new(vec![script_stats.clone()]),
             script_stats: Mutex::new(script_stats),
@@ -330,7 +343,8 @@ impl Node {
             let version = self.settings.version();
             let settings = self.settings.load();
             let slow_us = settings.slowlog_log_slower_than_us;
-            self.watches_fast
+            self.profiler
+                .watches_fast
                 .store((0..FAST_US).contains(&slow_us), Ordering::Relaxed);
             self.logging.set_level(settings.log_level);
             self.notifications.configure(&settings);
@@ -442,18 +456,33 @@ impl Node {
         micros: u64,
         client: Option<&Client>,
     ) {
-        let settings = self.settings.load();
-        let slow_us = u64::try_from(settings.slowlog_log_slower_than_us);
-        if slow_us.is_ok_and(|slow_us| micros >= slow_us) && !command.has(Flag::SkipSlowlog) {
-            let (address, name) = client.map_or_else(Default::default, |client| {
+        self.record_slow(command, args, micros, || {
+            client.map_or_else(Default::default, |client| {
                 (client.address.clone(), client.name.lock().clone())
-            });
-            let (at_s, max_len) = (now_ms() / 1000, settings.slowlog_max_len);
-            redact::with_shown(&command, args, |args| {
-                let mut slowlog = self.slowlog.lock();
-                slowlog.record(args, micros, at_s, &address, &name, max_len);
-            });
+            })
+        });
+    }
+
+    /// Returns the id of the new entry, if there is one. `client` returns an address and a name.
+    fn record_slow(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        micros: u64,
+        client: impl FnOnce() -> (String, String),
+    ) -> Option<u64> {
+        let settings = self.settings.load();
+        let slow_us = u64::try_from(settings.slowlog_log_slower_than_us).ok()?;
+        if micros < slow_us || command.has(Flag::SkipSlowlog) {
+            return None;
         }
+        let ((address, name), mut id) = (client(), None);
+        let (at_s, max_len) = (now_ms() / 1000, settings.slowlog_max_len);
+        redact::with_shown(&command, args, |args| {
+            let mut slowlog = self.slowlog.lock();
+            id = slowlog.record(args, micros, at_s, &address, &name, max_len);
+        });
+        id
     }
 
     /// Records the duration of a command: in the slow log and as a latency event, if it exceeds

@@ -47,6 +47,12 @@ pub struct CpuTime {
 }
 
 impl CpuTime {
+    /// Returns the time in user code and in the kernel, in milliseconds.
+    #[must_use]
+    pub fn millis(self) -> [u64; 2] {
+        [self.user_s, self.system_s].map(|seconds| (seconds * 1e3) as u64)
+    }
+
     /// Returns the sum of both, in microseconds.
     #[must_use]
     pub fn total_us(self) -> u64 {

@@ -32,6 +32,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use bailiwick_cluster::attention::{Attention, Condition};
+use bailiwick_cluster::group::profiler::Profiler;
 use bailiwick_cluster::group::{Host, Observer};
 use bailiwick_cluster::health::GroupHealth;
 use bailiwick_replication::{GroupId, NodeId};
@@ -63,6 +64,7 @@ pub struct Notifications {
     attention: Arc<Attention>,
     on_calls: Box<OnCalls>,
     health: GroupHealth,
+    profiler: Arc<Profiler>,
 }
 
 /// Callback that records the commands that scripts called.
@@ -75,6 +77,7 @@ impl Notifications {
         pubsub: Arc<PubSub>,
         clients: Arc<Clients>,
         attention: Arc<Attention>,
+        profiler: Arc<Profiler>,
         on_calls: Box<OnCalls>,
     ) -> Self {
         let limits = Arc::new(ArcSwap::from_pointee(OutputBufferLimits::default()));
@@ -90,6 +93,7 @@ impl Notifications {
             attention,
             on_calls,
             health: GroupHealth::default(),
+            profiler,
         }
     }
 
@@ -295,6 +299,10 @@ impl ExchangeObserver for Notifications {
 impl Observer for Notifications {
     fn health(&self) -> &GroupHealth {
         &self.health
+    }
+
+    fn profiler(&self) -> &Profiler {
+        &self.profiler
     }
 
     fn set_incarnation(&self, node: u32, incarnation: u64) {

@@ -55,6 +55,17 @@ fn a_command_is_in_the_path_the_body_and_the_query() {
 }
 
 #[test]
+fn hot_keys_are_counted_and_shown() {
+    let (_server, address) = start(&[]);
+    let mut http = Http::connect(address);
+    for line in ["GET /hotkeys/start/metrics/1/net", "GET /set/a/1"] {
+        http.call(line, &[], "").assert(200, "OK");
+    }
+    http.call("GET /hotkeys/get", &[], "")
+        .assert(200, r#""by-net-bytes",["a",32]"#);
+}
+
+#[test]
 fn binary_values_survive_in_base64_and_resp2() {
     let (_server, address) = start(&[]);
     let mut http = Http::connect(address);

@@ -1,10 +1,12 @@
 //! Metrics and traces of real nodes, read by the libraries of Prometheus and OpenTelemetry; and
-//! `bailiwick status`.
+//! `bailiwick status`, HOTKEYS and SLOWLOG.
 
 mod collector;
 mod dashboard;
+mod hotkeys;
 mod metrics;
 mod scrape;
+mod slowlog;
 mod status;
 mod traces;
 

@@ -211,6 +211,7 @@ impl NodeServices for ClusterNode {
                 | Service::Users
                 | Service::Settings
                 | Service::Status
+                | Service::Diagnostics
                 | Service::Open
                 | Service::OpenReport
                 | Service::Remote

@@ -21,6 +21,7 @@
 //! If it is stalled, clients are still answered (`stall`). If the log fails in any other way the
 //! process stops: from then on, acknowledged writes and the content of the disk could differ.
 
+pub mod batch_clients;
 pub(crate) mod checkpoint;
 pub mod clock;
 pub(crate) mod disk;
@@ -29,6 +30,7 @@ mod host;
 mod memory;
 mod observer;
 mod order;
+pub mod profiler;
 pub mod proxy_message;
 pub(crate) mod script;
 mod shared;

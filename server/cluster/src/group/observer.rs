@@ -12,6 +12,7 @@ use bailiwick_state_machine::commands::{CallRecording, Counters, Published, Scri
 
 use super::Shared;
 use super::clock::boot_ns;
+use super::profiler::Profiler;
 use crate::health::GroupHealth;
 
 /// Observer of what happens to keys.
@@ -36,9 +37,15 @@ pub trait Observer: Send + Sync {
     fn replaced(&self, group: GroupId);
     /// The place for the verdicts on how this node keeps up with its groups.
     fn health(&self) -> &GroupHealth;
+    /// The place for the times of other nodes' commands.
+    fn profiler(&self) -> &Profiler;
 }
 
 impl Shared {
+    pub(super) fn profiler(&self) -> Option<&Profiler> {
+        Some(self.hooks.observer.as_ref()?.profiler())
+    }
+
     /// Counters that collect what the observer wants.
     pub(super) fn counters(&self) -> Counters {
         let counters = Counters::default();

@@ -8,6 +8,7 @@
 //! only as many reads as the connection's last replies suggest, and hands back the rest.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_open::{Engine, Failure, Listing, Reply};
@@ -16,7 +17,7 @@ use bailiwick_state_machine::commands::{
     CommandError, CommandRef, FanOut, Flag, is_option, scan_request,
 };
 
-use crate::proposal::{Item, Proposal, Transaction, TransactionStep, Unserved};
+use crate::proposal::{Item, Proposal, Timing, Transaction, TransactionStep, Unserved};
 
 /// Number of reads that a connection begins at once at first.
 const FIRST_WINDOW: usize = 16;
@@ -70,7 +71,17 @@ impl EngineBatch {
                     } else if let Some(listing) = listing(command, db, args) {
                         engine.list(ticket, listing);
                     } else {
+                        let began = proposal.request.times_each.then(Instant::now);
                         engine.submit(ticket, db, command, args, proposal.request.protocol);
+                        if let Some(began) = began {
+                            let item = proposal.request.items.get(at).filter(|_| steps.is_none());
+                            proposal.outcome.timings.push(Timing {
+                                command,
+                                calls: 1,
+                                nanos: began.elapsed().as_nanos() as u64,
+                                request: item.and_then(Item::first_request),
+                            });
+                        }
                     }
                 }
             }

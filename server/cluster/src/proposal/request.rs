@@ -25,6 +25,10 @@ pub struct ProposalRequest {
     pub protocol: Protocol,
     /// True if the outcome is to have the end of each reply.
     pub wants_ends: bool,
+    /// True if the outcome is to have the time of each command that runs on this node.
+    pub times_each: bool,
+    /// The id of its client, for the slow logs of other nodes; 0 if there is none.
+    pub client: u64,
     /// The author of these changes, for a client that does not want to be notified of its own
     /// ([`Author::number`](bailiwick_state_machine::author::Author::number)); 0
     /// otherwise.
@@ -57,6 +61,8 @@ impl Default for ProposalRequest {
             repeatable_from: usize::MAX,
             protocol: Protocol::Resp2,
             wants_ends: false,
+            times_each: false,
+            client: 0,
             author: 0,
             reader: 0,
             listener: 0,

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bailiwick_replication::NodeId;
 use bytes::Bytes;
 
+use crate::group::batch_clients::NotedBatch;
 use crate::proposal::Proposal;
 
 /// Maximum number of times that the resend delay is doubled.
@@ -52,11 +53,17 @@ pub(super) struct PendingBatch {
     /// times`. While a group elects a leader this happens every few milliseconds, and says nothing
     /// about how long an answer takes.
     pub(super) bounced: u32,
+    _noted: Option<NotedBatch>,
 }
 
 impl PendingBatch {
     /// Creates a request batch that is to be sent at once.
-    pub(super) fn new(proposals: Vec<Box<Proposal>>, body: Bytes, deadline: u64) -> Self {
+    pub(super) fn new(
+        proposals: Vec<Box<Proposal>>,
+        body: Bytes,
+        deadline: u64,
+        noted: Option<NotedBatch>,
+    ) -> Self {
         Self {
             proposals,
             body,
@@ -65,6 +72,7 @@ impl PendingBatch {
             not_before: 0,
             times: 0,
             bounced: 0,
+            _noted: noted,
         }
     }
 

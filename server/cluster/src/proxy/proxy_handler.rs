@@ -21,7 +21,9 @@ use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{
     self, CommandError, Handler, QUICK_STEPS, ScriptInput, StepBudget,
 };
-use bailiwick_state_machine::state::{ProxiedReply, ReadView, ReplyLimits};
+use bailiwick_state_machine::state::{
+    Origin, PROXIED, ProxiedReply, ReadView, ReplyLimits, RequestPlace, Stopwatch,
+};
 use bytes::Bytes;
 
 use crate::client_memory::{ClientMemory, MemoryLimits, Reservation};
@@ -40,6 +42,8 @@ struct SubmittedBatch {
     /// True if its first read may use all the memory for replies. Only one at a time may, so that
     /// they do not fail for each other; those of the others are asked for again if there is no room.
     insists: bool,
+    /// For each section the number of its requests.
+    counts: Vec<usize>,
     /// For each section its outcomes, whether these are all, and their memory.
     outcomes: Vec<(Vec<u8>, bool, Reservation)>,
 }
@@ -97,6 +101,7 @@ impl ProxyHandler {
             request_batch,
             left: proposals.len(),
             insists,
+            counts: proposals.iter().map(|it| it.request.items.len()).collect(),
             outcomes: proposals.iter().map(|_| Default::default()).collect(),
         };
         self.jobs.insert(first, job);
@@ -107,6 +112,15 @@ impl ProxyHandler {
     pub fn serves(&self, from: NodeId, request_batch: RequestBatch) -> bool {
         let mut jobs = self.jobs.values();
         jobs.any(|job| (job.from, job.request_batch) == (from, request_batch))
+    }
+
+    /// Returns the place of the first request of a proposal that was deferred.
+    pub(super) fn place_of(&self, proposal: &Proposal) -> Option<RequestPlace> {
+        let (&first, job) = self.jobs.range(..=proposal.ticket).next_back()?;
+        Some(RequestPlace {
+            request: job.counts.iter().take(proposal.ticket - first).sum(),
+            ..first_place(job.from, job.request_batch)
+        })
     }
 
     /// Notes an answered proposal; returns the request batch if this was its last one.
@@ -147,6 +161,18 @@ impl ProxyHandler {
     }
 }
 
+/// Returns the place of the first request in a request batch of reads.
+pub(super) fn first_place(from: NodeId, request_batch: RequestBatch) -> RequestPlace {
+    RequestPlace {
+        origin: Origin {
+            node: from.0 as u32 | PROXIED,
+            incarnation: 0,
+        },
+        sequence: request_batch.id,
+        request: 0,
+    }
+}
+
 /// The sections of a request batch as proposals.
 ///
 /// # Errors
@@ -161,15 +187,17 @@ pub fn unpack(body: &Bytes) -> Result<Vec<Box<Proposal>>, String> {
 /// wait for; the outcomes are of no use then.
 ///
 /// `may_be_long` is asked before a reply is made that is longer than a whole answer should be. If it
-/// says no, there are no outcomes.
+/// says no, there are no outcomes. `timing` has the place of the first request.
 #[must_use]
 pub fn read(
     view: &ReadView<'_>,
     proposals: &[Box<Proposal>],
     limits: ReplyLimits,
     mut may_be_long: impl FnMut() -> bool,
+    timing: Option<(Stopwatch<'_>, RequestPlace)>,
     outcomes: &mut Vec<u8>,
 ) -> bool {
+    let mut requests = 0;
     let (mut reply, budget) = (Vec::new(), StepBudget::new(QUICK_STEPS));
     let script = ScriptInput::NONE.within(&budget);
     for asked in proposals.iter().map(|proposal| &proposal.request) {
@@ -191,10 +219,12 @@ pub fn read(
             if command.runs_script() {
                 view.counters.calls.begin(0);
             }
+            let args = asked.args(*request);
+            let began_ns = timing.and_then(|(stopwatch, _)| stopwatch.start(command, args));
             let run = |room: usize, reply: &mut Vec<u8>| {
                 reply.clear();
                 let out = &mut Encoder::limited(reply, asked.protocol, &room);
-                let done = view.answer(command, *database, asked.args(*request), &script, out);
+                let done = view.answer(command, *database, args, &script, out);
                 (done, out.last_cut_bytes())
             };
             // A long reply is measured first, so that one that cannot fit takes no memory.
@@ -216,6 +246,14 @@ pub fn read(
                 Err(CommandError::NotServed(it)) => ProxiedReply::NotServed(*it).put(outcomes),
                 _ => ProxiedReply::of_reply(&reply).put(outcomes),
             }
+            if let Some(((stopwatch, first), began_ns)) = timing.zip(began_ns) {
+                let place = RequestPlace {
+                    request: requests,
+                    ..first
+                };
+                stopwatch.stop(began_ns, (*command, args), place, reply.len());
+            }
+            requests += 1;
         }
     }
     true

@@ -17,7 +17,9 @@ use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Links;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::state::{ReadView, ReplyLimits, decode_proposal_head};
+use bailiwick_state_machine::state::{
+    ReadView, ReplyLimits, RequestPlace, TimedCommand, as_sent, decode_proposal_head, may_be_slow,
+};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
@@ -27,7 +29,7 @@ use super::work_queue::{ProxyWork, WorkQueue};
 use crate::group::Group;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::group_replicas::GroupReplicas;
-use crate::proposal::{Mailbox, Proposal};
+use crate::proposal::{Item, Mailbox, Proposal};
 
 /// Size from which an answer may keep its link busy.
 const LONG_BYTES: usize = 256 << 10;
@@ -156,7 +158,7 @@ impl ProxyServer {
         if read_now(
             &self.group_replicas,
             &group,
-            &proposals,
+            (&proposals, proxy_handler::first_place(from, request_batch)),
             may_be_long,
             &mut outcomes,
         ) {
@@ -166,6 +168,16 @@ impl ProxyServer {
             };
         }
         drop(turn);
+        let times_all = self.group_replicas.observer.profiler().times_all();
+        for asked in proposals.iter_mut().map(|proposal| &mut proposal.request) {
+            asked.times_each = times_all
+                || asked.items.iter().any(|item| match item {
+                    Item::Command {
+                        request, command, ..
+                    } => may_be_slow(command, asked.args(*request)),
+                    _ => false,
+                });
+        }
         let mut proxy_handler = self.proxy_handler.lock();
         // Another thread may have taken a repetition meanwhile.
         if !proxy_handler.serves(from, request_batch) {
@@ -207,7 +219,39 @@ impl ProxyServer {
         }
     }
 
+    /// Reports the times of reads that the group has answered.
+    fn report_times(&self, proposal: &Proposal) {
+        let Some(first) = self.proxy_handler.lock().place_of(proposal) else {
+            return;
+        };
+        let (profiler, ends) = (
+            self.group_replicas.observer.profiler(),
+            &proposal.outcome.ends,
+        );
+        for timing in &proposal.outcome.timings {
+            // A read that was handed back has no end.
+            if let Some(at) = timing.request.filter(|at| *at < ends.len())
+                && let Some((command, args)) = as_sent(timing.command, proposal.request.args(at))
+            {
+                let timed = TimedCommand {
+                    command,
+                    args,
+                    place: RequestPlace {
+                        request: first.request + at,
+                        ..first
+                    },
+                    nanos: timing.nanos,
+                    reply_bytes: ends[at] - at.checked_sub(1).map_or(0, |before| ends[before]),
+                };
+                profiler.report(proposal.request.group(), true, timed);
+            }
+        }
+    }
+
     fn note_answered(&self, proposal: &mut Proposal) {
+        if proposal.request.times_each {
+            self.report_times(proposal);
+        }
         let Some(served) = self.proxy_handler.lock().note_answered(proposal) else {
             return;
         };
@@ -260,7 +304,7 @@ fn elsewhere(request_batch: RequestBatch) -> ProxyMessage {
 fn read_now(
     group_replicas: &GroupReplicas,
     group: &Group,
-    proposals: &[Box<Proposal>],
+    (proposals, first): (&[Box<Proposal>], RequestPlace),
     may_be_long: impl FnMut() -> bool,
     outcomes: &mut Vec<u8>,
 ) -> bool {
@@ -279,7 +323,10 @@ fn read_now(
         counters: &counters,
         entry_level: None,
     };
-    let is_done = proxy_handler::read(&view, proposals, limits, may_be_long, outcomes);
+    let profiler = group_replicas.observer.profiler();
+    let report = |timed: TimedCommand<'_>| profiler.report(group.id(), true, timed);
+    let timing = Some((profiler.stopwatch(&report), first));
+    let is_done = proxy_handler::read(&view, proposals, limits, may_be_long, timing, outcomes);
     drop(state);
     if !is_done {
         // A script takes long, and others wait for this thread.

@@ -13,6 +13,17 @@ pub(super) fn is_new_to_some(proposal: &Proposal) -> bool {
     proposal.request.level() >= Level::V7
 }
 
+/// Returns the client of each proposal, and the number of its requests that are packed.
+pub(super) fn shares(proposals: &[Box<Proposal>]) -> Vec<(u64, usize)> {
+    let share = |it: &Proposal| {
+        (
+            it.request.client,
+            it.request.items.len() - it.outcome.answered,
+        )
+    };
+    proposals.iter().map(|proposal| share(proposal)).collect()
+}
+
 /// Packs the sections of read-only proposals, without the items that are already answered.
 pub(super) fn pack_reads(proposals: &[Box<Proposal>]) -> Bytes {
     let bytes: usize = proposals

@@ -21,6 +21,7 @@
 //! restarted: it must never be taken for the answer to another request batch.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::CommandError;
@@ -30,7 +31,8 @@ use bytes::Bytes;
 use super::group_queue::{BatchQueue, GroupQueue, LastSend, LeaderHint, PendingBatch};
 use super::outages::{Outages, is_of_client};
 use super::outcome;
-use super::request_batch::{is_new_to_some, pack_reads, pack_writes};
+use super::request_batch::{is_new_to_some, pack_reads, pack_writes, shares};
+use crate::group::batch_clients::{BatchClients, BatchName};
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
 use crate::proposal::{Item, Proposal};
 use crate::trace::TraceNotice;
@@ -79,6 +81,8 @@ pub struct RequestSender {
     messages: Vec<(NodeId, ProxyMessage)>,
     notices: Vec<(NodeId, TraceNotice)>,
     answered: Vec<Box<Proposal>>,
+    /// The place where the clients of request batches are noted.
+    pub(super) clients: Option<Arc<BatchClients>>,
 }
 
 impl RequestSender {
@@ -95,6 +99,7 @@ impl RequestSender {
             messages: Vec::new(),
             notices: Vec::new(),
             answered: Vec::new(),
+            clients: None,
         }
     }
 
@@ -196,7 +201,7 @@ impl RequestSender {
         group_queues.retain(|&group, group_queue| {
             if !group_queue.is_idle() {
                 self.give_up(group, group_queue, groups, now);
-                self.pack(group_queue);
+                self.pack(group, group_queue);
                 self.send(group, group_queue, groups, now);
             }
             // Sequences count up for as long as the node lives, so a group queue that sent writes
@@ -345,7 +350,7 @@ impl RequestSender {
     }
 
     /// Packs the waiting requests into request batches.
-    fn pack(&mut self, group_queue: &mut GroupQueue) {
+    fn pack(&mut self, group: GroupId, group_queue: &mut GroupQueue) {
         for reads in [true, false] {
             let kind = group_queue.kind(reads);
             while !kind.waiting.is_empty() && kind.pending.len() < MAX_PENDING {
@@ -378,7 +383,15 @@ impl RequestSender {
                 } else {
                     pack_writes(&proposals, self.origin, kind.last, floor)
                 };
-                let pending = PendingBatch::new(proposals, body, deadline);
+                let incarnation = if reads { 0 } else { self.origin.incarnation };
+                let name = BatchName {
+                    group,
+                    reads,
+                    origin: (self.origin.node, incarnation),
+                    sequence: kind.last,
+                };
+                let noted = (self.clients.as_ref()).map(|it| it.note(name, shares(&proposals)));
+                let pending = PendingBatch::new(proposals, body, deadline, noted);
                 kind.pending.insert(kind.last, pending);
             }
         }

@@ -81,6 +81,8 @@ impl Proxy {
 
     /// Starts the threads.
     pub fn start(self: &Arc<Self>, group_replicas: &Arc<GroupReplicas>) -> Vec<JoinHandle<()>> {
+        self.request_sender.lock().clients =
+            Some(group_replicas.observer.profiler().clients.clone());
         let _ = self.wakeups.set(group_replicas.wakeups.clone());
         let traces = Arc::new(ReadTraces::new(group_replicas.tracer.clone()));
         let _ = self.read_traces.set(traces.clone());

@@ -121,6 +121,11 @@ static SECTIONS: &[InfoSection] = &[
         by_default: true,
         content: Content::Node(stats::cpu),
     },
+    InfoSection {
+        title: "Hotkeys",
+        by_default: true,
+        content: Content::Node(newer::hotkeys),
+    },
     // There are no modules.
     InfoSection {
         title: "Modules",

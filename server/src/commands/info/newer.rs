@@ -137,3 +137,11 @@ fn sum(node: &Node, of: fn(&WorkerStats) -> &AtomicU64) -> u64 {
         .map(|worker| of(worker).load(Ordering::Relaxed))
         .sum()
 }
+
+/// Empty unless there are counts, as in Redis.
+pub(super) fn hotkeys(node: &Node, lines: &mut Lines) {
+    if let Some(status) = node.hotkeys.status() {
+        lines.field("hotkeys-tracking-active", u8::from(status.is_active));
+        lines.field("hotkeys-cmd-cpu-time", status.overhead.as_millis());
+    }
+}

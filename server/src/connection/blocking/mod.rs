@@ -97,7 +97,7 @@ impl Connection {
             .register(self.guard.client.author());
         let (reply, nanos, is_refusal) = match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
-                let session = (database, protocol);
+                let session = (self.guard.client.id, database, protocol);
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
                 let done = self.wait_for_keys(wait, timeout_ms, has_looked).await;
                 self.guard.client.end_blocking();
@@ -119,6 +119,13 @@ impl Connection {
             let text = String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned();
             worker.node.note_error(&text);
         } else {
+            let proposal = self.proposal.as_ref().expect("nothing is under way");
+            self.count_keys(
+                (command, proposal.request.args(request)),
+                nanos,
+                reply.len(),
+                None,
+            );
             self.note_blocking(command, request, &reply, nanos);
         }
         let mut replies = std::mem::take(&mut self.proposal().outcome.replies);

@@ -21,7 +21,7 @@ use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
 use super::standby::StandingBy;
-use crate::connection::routing::ask::{ask, nanos_of, prepared};
+use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
 use crate::connection::routing::join::all;
 use crate::worker::Worker;
 
@@ -37,6 +37,7 @@ pub(crate) struct Waiting {
     worker: Rc<Worker>,
     blocked_request: BlockedRequest,
     pub(crate) command: CommandRef,
+    client: u64,
     database: usize,
     protocol: Protocol,
     /// Time that it took to execute.
@@ -50,7 +51,7 @@ impl Waiting {
     pub(crate) fn new(
         worker: &Rc<Worker>,
         wakeup: Wakeup,
-        (database, protocol): (usize, Protocol),
+        (client, database, protocol): (u64, usize, Protocol),
         command: CommandRef,
         (args, key): (Args<'_>, &[u8]),
     ) -> Self {
@@ -58,6 +59,7 @@ impl Waiting {
             worker: worker.clone(),
             blocked_request: BlockedRequest::new(wakeup, protocol, command, (args, key)),
             command,
+            client,
             database,
             protocol,
             nanos: 0,
@@ -96,7 +98,9 @@ impl Waiting {
         let answered = match group {
             Some(group) => ask_after(&worker, words, group).await,
             None => {
-                let answered = ask(&worker, words.get(0), self.database, self.protocol).await;
+                let mut asking = prepared(&worker, words.get(0), self.database, self.protocol);
+                asking.1.request.client = self.client;
+                let answered = ask_for(&worker, asking, words.get(0)).await;
                 self.nanos += nanos_of(&answered);
                 answered
             }

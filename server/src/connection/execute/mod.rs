@@ -203,6 +203,8 @@ impl Connection {
         let mut proposal = self.proposal.take().expect("nothing is under way");
         proposal.request.protocol = self.session.protocol;
         proposal.request.author = self.guard.client.author();
+        proposal.request.client = self.guard.client.id;
+        proposal.request.times_each = self.guard.worker.node.hotkeys.is_on();
         proposal.request.listener = self.listener();
         match self.session.reply_mode {
             ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
@@ -227,6 +229,9 @@ impl Connection {
             self.reroute_unserved(&mut proposal).await;
             self.invalidate_all();
             ended_ns = boot_ns();
+        }
+        if proposal.request.times_each {
+            self.count_item_keys(&mut proposal, before);
         }
         if cfg!(debug_assertions) {
             check_replies(&proposal, before);
@@ -389,6 +394,7 @@ impl Connection {
                 run.reads.finish();
                 let reader = self.reader();
                 let step = self.run_own(command, args, (target, items), out);
+                run.reads.renew_watch();
                 if matches!(step, Step::Behind(Stop::Propose)) {
                     proposal.request.note_scripts();
                     if proposal.request.runs_script {
@@ -580,8 +586,16 @@ impl Connection {
             encoder.rewind(before);
             self.note_failure(command, &error, out);
         }
+        let reply_bytes = out.len() - before + self.splices.bytes();
+        if run.reads.watches_fast() {
+            self.count_keys(
+                (command, args),
+                run.reads.last_nanos,
+                reply_bytes,
+                id.group(),
+            );
+        }
         if let Some(meter) = &mut self.meter {
-            let reply_bytes = out.len() - before + self.splices.bytes();
             meter.count(run.routes.as_ref(), command, args, reply_bytes);
         }
         if self.session.reply_mode != ReplyMode::On {

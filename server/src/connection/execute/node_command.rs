@@ -60,6 +60,10 @@ impl Connection {
             self.note_failure(command, &error, out);
             Flow::Continue
         });
+        if matches!(which, NodeCommand::Watch) {
+            let nanos = started.elapsed().as_nanos() as u64;
+            self.count_keys((command, args), nanos, out.len() - before, None);
+        }
         // These reply later, and are timed and suppressed there.
         let waits = matches!(
             flow,

@@ -10,7 +10,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::group::{Group, Observer};
@@ -42,6 +41,8 @@ pub(crate) struct Reads<'a> {
     ahead: BTreeSet<Target>,
     /// True if even a fast command can be slow enough to be recorded, so each is timed separately.
     watches_fast: bool,
+    /// Time of the last command that was timed by itself.
+    pub(super) last_nanos: u64,
     /// Number of requests whose keys have been prefetched into the cache.
     prefetched: usize,
     view: Option<View<'a>>,
@@ -84,7 +85,8 @@ impl<'a> Reads<'a> {
             } else {
                 BTreeSet::new()
             },
-            watches_fast: worker.node.watches_fast.load(Ordering::Relaxed),
+            watches_fast: worker.node.profiler.times_all(),
+            last_nanos: 0,
             prefetched: 0,
             view: None,
         }
@@ -93,6 +95,11 @@ impl<'a> Reads<'a> {
     /// Whether each command has to be timed by itself.
     pub(super) fn watches_fast(&self) -> bool {
         self.watches_fast
+    }
+
+    /// Looks again whether it has, after a command that may have changed that.
+    pub(super) fn renew_watch(&mut self) {
+        self.watches_fast = self.worker.node.profiler.times_all();
     }
 
     /// Returns the function that runs a request at once, without the log: for a read, or for a
@@ -316,6 +323,7 @@ impl<'a> Reads<'a> {
             return;
         };
         if let Some((args, client)) = request {
+            self.last_nanos = nanos / calls;
             self.worker
                 .node
                 .note_duration(command, args, nanos / calls, Some(client));

@@ -152,6 +152,9 @@ impl Connection {
             if let Target::Open(_) = part.proposal.request.target {
                 whole.read_window = part.proposal.read_window;
             }
+            if part.proposal.request.times_each {
+                self.count_item_keys(&mut part.proposal, 0);
+            }
             part.proposal.request.items.truncate(part.placed);
             self.note_answered(&mut part.proposal, part.elapsed_ns);
         }
@@ -172,6 +175,8 @@ impl Connection {
             part.request.target = target;
             part.request.protocol = whole.request.protocol;
             part.request.repeatable_from = 0;
+            part.request.client = self.guard.client.id;
+            part.request.times_each = self.guard.worker.node.hotkeys.is_on();
             part.request.may_be_stale = self.accepts_copy(target);
             part.outcome.room = Reservation::new(self.guard.client.memory.clone());
             part.read_window = whole.read_window;

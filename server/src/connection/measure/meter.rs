@@ -65,17 +65,8 @@ impl Meter {
     /// Counts the items of an answered proposal, whose replies begin at `start`.
     pub(crate) fn count_items(&mut self, worker: &Worker, proposal: &Proposal, start: usize) {
         let routes = worker.node.core.routes();
-        let mut replies = &proposal.outcome.replies[start..];
-        for (at, item) in proposal.request.items.iter().enumerate() {
-            replies = &replies[item.confirmation_bytes()..];
-            let extent = match at + 1 < proposal.request.items.len() {
-                true => reply::extent(replies, proposal.request.protocol)
-                    .ok()
-                    .flatten(),
-                false => None,
-            };
-            let mut bytes = extent.unwrap_or(replies.len());
-            replies = &replies[bytes..];
+        for (item, replies) in item_replies(proposal, start) {
+            let mut bytes = replies.len();
             match item {
                 Item::Command {
                     request, command, ..
@@ -104,6 +95,24 @@ impl Meter {
             self.stats.prefixes.add(&self.prefix, traffic);
         }
     }
+}
+
+/// Returns the items of an answered proposal, each with its reply. The replies begin at `start`.
+pub(super) fn item_replies(
+    proposal: &Proposal,
+    start: usize,
+) -> impl Iterator<Item = (&Item, &[u8])> {
+    let (asked, mut rest) = (&proposal.request, &proposal.outcome.replies[start..]);
+    asked.items.iter().enumerate().map(move |(at, item)| {
+        let replies = rest.get(item.confirmation_bytes()..).unwrap_or_default();
+        let extent = match at + 1 < asked.items.len() {
+            true => reply::extent(replies, asked.protocol).ok().flatten(),
+            false => None,
+        };
+        let reply;
+        (reply, rest) = replies.split_at(extent.unwrap_or(replies.len()));
+        (item, reply)
+    })
 }
 
 impl Connection {

@@ -46,6 +46,7 @@ impl Connection {
             if let Err(error) = outcome {
                 self.note_failure(command, &error, &mut reply);
             }
+            self.count_keys((command, args), 0, reply.len(), None);
             if command.is_write() {
                 for target in FanOutRequest::new(self, command).targets_of(command, args) {
                     self.session.marks.note_write(target);
@@ -96,6 +97,7 @@ pub(crate) struct FanOutRequest {
     protocol: Protocol,
     database: usize,
     author: u64,
+    client: u64,
     /// The groups of this node's share, if the request is limited to that.
     pub(crate) only: Option<BTreeSet<GroupId>>,
     pub(crate) deadline: Instant,
@@ -121,6 +123,7 @@ impl FanOutRequest {
             protocol: session.protocol,
             database: session.database,
             author: session.client.author(),
+            client: session.client.id,
             only,
             deadline: Instant::now() + Duration::from_millis(timeout_ms),
             shortfall: match command.fan_out {
@@ -187,6 +190,7 @@ impl FanOutRequest {
         proposal.request.target = target.into();
         proposal.request.protocol = protocol;
         proposal.request.author = self.author;
+        proposal.request.client = self.client;
         proposal.request.set_request(words.get(0));
         proposal.request.items.push(Item::Command {
             request: 0,

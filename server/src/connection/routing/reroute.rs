@@ -129,6 +129,7 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
     proposal.request.target = of.request.target;
     proposal.request.protocol = of.request.protocol;
     proposal.request.author = of.request.author;
+    proposal.request.client = of.request.client;
     let item = match item {
         Item::Command {
             request,

@@ -18,7 +18,7 @@ use bailiwick_state_machine::commands::{
 use crate::acl::{self, AclLogEntry};
 use crate::clock;
 use crate::commands::client_line;
-use crate::connection::routing::ask::{ask_for, prepared};
+use crate::connection::routing::ask::{ask_for, nanos_of, prepared};
 use crate::connection::{Connection, blocking};
 use crate::worker::Worker;
 
@@ -133,6 +133,7 @@ impl Connection {
             let mut asking = prepared(&worker, wrapped, database, protocol);
             let proposal = &mut asking.1;
             proposal.request.author = self.guard.client.author();
+            proposal.request.client = self.guard.client.id;
             proposal.request.reader = self.reader();
             proposal.request.note_scripts();
             proposal.request.target = target_of(&worker, wrapped);
@@ -158,6 +159,12 @@ impl Connection {
             answers = Some(Arc::new(before.with_reply(question, reply)));
         };
         let nanos = began.elapsed().as_nanos() as u64;
+        let is_read_here = answered.outcome.ran_here && !command.is_write();
+        let read_in = answered.request.target.group().filter(|_| is_read_here);
+        let reply_bytes = answered.outcome.replies.len();
+        let proposal = self.proposal.as_ref().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        self.count_keys((command, args), nanos_of(&answered), reply_bytes, read_in);
         self.note_denied_calls(&mut answered, command);
         self.session.marks.note_write(answered.request.target);
         self.note_reader(&mut answered);

@@ -199,4 +199,8 @@ fn scripts_carry_no_category_that_the_released_level_lacks() {
         rules("~@group +@read +@prefix (+@all -@route)").permissions_for_log(),
         "~@group resetchannels -@all +@read +prefix (resetchannels +@all -route)"
     );
+    assert_eq!(
+        rules("+hotkeys|get (+@all -hotkeys|start)").permissions_for_log(),
+        "resetchannels -@all +hotkeys (resetchannels +@all -hotkeys)"
+    );
 }

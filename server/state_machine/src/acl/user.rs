@@ -280,7 +280,16 @@ impl Rules {
         let permissions = self.permissions();
         let portable = |rule: &'_ str| match rule.trim_end_matches(')').split_once('@') {
             Some(("+" | "-", name)) if is_container_category(name) => rule.replacen('@', "", 1),
-            _ => rule.to_owned(),
+            // Earlier builds accept HOTKEYS only as a whole. Scripts cannot use it anyway.
+            _ => match rule.split_once("hotkeys|") {
+                Some((sign @ ("+" | "-"), rest)) => {
+                    format!(
+                        "{sign}hotkeys{}",
+                        if rest.ends_with(')') { ")" } else { "" }
+                    )
+                }
+                _ => rule.to_owned(),
+            },
         };
         permissions
             .split(' ')

@@ -1,4 +1,4 @@
-//! Table rows of MEMORY, SLOWLOG and LATENCY: diagnostics of the node.
+//! Table rows of MEMORY, SLOWLOG, LATENCY and HOTKEYS: diagnostics of the node.
 //!
 //! This module only has the rows; the `node` module runs these commands, except MEMORY USAGE, which
 //! reads a key.
@@ -37,6 +37,16 @@ pub(super) static COMMANDS: &[Command] = &[
         complexity: "Depends on subcommand.",
         summary: "Reports on delays.",
         subcommands: LATENCY_SUBCOMMANDS,
+        ..DEFAULT
+    },
+    Command {
+        name: "hotkeys",
+        arity: -2,
+        group: Group::Server,
+        since: "8.6.0",
+        complexity: "Depends on subcommand.",
+        summary: "Finds the keys that take most time and traffic.",
+        subcommands: HOTKEYS_SUBCOMMANDS,
         ..DEFAULT
     },
 ];
@@ -183,6 +193,75 @@ static SLOWLOG_SUBCOMMANDS: &[Command] = &[
         parent: "slowlog",
         handler: Handler::Node(NodeCommand::SlowlogReset),
         tips: &["request_policy:all_nodes", "response_policy:all_succeeded"],
+        ..DEFAULT
+    },
+];
+
+static HOTKEYS_SUBCOMMANDS: &[Command] = &[
+    Command {
+        name: "get",
+        arity: 2,
+        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        group: Group::Server,
+        since: "8.6.0",
+        summary: "Shows the hottest keys, and the totals.",
+        complexity: "O(K) where K is the number of keys shown",
+        parent: "hotkeys",
+        handler: Handler::Node(NodeCommand::HotkeysGet),
+        tips: &[
+            "nondeterministic_output",
+            "request_policy:special",
+            "response_policy:special",
+        ],
+        ..DEFAULT
+    },
+    Command {
+        name: "help",
+        arity: 2,
+        flags: ANYTIME,
+        group: Group::Server,
+        since: "8.6.1",
+        summary: "Lists the subcommands.",
+        parent: "hotkeys",
+        handler: Handler::Node(NodeCommand::Help),
+        ..DEFAULT
+    },
+    Command {
+        name: "reset",
+        arity: 2,
+        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        group: Group::Server,
+        since: "8.6.0",
+        summary: "Drops the counts, after they were stopped.",
+        parent: "hotkeys",
+        handler: Handler::Node(NodeCommand::HotkeysReset),
+        tips: &["request_policy:special"],
+        ..DEFAULT
+    },
+    Command {
+        name: "start",
+        arity: -2,
+        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        group: Group::Server,
+        since: "8.6.0",
+        summary: "Begins to count time and bytes by key.",
+        syntax: "<METRICS count [CPU] [NET]> [COUNT k] [DURATION seconds] [SAMPLE ratio] \
+                 [SLOTS count slot [slot ...]]",
+        parent: "hotkeys",
+        handler: Handler::Node(NodeCommand::HotkeysStart),
+        tips: &["request_policy:special"],
+        ..DEFAULT
+    },
+    Command {
+        name: "stop",
+        arity: 2,
+        flags: Flag::Admin as u32 | Flag::Noscript as u32,
+        group: Group::Server,
+        since: "8.6.0",
+        summary: "Ends the counting, and keeps the counts.",
+        parent: "hotkeys",
+        handler: Handler::Node(NodeCommand::HotkeysStop),
+        tips: &["request_policy:special"],
         ..DEFAULT
     },
 ];

@@ -51,7 +51,7 @@ pub use entry_name::{EntryName, commands_of};
 pub use examine::{examine_proposal, is_of_clients, only_removes};
 pub use execute::{
     Environment, ExecuteError, Executor, LocalClients, ProxiedReply, Ran, ReplyLimits, ReplySink,
-    decode_replies, execute_single,
+    RequestPlace, Stopwatch, TimedCommand, as_sent, decode_replies, execute_single, may_be_slow,
 };
 pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};

@@ -295,7 +295,8 @@ impl SimClusterNode {
                 counters: &counters,
                 entry_level: None,
             };
-            let is_done = proxy_handler::read(&view, &proposals, limits, || true, &mut outcomes);
+            let is_done =
+                proxy_handler::read(&view, &proposals, limits, || true, None, &mut outcomes);
             assert!(is_done, "simulated scripts are short");
             drop(state);
             let done = self.done(group_replica, request_batch, outcomes);

@@ -15,6 +15,12 @@ pub(super) fn is_logged(item: &Item, refusals: &Refusals) -> bool {
     }
 }
 
+/// Returns the number of commands and transactions that [`encode_items`] writes for a proposal.
+pub(crate) fn logged_requests(proposal: &Proposal, refusals: &Refusals) -> usize {
+    let is_request = |item: &&Item| !matches!(item, Item::Expire(_)) && is_logged(item, refusals);
+    proposal.request.items.iter().filter(is_request).count()
+}
+
 /// Writes the parts of the proposals that belong in the log. The same proposals and refusals give
 /// the same bytes.
 pub(crate) fn encode_items(

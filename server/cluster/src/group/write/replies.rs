@@ -221,7 +221,7 @@ impl ReplySink for ClientReplies<'_> {
         let Proposal {
             request, outcome, ..
         } = &*self.current;
-        if wanted == 1 || request.wants_ends {
+        if wanted == 1 || request.wants_ends || request.times_each {
             return 1;
         }
         let next = request.items[outcome.answered..].iter().take(wanted);

@@ -239,6 +239,7 @@ impl Reader<'_> {
             | "end" | "index" | "index1" | "index2" | "db" | "destination-db" | "bit" | "len"
             | "min-match-len" | "protover" | "timeout" | "client-id" | "node-id" | "other-id"
             | "version" => ArgumentKind::Integer,
+            "k" | "ratio" | "slot" if self.command.parent == "hotkeys" => ArgumentKind::Integer,
             "ms" | "entries-read" | "entries-added" => ArgumentKind::Integer,
             // These are an idle time, and the ends of a range in a stream.
             "min-idle-time" if self.command.name == "xpending" => ArgumentKind::Integer,

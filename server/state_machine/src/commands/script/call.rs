@@ -383,7 +383,7 @@ fn known(args: Args<'_>) -> Result<CommandRef, CommandError> {
 
 /// Whether builds of this level do not know the command, and so would not check its arity either.
 fn is_too_new(args: Args<'_>, level: Level) -> bool {
-    level < Level::V6 && released::lacks(args)
+    level < Level::V7 && released::lacks(args, level)
 }
 
 fn is_unknown(error: &CommandError) -> bool {

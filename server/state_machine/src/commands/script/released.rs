@@ -31,6 +31,9 @@ static ADDED: &[&[&str]] = &[
     &["waitaof"],
 ];
 
+/// The same for level 7.
+static ADDED_IN_7: &[&[&str]] = &[&["hotkeys"]];
+
 /// MIGRATE was a read of one key, which always failed.
 pub(super) static MIGRATE: Command = Command {
     name: "migrate",
@@ -43,13 +46,18 @@ pub(super) static MIGRATE: Command = Command {
     ..DEFAULT
 };
 
-/// Whether the released build does not know the command.
-pub(super) fn lacks(args: Args<'_>) -> bool {
+/// Whether the released build of this level does not know the command.
+pub(super) fn lacks(args: Args<'_>, level: Level) -> bool {
     let is_named = |words: &&[&str]| {
         words.len() <= args.len() && (0..words.len()).all(|at| is_option(args, at, words[at]))
     };
-    let command = args.get(0).and_then(find);
-    command.is_some_and(|command| command.since() > Level::V5) || ADDED.iter().any(is_named)
+    let has_flag = || {
+        args.get(0)
+            .and_then(find)
+            .is_some_and(|it| it.since() > Level::V5)
+    };
+    level < Level::V6 && (has_flag() || ADDED.iter().any(is_named))
+        || level < Level::V7 && ADDED_IN_7.iter().any(is_named)
 }
 
 /// Whether the released build of this level also accepts this number of words for a command.

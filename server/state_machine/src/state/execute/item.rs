@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 
 use super::error::EntryFault;
 use super::sink::{Ran, ReplySink};
+use super::stopwatch::{RequestPlace, Stopwatch};
 use crate::commands::{
     self, Command, CommandError, CommandRef, Counters, Flag, LOOK_STEPS, Outcome, ScriptInput,
     StepBudget,
@@ -36,6 +37,9 @@ pub(super) struct Execution<'a> {
     pub(super) is_skipped: bool,
     /// The last entry whose digest was found to be the leader's.
     pub(super) confirmed: Option<LogIndex>,
+    pub(super) stopwatch: Option<Stopwatch<'a>>,
+    /// The place of the next request.
+    pub(super) place: RequestPlace,
 }
 
 /// Consecutive items that call one command in the same way.
@@ -72,6 +76,7 @@ impl<'a> Execution<'a> {
                     return Ok(Some(at));
                 }
                 at += calls.count;
+                self.place.request += calls.count;
             }
             if let Some(item) = other {
                 self.other_item(&item, sink)?;
@@ -155,13 +160,27 @@ impl<'a> Execution<'a> {
 
     /// Runs single commands; false if the entry has to be suspended before them.
     #[inline(always)]
-    fn commands(&mut self, calls: &RepeatedCalls, sink: &mut impl ReplySink) -> bool {
+    fn commands<S: ReplySink>(&mut self, calls: &RepeatedCalls, sink: &mut S) -> bool {
         let (applier, script) = (&mut self.applier, &self.script);
         let (command, database) = (&*calls.command, calls.first.database);
         let (mut done, mut goes_on) = (0, true);
+        let stopwatch = self.stopwatch.as_ref().filter(|_| !S::IS_LOCAL);
         while done < calls.count {
             sink.begin_request(&applier.view(), calls.protocol);
-            let end = done + sink.commands_at_once(calls.count - done);
+            // Repeats have as many arguments as the first call, and no large ones.
+            let timed = stopwatch.and_then(|stopwatch| {
+                let args = self
+                    .reader
+                    .repeated_args(calls.first, done..done + 1)
+                    .next()?;
+                Some((stopwatch, stopwatch.start(command, args)?, args))
+            });
+            let wanted = if timed.is_some() {
+                1
+            } else {
+                calls.count - done
+            };
+            let (end, mut reply_bytes) = (done + sink.commands_at_once(wanted), 0);
             let all = self.reader.repeated_args(calls.first, done..end);
             applier.is_proxied = calls.protocol.is_some();
             sink.commands(|out| {
@@ -180,10 +199,18 @@ impl<'a> Execution<'a> {
                     applier.answer(command, database, all, script, out)
                 };
                 done += ran.calls;
+                reply_bytes = out.position().saturating_sub(ran.last_start);
                 ran
             });
             applier.is_proxied = false;
             applier.serve();
+            if let Some((stopwatch, began_ns, args)) = timed {
+                let place = RequestPlace {
+                    request: self.place.request + done - 1,
+                    ..self.place
+                };
+                stopwatch.stop(began_ns, (calls.command, args), place, reply_bytes);
+            }
         }
         goes_on
     }
@@ -204,6 +231,7 @@ impl<'a> Execution<'a> {
             LoggedItem::Transaction(ref transaction, protocol) => {
                 sink.begin_request(&applier.view(), protocol);
                 self.transaction(transaction, protocol, sink)?;
+                self.place.request += 1;
             }
             LoggedItem::Expire(_) | LoggedItem::Evict(..) if self.is_skipped => {}
             LoggedItem::Expire(limit) => {
@@ -291,6 +319,7 @@ impl<'a> Execution<'a> {
         }
         sink.begin_transaction(transaction.steps.len());
         let mut commands = commands.iter().copied();
+        let stopwatch = self.stopwatch.as_ref().filter(|_| !S::IS_LOCAL);
         for step in &transaction.steps {
             match *step {
                 LoggedStep::Answered(reply) => sink.answered_step(reply),
@@ -298,9 +327,14 @@ impl<'a> Execution<'a> {
                     let (command, args) = commands.next().expect("each was looked up");
                     if S::WANTS_READS || command.is_write() {
                         let run = |out: &mut Encoder<'_>| {
-                            applier
-                                .answer(&command, call.database, once(args), script, out)
-                                .outcome
+                            let began_ns = stopwatch.and_then(|it| it.start(&command, args));
+                            let ran =
+                                applier.answer(&command, call.database, once(args), script, out);
+                            if let Some((stopwatch, began_ns)) = stopwatch.zip(began_ns) {
+                                let reply_bytes = out.position().saturating_sub(ran.last_start);
+                                stopwatch.stop(began_ns, (command, args), self.place, reply_bytes);
+                            }
+                            ran.outcome
                         };
                         sink.step(|out| as_step(out, run));
                     }

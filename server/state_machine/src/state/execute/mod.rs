@@ -27,6 +27,7 @@ mod item;
 mod proxied;
 mod single;
 mod sink;
+mod stopwatch;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,7 @@ pub use error::ExecuteError;
 pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
 pub use single::execute_single;
 pub use sink::{LocalClients, Ran, ReplySink};
+pub use stopwatch::{RequestPlace, Stopwatch, TimedCommand, as_sent, may_be_slow};
 
 use super::applier::EntryProgress;
 use super::{Admission, Applier, EntryBytes, EntryName, ItemReader, Origin, State, commands_of};
@@ -71,6 +73,8 @@ pub struct Environment<'a> {
     pub suspends_after: Option<u64>,
     /// False on a node that runs alone, which has nobody to compare digests with.
     pub takes_digests: bool,
+    /// Times the commands whose clients do not wait on this node.
+    pub stopwatch: Option<Stopwatch<'a>>,
 }
 
 impl<'a> Environment<'a> {
@@ -83,6 +87,7 @@ impl<'a> Environment<'a> {
             script: ScriptInput::NONE,
             suspends_after: None,
             takes_digests: true,
+            stopwatch: None,
         }
     }
 }
@@ -180,6 +185,8 @@ impl Executor {
                 takes_digests: environment.takes_digests,
                 is_skipped,
                 confirmed: None,
+                stopwatch: environment.stopwatch,
+                place: RequestPlace::default(),
             };
             self.run_proposals(execution, suspension, clients)
         };
@@ -198,6 +205,11 @@ impl Executor {
                 break;
             };
             let (origin, sequence) = (head.origin, head.sequence);
+            execution.place = RequestPlace {
+                origin,
+                sequence,
+                request: 0,
+            };
             let (admission, first_item) = match resumed.take_if(|it| it.proposal == proposal) {
                 Some(suspension) => (Admission::New, suspension.item),
                 None if resumed.is_some() => continue,

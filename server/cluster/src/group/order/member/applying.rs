@@ -7,7 +7,7 @@ use bailiwick_replication::LogIndex;
 use bailiwick_replication::consensus::Mark;
 use bailiwick_state_machine::configuration::Configuration;
 use bailiwick_state_machine::state::{
-    Environment, ExecuteError, LocalClients, Origin, Origins, ReplySink,
+    Environment, ExecuteError, LocalClients, Origin, Origins, PROXIED, ReplySink, TimedCommand,
 };
 use bytes::Bytes;
 
@@ -57,7 +57,21 @@ impl Member {
         let counters = self.shared.counters();
         let mut state = self.shared.state.write();
         let authority_before = state.authority.changes();
-        let environment = self.shared.environment(&counters);
+        let (profiler, group, own) = (
+            self.shared.profiler(),
+            self.options.group,
+            self.options.origin.node,
+        );
+        let report = |timed: TimedCommand<'_>| {
+            // The connections of this node's clients record their commands, whichever way they take.
+            if let Some(profiler) = profiler.filter(|_| timed.place.origin.node & !PROXIED != own) {
+                profiler.report(group, false, timed);
+            }
+        };
+        let environment = Environment {
+            stopwatch: profiler.map(|profiler| profiler.stopwatch(&report)),
+            ..self.shared.environment(&counters)
+        };
         let mut clients = OwnClients {
             origin: self.options.origin,
             pending: &mut self.proposal_batches,

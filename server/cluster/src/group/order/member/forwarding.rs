@@ -13,6 +13,9 @@ use super::Member;
 use super::in_flight::GAPS;
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
+use crate::group::batch_clients::{BatchName, NotedBatch};
+use crate::group::write::encode::logged_requests;
+use crate::group::write::refusal::Refusals;
 use crate::proposal::{Item, Proposal};
 use crate::trace::TraceNotice;
 
@@ -123,6 +126,21 @@ impl Member {
         }
     }
 
+    /// Notes the clients of the next proposal batch.
+    fn note_clients(&self, proposals: &[Box<Proposal>], refusals: &Refusals) -> Option<NotedBatch> {
+        let (clients, origin) = (&self.shared.profiler()?.clients, self.options.origin);
+        let name = BatchName {
+            group: self.options.group,
+            reads: false,
+            origin: (origin.node, origin.incarnation),
+            sequence: self.proposal_batches.last + 1,
+        };
+        let shares = proposals
+            .iter()
+            .map(|it| (it.request.client, logged_requests(it, refusals)));
+        Some(clients.note(name, shares.collect()))
+    }
+
     /// Packs waiting requests into proposal batches, and sets reads apart.
     pub(super) fn form_batches(&mut self, now: u64) {
         self.set_reads_apart(now);
@@ -155,7 +173,10 @@ impl Member {
             let mut refusals = self.refusals();
             self.add_disk_refusals(&mut refusals);
             let traces: Vec<_> = proposals.iter().filter_map(|it| it.request.trace).collect();
-            let sequence = self.proposal_batches.open(proposals, refusals, deadline);
+            let noted = self.note_clients(&proposals, &refusals);
+            let sequence = self
+                .proposal_batches
+                .open(proposals, refusals, deadline, noted);
             self.proposal_batches.opened_at = now;
             self.traced
                 .extend(traces.into_iter().map(|parent| TraceNotice {

@@ -15,6 +15,7 @@ use bailiwick_state_machine::state::{Origin, ProposalWriter};
 use bytes::Bytes;
 
 use super::heavy_writes::NS_PER_BYTE;
+use crate::group::batch_clients::NotedBatch;
 use crate::group::write::encode::encode_items;
 use crate::group::write::refusal::Refusals;
 use crate::proposal::Proposal;
@@ -30,6 +31,7 @@ pub(super) struct ProposalBatch {
     sent: Option<SentBatch>,
     /// Number of times it was sent.
     pub(super) times_sent: u32,
+    _noted: Option<NotedBatch>,
 }
 
 impl ProposalBatch {
@@ -115,6 +117,7 @@ impl ProposalBatches {
         proposals: Vec<Box<Proposal>>,
         refusals: Refusals,
         deadline: u64,
+        noted: Option<NotedBatch>,
     ) -> u64 {
         self.last += 1;
         let sequence = self.last;
@@ -125,6 +128,7 @@ impl ProposalBatches {
             deadline,
             sent: None,
             times_sent: 0,
+            _noted: noted,
         };
         self.pending.insert(sequence, proposal_batch);
         sequence

@@ -34,7 +34,8 @@ impl<'a> ReplyWriter<'a> {
         request: usize,
         run: impl FnOnce(&mut Encoder<'_>) -> Ran,
     ) -> bool {
-        self.timer.start(command, Some(request), self.outcome);
+        self.timer
+            .start(command, Some(request), self.asked.times_each, self.outcome);
         let ProposalOutcome {
             replies,
             room,
@@ -124,7 +125,8 @@ impl<'a> ReplyWriter<'a> {
         let TransactionStep::Command { command, .. } = self.steps()[step] else {
             unreachable!("{DIFFERENT}");
         };
-        self.timer.start(command, None, self.outcome);
+        self.timer
+            .start(command, None, self.asked.times_each, self.outcome);
         if let Err(error) = self.limited(run) {
             self.outcome.failures.push((command, error));
         }
@@ -195,11 +197,13 @@ impl CommandTimer {
         &mut self,
         command: CommandRef,
         request: Option<usize>,
+        is_apart: bool,
         outcome: &mut ProposalOutcome,
     ) {
         if let Some((timing, _)) = &mut self.running
             && timing.command.id() == command.id()
             && timing.request.is_some() == request.is_some()
+            && !is_apart
         {
             timing.calls += 1;
             return;

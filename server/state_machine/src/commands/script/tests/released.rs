@@ -75,6 +75,25 @@ fn a_log_of_the_released_level_is_run_as_it_was() {
 }
 
 #[test]
+fn a_command_of_level_7_is_unknown_below_it() {
+    let script = "return redis.call('hotkeys', 'get')";
+    for (level, expected) in [
+        (Level::V5, "Unknown Redis"),
+        (Level::V6, "Unknown Redis"),
+        (Level::V7, "not allowed"),
+    ] {
+        let refused = eval(
+            &mut Fixture {
+                level,
+                ..Fixture::default()
+            },
+            script,
+        );
+        assert!(refused.contains(expected), "{refused}");
+    }
+}
+
+#[test]
 fn the_memory_of_a_key_follows_from_its_content() {
     let mut fixture = Fixture::default();
     let usage = "return redis.call('memory', 'usage', KEYS[1])";

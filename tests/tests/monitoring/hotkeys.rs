@@ -1,0 +1,228 @@
+//! HOTKEYS. Errors, fields and bytes are those that Redis 8.8 gives for the same requests.
+
+use std::collections::BTreeMap;
+
+use bailiwick_harness::cluster::Options;
+use bailiwick_harness::lines::Lines;
+use bailiwick_harness::server::{Launch, wait_until};
+
+use super::slowlog::group_and_outsider;
+
+/// Returns the keys of a ranking with their sums.
+fn ranking(client: &mut Lines, name: &str) -> BTreeMap<String, u64> {
+    let reply = client.call("HOTKEYS GET");
+    let (_, rest) = reply.split_once(&format!("|{name}|*")).unwrap();
+    let mut words = rest.split('|');
+    let len: usize = words.next().unwrap().parse().unwrap();
+    let words: Vec<_> = words.take(len / 2 * 3).collect();
+    let row = |row: &[&str]| (row[1].to_owned(), row[2][1..].parse().unwrap());
+    words.chunks(3).map(row).collect()
+}
+
+fn sums(rows: &[(&str, u64)]) -> BTreeMap<String, u64> {
+    rows.iter()
+        .map(|(key, sum)| ((*key).to_owned(), *sum))
+        .collect()
+}
+
+/// Sends a pipeline, and returns the last reply.
+fn pipeline(client: &mut Lines, lines: &str) -> String {
+    client.send(lines);
+    lines.lines().fold(String::new(), |_, _| client.read())
+}
+
+#[test]
+fn wrong_options_and_orders_are_refused() {
+    let node = Launch::unsynced().unwrap().start().unwrap();
+    let mut client = node.lines();
+    for (options, error) in [
+        ("COUNT 1 CPU", "METRICS parameter is required"),
+        (
+            "METRICS 3 CPU NET CPU",
+            "METRICS count must be > 0 and <= 2",
+        ),
+        (
+            "METRICS 2 CPU",
+            "METRICS count does not match number of metric types provided",
+        ),
+        ("METRICS 2 net NET", "METRICS NET defined more than once!"),
+        (
+            "METRICS 1 FOO",
+            "METRICS no valid metrics passed. Supported: CPU|NET",
+        ),
+        ("METRICS 1 CPU COUNT", "syntax error"),
+        ("METRICS 1 CPU COUNT 65", "COUNT must be between 1 and 64"),
+        (
+            "METRICS 1 CPU DURATION 0",
+            "DURATION must be between 1 and 1000000",
+        ),
+        (
+            "METRICS 1 CPU SAMPLE 2147483648",
+            "SAMPLE ratio must be positive",
+        ),
+        (
+            "METRICS 1 CPU SLOTS 1 1",
+            "SLOTS parameter cannot be used in non-cluster mode",
+        ),
+    ] {
+        assert_eq!(
+            client.call(&format!("HOTKEYS START {options}")),
+            format!("-ERR {error}")
+        );
+    }
+    for (line, reply) in [
+        ("HOTKEYS GET", "$-1"),
+        ("HOTKEYS STOP", "$-1"),
+        ("INFO hotkeys", "$11|# Hotkeys"),
+        ("HOTKEYS START METRICS 1 CPU", "+OK"),
+        (
+            "HOTKEYS START",
+            "-ERR hotkey tracking session already in progress",
+        ),
+        (
+            "HOTKEYS RESET",
+            "-ERR hotkey tracking session in progress, stop tracking first",
+        ),
+        ("HOTKEYS STOP", "+OK"),
+        ("HOTKEYS RESET", "+OK"),
+        ("HOTKEYS GET", "$-1"),
+        ("ACL SETUSER few on nopass +@all -@admin", "+OK"),
+        ("AUTH few any", "+OK"),
+        (
+            "HOTKEYS GET",
+            "-NOPERM User few has no permissions to run the 'hotkeys|get' command",
+        ),
+    ] {
+        assert_eq!(client.call(line), reply, "{line}");
+    }
+}
+
+#[test]
+fn pipelines_transactions_and_scripts_count_by_key() {
+    let node = Launch::unsynced().unwrap().start().unwrap();
+    let mut client = node.lines();
+    pipeline(
+        &mut client,
+        "GET before\nHOTKEYS START METRICS 2 CPU NET COUNT 64\nGET b\nGET b\nSET a 1\nSET a 1\n\
+         MSET c 1 ddd 2\nGET a\nMULTI\nSET e 1\nGET f\nEXEC\nWATCH w\nPING\n\
+         EVAL \"for i = 1, 5e6 do end\" 1 slow\nEVAL return 1 quick\nBLPOP l 0.001\nHOTKEYS STOP\nGET after",
+    );
+    let expected = [
+        ("a", 91),
+        ("b", 50),
+        ("c", 24),
+        ("ddd", 24),
+        ("e", 32),
+        ("f", 25),
+        ("w", 27),
+        ("slow", 64),
+        ("quick", 49),
+        ("l", 38),
+    ];
+    assert_eq!(ranking(&mut client, "by-net-bytes"), sums(&expected));
+    let times = ranking(&mut client, "by-cpu-time-us");
+    assert!(
+        expected
+            .iter()
+            .all(|it| it.0 == "l" || times.contains_key(it.0)),
+        "{times:?}"
+    );
+    assert!(times["slow"] > times["quick"], "{times:?}");
+    assert_eq!(client.info("hotkeys", "hotkeys-tracking-active"), "0");
+
+    pipeline(
+        &mut client,
+        "HOTKEYS START METRICS 1 NET COUNT 1 DURATION 1\nSET a 1\nSET b 11",
+    );
+    wait_until("the time is up", || {
+        client.info("hotkeys", "hotkeys-tracking-active") == "0"
+    })
+    .unwrap();
+    let reply = node.lines().resp3().call("HOTKEYS GET");
+    let start =
+        "*1|%9|$15|tracking-active|:0|$12|sample-ratio|:1|$14|selected-slots|*1|*2|:0|:16383|";
+    let end =
+        "|$22|collection-duration-ms|:1000|$15|total-net-bytes|:65|$12|by-net-bytes|*2|$1|b|:33";
+    assert!(reply.starts_with(start) && reply.ends_with(end), "{reply}");
+}
+
+#[test]
+fn a_leader_counts_what_comes_through_any_node() {
+    let options = Options {
+        redirects: true,
+        ..Options::direct(4)
+    };
+    let (cluster, leader, follower) = group_and_outsider(options);
+    let [mut asked, mut near, mut far] = [leader, follower, 4].map(|node| cluster.lines(node));
+    assert_eq!(asked.call("PREFIX CREATE o: OPEN"), "+OK");
+    wait_until("the prefix is open", || {
+        asked.call("EVAL return 1 o:k").contains("open prefix")
+    })
+    .unwrap();
+    assert_eq!(
+        asked.call("HOTKEYS START METRICS 2 CPU NET COUNT 64"),
+        "+OK"
+    );
+    // The follower counts reads from when it has heard of the tracking.
+    let is_reported =
+        || near.call("GET p") == "$-1" && ranking(&mut asked, "by-net-bytes").contains_key("p");
+    wait_until("the follower reports", is_reported).unwrap();
+    assert_eq!(far.call("HOTKEYS START METRICS 1 NET"), "+OK");
+
+    pipeline(&mut asked, "SET a 1\nGET a\nSET o:k 1\nGET o:k");
+    pipeline(
+        &mut near,
+        "GET b\nGET b\nSET c 1\nGET c\nMULTI\nSET d 1\nGET e\nEXEC",
+    );
+    pipeline(&mut far, "GET f\nGET f");
+    pipeline(
+        &mut far,
+        "SET g 1\nGET g\nMULTI\nSET h 1\nGET i\nEXEC\nEVAL return 1 j",
+    );
+    let outside = [("f", 50), ("g", 59), ("h", 32), ("i", 25), ("j", 45)];
+    assert_eq!(ranking(&mut far, "by-net-bytes"), sums(&outside));
+    let inside = [
+        ("a", 59),
+        ("o:k", 63),
+        ("b", 50),
+        ("c", 59),
+        ("d", 32),
+        ("e", 25),
+    ];
+    let expected = sums(&[&inside[..], &outside].concat());
+    let mut counted = BTreeMap::new();
+    let _ = wait_until("all is reported", || {
+        counted = ranking(&mut asked, "by-net-bytes");
+        counted.remove("p");
+        counted == expected
+    });
+    assert_eq!(counted, expected);
+    let times = ranking(&mut asked, "by-cpu-time-us");
+    assert!(
+        expected.keys().all(|key| times.contains_key(key)),
+        "{times:?}"
+    );
+
+    // Key `a` is in slot 15495.
+    let mut by_slot = cluster.redirecting_lines(leader);
+    let start = "HOTKEYS STOP\nHOTKEYS START METRICS 1 NET SLOTS";
+    assert_eq!(
+        pipeline(&mut by_slot, &format!("{start} 2 1 1")),
+        "-ERR duplicate slot number"
+    );
+    assert_eq!(
+        pipeline(&mut by_slot, &format!("{start} 4 15495 3 1 2")),
+        "+OK"
+    );
+    pipeline(&mut asked, "SET a 1\nSET b 1");
+    assert_eq!(ranking(&mut by_slot, "by-net-bytes"), sums(&[("a", 32)]));
+    let reply = by_slot.call("HOTKEYS GET");
+    assert!(
+        reply.contains("|selected-slots|*2|*2|:1|:3|*1|:15495|"),
+        "{reply}"
+    );
+    assert!(
+        reply.contains("|net-bytes-all-commands-all-slots|:64|"),
+        "{reply}"
+    );
+}
