@@ -9,13 +9,20 @@ image:
 # A Secret with the keys `password` and `cluster-secret`; by default, it has the name of the release.
 secretName: ""
 
-# Number of nodes. Pod 0 is node 1.
+# Number of pods. Change it with `helm upgrade`, which drains the nodes of pods that go.
 replicas: 3
+# Number of pods that begin the cluster; the others join it. It must never change.
+founders: 3
 region: default
-# Groups and prefixes with which the cluster is created. Commands change them afterwards.
+# Time in which nodes have to be drained. Helm's --timeout, 5 minutes by default, must be longer.
+drainSeconds: 270
+# Zones that the pods take in turn, if you know where they run. Otherwise those of their nodes.
+zones: []
+# Each upgrade makes `members` the rule of a group. Groups with `nodes` instead, and prefixes, count
+# only when the cluster is created.
 groups:
   - name: root
-    nodes: [1, 2, 3]
+    members: 3
 # For instance: [{prefix: "jobs:", group: jobs}]
 prefixes: []
 

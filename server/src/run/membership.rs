@@ -2,6 +2,7 @@
 //! flags, and from the roster in its data directory.
 
 use std::net::TcpListener;
+use std::path::Path;
 use std::sync::Arc;
 
 use bailiwick_cluster::cluster_file::{Cluster, DEFAULT_GROUP, NodeEntry};
@@ -69,7 +70,7 @@ impl Membership {
         for row in saved.iter().flat_map(Roster::rows) {
             roster.merge(row);
         }
-        Self::new(host, roster, None)
+        Self::new(host, roster, None, data.path())
     }
 
     /// Finds the place of a node that has entered a cluster before, without asking anybody unless
@@ -126,8 +127,10 @@ impl Membership {
         mut host: HostConfig,
         roster: Roster,
         listener: Option<TcpListener>,
+        data: &Path,
     ) -> Result<Self, JoinError> {
         if roster.is_forgotten(host.node) {
+            mark_forgotten(data);
             return Err(JoinError::Refused(format!(
                 "the cluster has forgotten node {}; to add this machine again, start it with --join \
                  and an empty data directory",
@@ -152,6 +155,7 @@ impl Membership {
             (Some(node), Some(cluster)) => node.settings.set_cluster(cluster, id),
             (Some(node), None) => {
                 tracing::warn!("the cluster has forgotten this node, which therefore stops");
+                mark_forgotten(&node.settings.load().data);
                 node.order_shutdown(Shutdown::NoSave);
             }
             (None, _) => {}
@@ -214,7 +218,7 @@ impl Applicant {
             );
         }
         Ok((
-            Membership::new(host, roster, Some(self.listener))?,
+            Membership::new(host, roster, Some(self.listener), &settings.data)?,
             self.key,
         ))
     }
@@ -225,6 +229,13 @@ impl Applicant {
             Seed::Alone(_) => None,
         };
         settings.joining.seeds().into_iter().find_map(fetch)
+    }
+}
+
+/// Leaves an empty file by which scripts that start nodes can tell that the directory is of no use.
+fn mark_forgotten(data: &Path) {
+    if let Err(error) = std::fs::write(data.join("FORGOTTEN"), "") {
+        tracing::warn!(%error, "cannot create the file FORGOTTEN");
     }
 }
 

@@ -96,12 +96,38 @@ fn nodes_form_a_cluster_with_the_rendered_files() {
 }
 
 #[test]
+fn scaling_restarts_no_pod() {
+    if !has_helm("the scaled chart") {
+        return;
+    }
+    let checksum = |values| {
+        let manifests = run(&mut helm(["template", "shop"], values));
+        let line = manifests
+            .lines()
+            .find(|line| line.contains("checksum/config"));
+        line.unwrap().to_owned()
+    };
+    let scaled = "replicas=5,groups[0].name=root,groups[0].members=5";
+    assert_eq!(checksum("replicas=3"), checksum(scaled));
+    assert_ne!(checksum("replicas=3"), checksum("settings.timeout=9"));
+}
+
+#[test]
 fn values_with_which_no_node_would_start_are_refused() {
     if !has_helm("the chart's refusals") {
         return;
     }
     for (values, reason) in [
-        ("replicas=2", "there is no node 3"),
+        ("replicas=2", "the founders have to stay"),
+        (
+            "groups[0].name=root,groups[0].nodes[0]=4",
+            "there is no node 4",
+        ),
+        (
+            "groups[0].name=root,groups[0].members=5",
+            "cannot have 5 members",
+        ),
+        ("zones[0]=a b", "is not 1 to 64 letters"),
         ("settings.requirepass=x", "the chart sets this"),
         ("image.repository=", "where you have pushed the image"),
     ] {

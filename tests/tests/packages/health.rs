@@ -11,21 +11,34 @@ use bailiwick_harness::server::{
 
 use super::packaging;
 
-const PASSWORD: &str = r#"a "b" \c $d 'é' %s"#;
+pub(crate) const PASSWORD: &str = r#"a "b" \c $d 'é' %s"#;
 
 /// A node that the chart's script has started.
 pub(crate) struct Pod {
     pub(crate) node: Server,
+    launch: Launch,
     directory: Directory,
 }
 
 impl Pod {
+    /// Starts a pod of the cluster's file.
     pub(crate) fn start(ordinal: usize, client: SocketAddr, cluster: &str, settings: &str) -> Self {
+        let files = [
+            ("cluster.toml", cluster),
+            ("bailiwick.toml", settings),
+            ("pods.sh", "founders=9 zones="),
+        ];
+        Self::start_with(ordinal, client, &files)
+    }
+
+    /// Starts a pod with these files beside the script.
+    pub(crate) fn start_with(ordinal: usize, client: SocketAddr, texts: &[(&str, &str)]) -> Self {
         let directory = directory().unwrap();
         let (home, files) = (directory.path(), directory.path().join("etc"));
         fs::create_dir(&files).unwrap();
-        fs::write(files.join("cluster.toml"), cluster).unwrap();
-        fs::write(files.join("bailiwick.toml"), settings).unwrap();
+        for (name, text) in texts {
+            fs::write(files.join(name), text).unwrap();
+        }
         fs::copy(packaging("helm/start.sh"), files.join("start.sh")).unwrap();
         let program = bailiwick_program().unwrap().canonicalize().unwrap();
         std::os::unix::fs::symlink(program, home.join("bailiwick")).unwrap();
@@ -44,7 +57,18 @@ impl Pod {
         ]);
         let mut node = launch.spawn().unwrap();
         node.wait_until_listening().unwrap();
-        Self { node, directory }
+        Self {
+            node,
+            launch,
+            directory,
+        }
+    }
+
+    /// Starts a new pod with the volume of this one, which has ended.
+    pub(crate) fn recreate(&mut self) {
+        fs::remove_file(self.directory.path().join("bailiwick.toml")).unwrap();
+        self.node = self.launch.spawn().unwrap();
+        self.node.wait_until_listening().unwrap();
     }
 
     /// Waits until the health check, with the password, has this exit code and text.

@@ -6,6 +6,7 @@ mod health;
 mod manuals;
 mod notify;
 mod pgo;
+mod scaling;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};

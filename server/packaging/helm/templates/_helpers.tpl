@@ -9,6 +9,31 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
+{{- define "bailiwick.image" -}}
+{{ required "image.repository: say where you have pushed the image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+{{- end }}
+
+{{- define "bailiwick.hostSuffix" -}}
+.{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The variables of the scripts. Without replicas, so that scaling restarts no pod. */}}
+{{- define "bailiwick.pods" -}}
+{{- range append .Values.zones .Values.region }}
+{{- if not (regexMatch "^[A-Za-z0-9._-]{1,64}$" (toString .)) }}
+{{- fail (printf "region, zones: '%v' is not 1 to 64 letters, digits, '-', '_' or '.'" .) }}
+{{- end }}
+{{- end -}}
+founders={{ int .Values.founders }}
+region={{ .Values.region }}
+zones={{ join " " .Values.zones | squote }}
+host_prefix={{ .Release.Name }}-
+host_suffix={{ include "bailiwick.hostSuffix" . }}
+bind=0.0.0.0
+client_port=6379
+peer_port=7379
+{{- end }}
+
 {{/* Numbers, strings and lists of them are the same in JSON and TOML. */}}
 {{- define "bailiwick.toml" -}}
 {{- range $key, $value := . }}
@@ -17,7 +42,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end }}
 
 {{- define "bailiwick.settings" -}}
-{{- range list "requirepass" "port" "bind" "unixsocket" "data" "dir" }}
+{{- range list "requirepass" "port" "bind" "unixsocket" "data" "dir" "join" "found" "zone" }}
 {{- if hasKey $.Values.settings . }}
 {{- fail (printf "settings.%s: the chart sets this; leave it out" .) }}
 {{- end }}
@@ -28,9 +53,12 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{- define "bailiwick.cluster" -}}
 {{- $name := .Release.Name -}}
+{{- if lt (int .Values.replicas) (int .Values.founders) }}
+{{- fail "replicas: the founders have to stay; a new cluster can have fewer founders" }}
+{{- end -}}
 cluster = {{ toJson $name }}
-{{- range until (int .Values.replicas) }}
-{{- $host := printf "%s-%d.%s-nodes.%s.svc.%s" $name . $name $.Release.Namespace $.Values.clusterDomain }}
+{{- range until (int .Values.founders) }}
+{{- $host := printf "%s-%d%s" $name . (include "bailiwick.hostSuffix" $) }}
 [[node]]
 id = {{ add1 . }}
 region = {{ quote $.Values.region }}
@@ -38,14 +66,24 @@ client = "0.0.0.0:6379"
 peer = "0.0.0.0:7379"
 announce = { client = "{{ $host }}:6379", peer = "{{ $host }}:7379" }
 {{- end }}
-{{- range .Values.groups }}
+{{- range $at, $_ := .Values.groups }}
 {{- range .nodes }}
-{{- if gt (int .) (int $.Values.replicas) }}
-{{- fail (printf "groups: there is no node %v; remove it, or raise replicas" .) }}
+{{- if gt (int .) (int $.Values.founders) }}
+{{- fail (printf "groups: there is no node %v among the founders; use members in place of nodes" .) }}
 {{- end }}
+{{- end }}
+{{- if gt (int .members) (int $.Values.replicas) }}
+{{- fail (printf "groups: %s cannot have %v members; lower that, or raise replicas" .name .members) }}
 {{- end }}
 [[group]]
-{{- include "bailiwick.toml" . }}
+{{- include "bailiwick.toml" (omit . "members") }}
+{{- /* The first members of the root group must not depend on a value that may change. */}}
+{{- if and .members (not .nodes) (or (eq $at 0) (gt (int .members) (int $.Values.founders))) }}
+nodes = {{ untilStep 1 (int (add1 (min 3 $.Values.founders))) 1 | toJson }}
+{{- end }}
+{{- with .members }}
+regions = ["{{ $.Values.region }}:{{ int . }}"]
+{{- end }}
 {{- end }}
 {{- range .Values.prefixes }}
 [[prefix]]

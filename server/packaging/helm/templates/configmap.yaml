@@ -10,6 +10,8 @@ data:
     {{- include "bailiwick.cluster" . | nindent 4 }}
   bailiwick.toml: |
     {{- include "bailiwick.settings" . | nindent 4 }}
+  pods.sh: |
+    {{- include "bailiwick.pods" . | nindent 4 }}
   start.sh: |
     {{- .Files.Get "start.sh" | nindent 4 }}
   stop.sh: |

@@ -26,7 +26,8 @@ spec:
       labels:
         {{- include "bailiwick.labels" . | nindent 8 }}
       annotations:
-        checksum/config: {{ include (print .Template.BasePath "/configmap.yaml") . | sha256sum | quote }}
+        # Groups and prefixes are left out: a running cluster does not take them from its file.
+        checksum/config: {{ list (include "bailiwick.settings" .) (include "bailiwick.pods" .) (.Files.Get "start.sh") | toJson | sha256sum | quote }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -50,6 +51,13 @@ spec:
                   matchLabels:
                     {{- include "bailiwick.selector" . | nindent 20 }}
         {{- end }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              {{- include "bailiwick.selector" . | nindent 14 }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -60,8 +68,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: bailiwick
-          {{- $repository := required "image.repository: say where you have pushed the image" .Values.image.repository }}
-          image: "{{ $repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "bailiwick.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [sh, /etc/bailiwick/start.sh]
           workingDir: /var/lib/bailiwick
@@ -70,6 +77,11 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.name
+            # Kubernetes copies this label from the pod's node from version 1.35 on. Empty without it.
+            - name: POD_ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: REDISCLI_AUTH
               valueFrom:
                 secretKeyRef:
