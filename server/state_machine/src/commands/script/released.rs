@@ -16,7 +16,6 @@ static ADDED: &[&[&str]] = &[
     &["cluster", "slot-stats"],
     &["cluster", "status"],
     &["config", "cluster"],
-    &["group", "drop"],
     &["group", "recover"],
     &["prefix", "reclaim"],
     &["prefix", "set"],
@@ -32,7 +31,7 @@ static ADDED: &[&[&str]] = &[
 ];
 
 /// The same for level 7.
-static ADDED_IN_7: &[&[&str]] = &[&["hotkeys"]];
+static ADDED_IN_7: &[&[&str]] = &[&["group", "drop"], &["hotkeys"]];
 
 /// MIGRATE was a read of one key, which always failed.
 pub(super) static MIGRATE: Command = Command {
