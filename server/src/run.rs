@@ -29,7 +29,7 @@ use bailiwick_cluster::group::{
     Group, GroupConfig, GroupReplica, Host, HostConfig, ROOT_GROUP, RecoverError,
 };
 use bailiwick_cluster::joining::JoinError;
-use bailiwick_cluster::open;
+use bailiwick_cluster::{open, upgrade};
 use bailiwick_replication::consensus::Timing;
 use bailiwick_replication::{DataDir, NodeId};
 
@@ -338,6 +338,7 @@ fn start_alone(
     };
     let open = opener(node, 2);
     node.core.group_replicas.add(group, open.clone());
+    upgrade::watch_alone(&node.core);
     if let Some(takeover) = takeover {
         // Values get the encodings that the settings ask for.
         thresholds::propose_given(node);
@@ -369,6 +370,7 @@ fn start_member(
     let mut tables = TableThread::new(core.clone());
     let cluster_node = ClusterNode::new(
         &host,
+        core.upgrade.clone(),
         vec![
             (Service::PubSub, node.pubsub.clone()),
             (Service::Roster, membership.start_roster(node, &host)),

@@ -112,6 +112,8 @@ fn builds_of_different_levels_break_no_promise() {
     let total = run(Scenario::MixedLevels(1), seeds.clone());
     let counts = [
         total.upgrades,
+        total.downgrades,
+        total.upgrades_finished,
         total.levels_raised,
         total.changes,
         total.transfers,
@@ -125,10 +127,12 @@ fn builds_of_different_levels_break_no_promise() {
 #[test]
 fn the_checkers_find_bugs_in_checks_of_levels() {
     let found = find(Scenario::MixedLevels(1), &InjectedBug::OF_MIXED_LEVELS, 40);
-    for (text, cause) in found
-        .iter()
-        .zip(["gets entry", "has the command", "sends a message"])
-    {
+    for (text, cause) in found.iter().zip([
+        "gets entry",
+        "has the command",
+        "sends a message",
+        "gets entry",
+    ]) {
         assert!(text.contains(cause), "{text}");
     }
 }

@@ -113,6 +113,12 @@ impl Replica {
         levels.min().unwrap_or(self.level)
     }
 
+    /// The highest level that this replica uses.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
     /// Makes a replica without links use no more than this level, as an older build does.
     pub fn limit_level(&mut self, level: Level) {
         self.level = level;

@@ -94,6 +94,7 @@ impl GroupReplicas {
                 tracer: Some(tracer.clone()),
                 disk_space: Arc::default(),
                 memory: Arc::default(),
+                cluster_level: Arc::default(),
                 threads: GroupThreads::default(),
                 observer: Some(observer.clone()),
                 wakeups: Some(wakeups.clone()),

@@ -6,7 +6,7 @@
 //! that serves clients access to all of it. [`joining`] adds and removes nodes, and
 //! [`planner`] places members and leaders on them.
 //! [`overlay`] reaches those to which there is no link. [`client_memory`] bounds the buffers of
-//! clients, which the groups fill.
+//! clients, which the groups fill. [`upgrade`] decides when the groups may use a new level.
 
 #![cfg_attr(
     test,
@@ -43,5 +43,7 @@ pub mod text_file;
 pub mod threads;
 pub mod thresholds;
 pub mod trace;
+pub mod upgrade;
+pub mod upgrade_notices;
 
 pub use node_core::NodeCore;

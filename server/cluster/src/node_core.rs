@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bailiwick_frame::Protocol;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::CommandError;
 use bytes::Bytes;
 
@@ -18,6 +18,7 @@ use crate::open_replicas::OpenService;
 use crate::proposal::{Proposal, Target, turn_away};
 use crate::remote::{RemoteCalls, RemoteRequest};
 use crate::trace::Tracer;
+use crate::upgrade_notices::UpgradeNotices;
 
 /// The place of a node in its cluster's file.
 pub struct Place {
@@ -41,6 +42,8 @@ pub struct NodeCore {
     pub open_prefixes: Arc<OpenService>,
     /// Requests for certain nodes.
     pub remote: Arc<RemoteCalls>,
+    /// The level of the cluster, and what other nodes say about its upgrade.
+    pub upgrade: Arc<UpgradeNotices>,
     place: OnceLock<Place>,
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
@@ -64,14 +67,16 @@ impl NodeCore {
             Some(cluster_node) => cluster_node.proxy.submit(proposals),
             None => turn_away(proposals, &CommandError::Loading),
         };
+        let group_replicas = Arc::new(GroupReplicas::new(
+            observer,
+            attention.clone(),
+            tuning,
+            on_authority,
+            Arc::new(pass_on),
+        ));
         Self {
-            group_replicas: Arc::new(GroupReplicas::new(
-                observer,
-                attention.clone(),
-                tuning,
-                on_authority,
-                Arc::new(pass_on),
-            )),
+            upgrade: Arc::new(UpgradeNotices::new(group_replicas.hooks().cluster_level)),
+            group_replicas,
             attention,
             place: place.map_or_else(OnceLock::new, OnceLock::from),
             open_prefixes: Arc::default(),
@@ -103,6 +108,13 @@ impl NodeCore {
     #[must_use]
     pub fn host(&self) -> Option<&Arc<Host>> {
         self.cluster_node().map(|cluster_node| cluster_node.host())
+    }
+
+    /// The highest level that the linked nodes have, and will keep.
+    #[must_use]
+    pub fn lasting_level(&self) -> Level {
+        let linked = self.host().map_or(Level::CURRENT, |it| it.lowest_level());
+        linked.min(self.upgrade.level.get())
     }
 
     /// Whether this node is on the ring of a large cluster, and a member of no group.

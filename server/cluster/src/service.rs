@@ -38,6 +38,8 @@ pub enum Service {
     Remote = 24,
     /// Questions and answers for SLOWLOG and HOTKEYS.
     Diagnostics = 27,
+    /// The level of the cluster, and when its upgrade finishes.
+    Upgrade = 29,
 }
 
 impl Service {
@@ -62,6 +64,7 @@ impl Service {
             20 => Self::Settings,
             24 => Self::Remote,
             27 => Self::Diagnostics,
+            29 => Self::Upgrade,
             _ => return None,
         })
     }
@@ -102,7 +105,7 @@ mod tests {
                 Class::Ordered
             };
             let again = Service::of(&frame).map(|service| service.frame(Bytes::new()));
-            let is_known = matches!(number, 1..=12 | 16 | 17 | 20 | 24 | 27);
+            let is_known = matches!(number, 1..=12 | 16 | 17 | 20 | 24 | 27 | 29);
             assert_eq!(again.as_ref(), is_known.then_some(&frame));
         }
     }

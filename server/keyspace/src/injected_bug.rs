@@ -52,6 +52,8 @@ pub enum InjectedBug {
     RefusedEntryApplied,
     /// A leader writes entries of its own level, whatever the members have.
     LevelRaisedEarly,
+    /// A group rises as soon as its members allow it, although the upgrade is not finished.
+    UpgradeNotHeld,
     /// A command is logged although a member does not know it.
     NewerCommandLogged,
     /// Members of level 5 get reports.

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Denied, Reason};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, NodeCommand, all, categories_of, category_names, is_option, lookup,
+    CommandError, CommandRef, FINISH_UPGRADE, NodeCommand, all, categories_of, category_names,
+    is_option, lookup, names_new_command,
 };
 
 use super::{Flow, NodeContext, NodeOutcome};
@@ -109,7 +110,14 @@ fn name(arg: &[u8]) -> Result<&str, CommandError> {
 
 fn change(context: &mut NodeContext<'_>) -> NodeOutcome {
     let args = context.args;
-    let rules = args.iter().skip(3).map(<[u8]>::to_vec).collect();
+    let rules: Vec<_> = args.iter().skip(3).map(<[u8]>::to_vec).collect();
+    let level = context.node.core.upgrade.level.get();
+    if rules.iter().any(|rule| names_new_command(rule, level)) {
+        // An older build would leave the user without any rights.
+        return Err(CommandError::composed(format!(
+            "ERR the rules name a command that the previous version does not know; {FINISH_UPGRADE}"
+        )));
+    }
     let channels = context.node.settings.load().default_channels;
     carry_out(
         UserChange::Set(name(args.arg(2))?.to_owned(), rules, channels),

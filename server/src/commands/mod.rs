@@ -218,6 +218,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::ClusterForget => cluster::joining::forget(context),
         C::ClusterFound => cluster::joining::found(context),
         C::ClusterMeet => cluster::joining::meet(context),
+        C::ClusterUpgrade => cluster::upgrade::upgrade(context),
         C::ClusterRing => cluster::ring::ring(context),
         C::ClusterLinks => cluster::links::links(context),
         C::ClusterMembers => cluster::members::members(context),

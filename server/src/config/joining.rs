@@ -18,6 +18,8 @@ use super::value::Kind;
 pub const SECRET_VARIABLE: &str = "BAILIWICK_CLUSTER_SECRET";
 
 const FILE: &str = "JOINED";
+/// The same for `zone`, with which builds of level 6 would not start.
+const ZONE_FILE: &str = "ZONE";
 /// Other settings that are noted. With a configuration file, only that and the flags count.
 const LISTENERS: [&str; 3] = ["port", "bind", "cluster-port"];
 
@@ -79,7 +81,7 @@ impl Settings {
     /// # Errors
     /// The file cannot be written.
     pub fn note_joined(&self, data: &DataDir) -> Result<(), Error> {
-        let mut text = String::new();
+        let (mut text, mut zone) = (String::new(), String::new());
         let listeners = LISTENERS.iter().filter_map(|name| Some(find(name)?.0));
         for row in listeners.chain(JOINING).filter(|row| row.name != "found") {
             let mut value = row.value(self);
@@ -87,11 +89,19 @@ impl Settings {
                 value = path.display().to_string();
             }
             if value != row.default {
-                text += &format!("{} {value}\n", row.name);
+                let lines = if row.name == "zone" {
+                    &mut zone
+                } else {
+                    &mut text
+                };
+                *lines += &format!("{} {value}\n", row.name);
             }
         }
         if env::var(SECRET_VARIABLE).is_ok() {
             text += &format!("{SECRET_VARIABLE}\n");
+        }
+        if !zone.is_empty() || data.path().join(ZONE_FILE).exists() {
+            data.replace(ZONE_FILE, zone.as_bytes())?;
         }
         data.replace(FILE, text.as_bytes())
     }
@@ -123,10 +133,33 @@ pub(super) fn recall(
     if !file.exists() || DataDir::membership_at(&settings.data).is_none() {
         return Ok(());
     }
-    let faulty = |reason: String| ConfigError::Usage(format!("{}: {reason}", file.display()));
-    let text = text_file::read(&file).and_then(|text| text.map_err(io::Error::other));
-    let text = text.map_err(|error| faulty(error.to_string()))?;
     settings.joining.has_joined = true;
+    let text = recall_file(&file, settings, flags, has_file)?;
+    let zone_file = settings.data.join(ZONE_FILE);
+    if zone_file.exists() {
+        recall_file(&zone_file, settings, flags, has_file)?;
+    }
+    let has_secret = env::var(SECRET_VARIABLE).is_ok() || !settings.joining.secret_file.is_empty();
+    if !has_secret && text.lines().any(|line| line == SECRET_VARIABLE) {
+        return Err(ConfigError::Usage(format!(
+            "{}: the cluster has a secret; set {SECRET_VARIABLE} again, or give \
+             --cluster-secret-file",
+            file.display()
+        )));
+    }
+    Ok(())
+}
+
+/// Applies the lines of one file, and returns its text.
+fn recall_file(
+    file: &path::Path,
+    settings: &mut Settings,
+    flags: &[&str],
+    has_file: bool,
+) -> Result<String, ConfigError> {
+    let faulty = |reason: String| ConfigError::Usage(format!("{}: {reason}", file.display()));
+    let text = text_file::read(file).and_then(|text| text.map_err(io::Error::other));
+    let text = text.map_err(|error| faulty(error.to_string()))?;
     for line in text
         .lines()
         .filter(|line| !["", SECRET_VARIABLE].contains(line))
@@ -143,13 +176,7 @@ pub(super) fn recall(
             row.apply(settings, value).map_err(|_| damaged())?;
         }
     }
-    let has_secret = env::var(SECRET_VARIABLE).is_ok() || !settings.joining.secret_file.is_empty();
-    if !has_secret && text.lines().any(|line| line == SECRET_VARIABLE) {
-        return Err(faulty(format!(
-            "the cluster has a secret; set {SECRET_VARIABLE} again, or give --cluster-secret-file"
-        )));
-    }
-    Ok(())
+    Ok(text)
 }
 
 fn seeds(text: &str) -> Option<Vec<Address>> {

@@ -124,6 +124,8 @@ pub struct Settings {
     pub lease_reads: bool,
     /// Whether a busy leader sends entries in batches to members that a majority does not need.
     pub thrifty_replication: bool,
+    /// Time after which an upgrade finishes by itself; 0 for never.
+    pub upgrade_finish_after_s: u64,
     /// Whether a thread may sleep for a moment so that more requests share a round.
     pub request_linger: bool,
     /// Whether nodes that cannot encrypt their links are refused.
@@ -281,6 +283,7 @@ impl Settings {
             clock_drift_per_mille: 0,
             lease_reads: true,
             thrifty_replication: true,
+            upgrade_finish_after_s: 86_400,
             request_linger: true,
             peer_encryption: PeerEncryption::Preferred,
             request_timeout_ms: 0,

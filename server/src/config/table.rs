@@ -165,6 +165,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
         thrifty_replication "thrifty-replication": SWITCH, "yes", AtRunTime,
             "Whether this node, as a busy leader, sends writes at once only to the fastest \
              majority, and in batches of up to 5 ms to the other members";
+        upgrade_finish_after_s "upgrade-finish-after": range(0, INT_MAX), "86400", AtRunTime,
+            "Seconds for which all nodes must have run this version before an upgrade finishes by \
+             itself, and cannot be taken back; 0 waits for CLUSTER UPGRADE FINISH";
         peer_encryption "peer-encryption": PeerEncryption::WORDS.kind(), "preferred", AtRunTime,
             "Encryption of the links to other nodes: preferred (where both sides can), required \
              (nodes that do not encrypt are refused), off (for trusted networks)";

@@ -1,5 +1,7 @@
 //! Figures about the node's part in its cluster: identity, links, directory and handoffs.
 
+use bailiwick_cluster::upgrade::UpgradeStatus;
+use bailiwick_replication::Level;
 use bailiwick_replication::link::{LinkState, LinkStatus};
 
 use super::exposition::{Exposition, Metric};
@@ -73,9 +75,33 @@ static HEALTH: &[Metric<Node>] = &[(
     |node| Some(node.readiness().is_ok().into()),
 )];
 
+static UPGRADE: &[Metric<UpgradeStatus>] = &[
+    (
+        "bailiwick_upgrade_level",
+        "The level that the groups may use.",
+        |it| Some(it.level.0.into()),
+    ),
+    (
+        "bailiwick_upgrade_held",
+        "1 until the upgrade to this node's version is finished.",
+        |it| Some((it.level < Level::CURRENT).into()),
+    ),
+    (
+        "bailiwick_upgrade_old_nodes",
+        "Linked nodes that run an older version.",
+        |it| Some(it.old.len() as f64),
+    ),
+    (
+        "bailiwick_upgrade_finishes_in_seconds",
+        "Time until the upgrade finishes by itself; -1 if it will not, or has.",
+        |it| Some(it.finishes_in.map_or(-1.0, |it| it.as_secs_f64())),
+    ),
+];
+
 pub(super) fn write(node: &Node, out: &mut Exposition) {
     write_identity(node, out);
     out.table(HEALTH, node);
+    out.table(UPGRADE, &UpgradeStatus::known_to(&node.core));
     let Some(host) = node.core.host() else {
         return;
     };

@@ -26,7 +26,8 @@ const ALONE: CommandError = CommandError::text(
     "ERR This node runs alone; use CONFIG SET, and CONFIG REWRITE to make that last",
 );
 const OUTDATED: CommandError = CommandError::text(
-    "ERR Settings for the whole cluster need level 7; finish the upgrade of all nodes first",
+    "ERR Settings for the whole cluster need level 7; upgrade all nodes, and run CLUSTER \
+     UPGRADE FINISH",
 );
 
 /// A node's part in the settings of its cluster.

@@ -348,6 +348,7 @@ impl Node {
                 .store((0..FAST_US).contains(&slow_us), Ordering::Relaxed);
             self.logging.set_level(settings.log_level);
             self.notifications.configure(&settings);
+            (self.core.upgrade).set_finish_after(settings.upgrade_finish_after_s);
             (self.clients.memory).set_limits(settings.client_memory_limits());
             if let Some(feed) = self.replicas.feed() {
                 feed.configure(&settings);

@@ -102,13 +102,14 @@ impl InjectedBug {
     )];
 
     /// Bugs that clusters with one group and builds of different levels show soon, with their names.
-    pub const OF_MIXED_LEVELS: [(&str, Self); 3] = [
+    pub const OF_MIXED_LEVELS: [(&str, Self); 4] = [
         ("level-raised-early", Self::Server(Rule::LevelRaisedEarly)),
         (
             "newer-command-logged",
             Self::Server(Rule::NewerCommandLogged),
         ),
         ("newer-message-sent", Self::Server(Rule::NewerMessageSent)),
+        ("upgrade-not-held", Self::Server(Rule::UpgradeNotHeld)),
     ];
 
     /// This one needs more luck: the leader has to be the node with the slow clock and be cut off

@@ -6,24 +6,33 @@
 //! * an entry or a checkpoint of a higher level;
 //! * an entry with a command that is newer than the entry.
 //!
-//! At the end, each group has to reach the lowest level of its members.
+//! Until the upgrade is finished, nodes also return to the previous build, and no node may have an
+//! entry or a checkpoint above that. The notices that spread the finish are modelled: any message
+//! between two current builds carries the cluster's level.
+//!
+//! At the end, each group has to reach the lowest level of its members, as far as it is allowed.
 
+use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::service::NODE_SERVICES;
 use bailiwick_replication::consensus::LogWrite;
 use bailiwick_replication::link::Frame;
-use bailiwick_replication::{GroupId, Level};
+use bailiwick_replication::{GroupId, Level, LogIndex};
 use bailiwick_state_machine::commands;
 use bailiwick_state_machine::state::{commands_of, decode_head};
 use fastrand::Rng;
 
 use super::case::Case;
 use super::end::RECOVERY_NS;
+use super::node::Node;
 use super::plan::Plan;
 use super::requests::{self, Words};
 use super::{MS, Simulation, mixed};
 
 /// The kind of a message of consensus that carries one of the members, whose kind follows.
 const APPLICATION: u8 = 16;
+
+/// The level of the build to which nodes can return.
+const PREVIOUS: Level = Level::V6;
 
 /// Commands that older levels do not have, in the notation of `mixed`.
 const NEWER_COMMANDS: [(Level, &str); 5] = [
@@ -69,7 +78,7 @@ pub(super) fn check_entries(level: Level, write: &LogWrite) -> Result<(), String
         let of_entry = decode_head(entry).map_err(|error| error.to_string())?.level;
         if of_entry > level {
             return Err(format!(
-                "it has level {level}, and gets entry {index} of level {of_entry}"
+                "it may have level {level}, and gets entry {index} of level {of_entry}"
             ));
         }
         if of_entry == Level::CURRENT {
@@ -88,17 +97,70 @@ pub(super) fn check_entries(level: Level, write: &LogWrite) -> Result<(), String
 }
 
 impl<C: Case> Simulation<C> {
-    /// Restarts a node with a newer build.
+    /// Restarts a node with a newer build. With the newest, it may go back or finish the upgrade.
     pub(super) fn upgrade(&mut self, id: u64) {
         let level = self.nodes[&id].level;
         if level == Level::CURRENT {
-            return;
+            return self.finish_or_go_back(id);
         }
         self.crash_for_a_while(id);
         let level = Level(self.rng.u8(level.0 + 1..=Level::CURRENT.0));
         self.tell(|| format!("node {id} is upgraded to level {level}"));
         self.counts.upgrades += 1;
         self.nodes.entry(id).and_modify(|node| node.level = level);
+    }
+
+    fn finish_or_go_back(&mut self, id: u64) {
+        // Without an entry, the first leader has yet to decide whether the cluster is held.
+        if !self.is_held || self.entries.is_empty() {
+            return;
+        }
+        let is_current = |node: &Node<_>| node.level == Level::CURRENT && node.running.is_some();
+        if self.nodes.values().all(is_current) && self.rng.u8(..3) > 0 {
+            self.tell(|| format!("node {id} finishes the upgrade"));
+            self.counts.upgrades_finished += 1;
+            self.is_held = false;
+            self.raise_cluster_level(id, Level::CURRENT);
+        } else if self.nodes.values().all(is_current) || self.rng.u8(..6) == 0 {
+            self.crash_for_a_while(id);
+            self.tell(|| format!("node {id} returns to level {PREVIOUS}"));
+            self.counts.downgrades += 1;
+            self.nodes.entry(id).and_modify(|it| it.level = PREVIOUS);
+        }
+    }
+
+    fn raise_cluster_level(&self, id: u64, level: Level) {
+        let node = &self.nodes[&id];
+        if let Some(process) = node
+            .running
+            .as_ref()
+            .filter(|_| node.level == Level::CURRENT)
+        {
+            process.cluster_level.raise(level);
+        }
+    }
+
+    /// Lets a node learn the cluster's level from another.
+    pub(super) fn tell_cluster_level(&self, from: u64, to: u64) {
+        if let Some(process) = &self.nodes[&from].running {
+            self.raise_cluster_level(to, process.cluster_level.get());
+        }
+    }
+
+    /// The highest level that a node may have on its disk.
+    pub(super) fn level_allowed(&self, id: u64) -> Level {
+        let level = self.nodes[&id].level;
+        if self.is_held {
+            level.min(PREVIOUS)
+        } else {
+            level
+        }
+    }
+
+    /// Whether the next step of a replica may make the first entry of a new cluster.
+    pub(super) fn may_begin_cluster(&self, id: u64, group: GroupId) -> bool {
+        let replica = self.nodes[&id].group_replica(group);
+        group == ROOT_GROUP && replica.is_some_and(|it| it.member.replica().end() == LogIndex::ZERO)
     }
 
     /// Checks that the receiver of a message can read it.
@@ -114,7 +176,7 @@ impl<C: Case> Simulation<C> {
 
     /// Checks that a node can have the state that it has, which may be from a checkpoint.
     pub(super) fn check_state_level(&mut self, id: u64, group: GroupId) {
-        let level = self.nodes[&id].level;
+        let level = self.level_allowed(id);
         if let Some(of_state) = self.level_of_state(id, group).filter(|it| *it > level) {
             self.fail(format!(
                 "node {id} of level {level} has group {group} at level {of_state}"
@@ -130,6 +192,10 @@ impl<C: Case> Simulation<C> {
     pub(super) fn check_levels_reached(&mut self) {
         if self.plan.levels.is_empty() || self.counts.lost > 0 {
             return;
+        }
+        if !self.is_held {
+            // The only node that knew may have crashed at once; then the order is repeated.
+            (1..=self.plan.nodes).for_each(|id| self.raise_cluster_level(id, Level::CURRENT));
         }
         for group in self.groups() {
             let until = self.now + RECOVERY_NS;
@@ -158,7 +224,7 @@ impl<C: Case> Simulation<C> {
     fn has_reached_level(&self, group: GroupId) -> bool {
         let members = self.newest_configuration(group).members;
         let mut ids = members.iter().map(|member| member.node.0);
-        let lowest = ids.clone().map(|id| self.nodes[&id].level).min();
+        let lowest = ids.clone().map(|id| self.level_allowed(id)).min();
         ids.all(|id| self.level_of_state(id, group) == lowest)
     }
 }

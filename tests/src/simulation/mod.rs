@@ -177,6 +177,8 @@ struct Simulation<C: Case> {
     faults: bool,
     /// True if a power cut lost writes that may have been acknowledged to clients.
     has_forgotten: bool,
+    /// True while nodes may return to the previous build.
+    is_held: bool,
     violation: Option<String>,
     is_told: bool,
     counts: Summary,
@@ -217,6 +219,7 @@ impl<C: Case> Simulation<C> {
             last_disk: 1000,
             faults: true,
             has_forgotten: false,
+            is_held: !plan.levels.is_empty(),
             violation: None,
             is_told: std::env::var_os(TELL).is_some(),
             counts: Summary::default(),

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bailiwick_cluster::cluster_node::publisher::first_members;
 use bailiwick_cluster::directory::ROOT_GROUP;
 use bailiwick_cluster::directory::record::GroupRecord;
-use bailiwick_cluster::group::MemberOptions;
+use bailiwick_cluster::group::{ClusterLevel, GroupHooks, MemberOptions};
 use bailiwick_replication::consensus::{Member as MemberId, SharedHeartbeats};
 use bailiwick_replication::link::Frame;
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -66,6 +66,7 @@ pub(super) struct Process<S> {
     pub(super) sessions: BTreeMap<u64, Peer>,
     pub(super) group_replicas: BTreeMap<GroupId, Running>,
     pub(super) heartbeats: Arc<SharedHeartbeats>,
+    pub(super) cluster_level: Arc<ClusterLevel>,
     /// Messages of the present sessions for groups without a group replica.
     pub(super) held: Vec<(u64, Frame)>,
     /// Its parts other than the group replicas.
@@ -151,7 +152,12 @@ impl<S: Services> Node<S> {
     pub(super) fn start(&mut self, plan: &Plan, now: u64, seed: u64) {
         self.incarnation += 1;
         self.starts += 1;
+        let cluster_level = Arc::<ClusterLevel>::default();
+        if plan.levels.is_empty() {
+            cluster_level.raise(Level::CURRENT);
+        }
         self.running = Some(Process {
+            cluster_level,
             sessions: BTreeMap::new(),
             group_replicas: BTreeMap::new(),
             heartbeats: Arc::new(SharedHeartbeats::new(timing(), self.clocks.clock(now))),
@@ -230,7 +236,10 @@ impl<S: Services> Node<S> {
             (me, self.level),
             disk,
             options,
-            process.services.hooks(),
+            GroupHooks {
+                cluster_level: process.cluster_level.clone(),
+                ..process.services.hooks()
+            },
             clock,
             plan,
         );

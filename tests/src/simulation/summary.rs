@@ -102,6 +102,10 @@ summary! {
     overruns: "inboxes overrun",
     /// Restarts with a newer build.
     upgrades: "upgrades",
+    /// Restarts with the previous build, before the upgrade was finished.
+    downgrades: "downgrades",
+    /// Upgrades that were finished among the other faults.
+    upgrades_finished: "upgrades finished",
     /// Groups that ended at a higher level than the lowest of their first members.
     levels_raised: "levels raised",
     /// Starts that replayed entries behind a checkpoint.

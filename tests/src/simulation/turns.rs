@@ -63,9 +63,14 @@ impl<C: Case> Simulation<C> {
     /// Does one step of a turn; returns the time that the thread waits after it, if it does.
     fn step(&mut self, id: u64, group: GroupId) -> Option<u64> {
         self.retire_if_due(id, group);
+        let may_begin_cluster = self.may_begin_cluster(id, group);
+        let level = match may_begin_cluster {
+            true => self.nodes[&id].level,
+            false => self.level_allowed(id),
+        };
         let node = self.nodes.get_mut(&id)?;
         let moment = node.moment(self.now, &self.plan);
-        let (disk, level) = (node.disks.get(&group)?.clone(), node.level);
+        let disk = node.disks.get(&group)?.clone();
         let process = node.running.as_mut()?;
         let replica = process.group_replicas.get_mut(&group)?;
         let plan = &self.plan;
@@ -74,6 +79,7 @@ impl<C: Case> Simulation<C> {
             known = levels::check_entries(level, write);
             disk.take(write, plan);
         });
+        self.is_held &= !may_begin_cluster || process.cluster_level.is_held();
         self.counts.overlapping_entries += replica.member.overlapping_entries() - overlapping;
         let stepped = known.and(stepped);
         let stepped = stepped.and_then(|stepped| replica.check_queues().map(|()| stepped));

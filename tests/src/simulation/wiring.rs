@@ -90,6 +90,7 @@ impl<C: Case> Site for Simulation<C> {
     fn hear(&mut self, from: u64, to: u64, frame: Frame) {
         self.counts.messages += 1;
         self.check_message(from, to, &frame);
+        self.tell_cluster_level(from, to);
         if frame.group == NODE_SERVICES && Service::of(&frame) == Some(Service::Heartbeat) {
             return self.take_heartbeat(from, to, &frame);
         }

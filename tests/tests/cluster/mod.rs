@@ -13,7 +13,8 @@
 //! `replies` long replies and their order with pushes, `upgrade` nodes of the released build,
 //! `distance` members that are far apart, `quiet` groups that are idle, `planner` rules.
 //! `settings` tests those that are set for the whole cluster, `storage_memory` members without a
-//! disk, `retiring` the data of groups that a node has left or that were dropped.
+//! disk, `retiring` the data of groups that a node has left or that were dropped,
+//! `upgrade_hold` that of the released build.
 
 mod blocking;
 mod caching;
@@ -48,6 +49,7 @@ mod starting;
 mod storage_memory;
 mod survivor;
 mod upgrade;
+mod upgrade_hold;
 mod users;
 
 use bailiwick_harness::client::{Client, Value};

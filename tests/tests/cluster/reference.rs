@@ -9,7 +9,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 const PAGE: &str = include_str!("../../../docs/reference/commands.md");
 
 /// Each section of the page, and requests that together show all of its usual fields.
-const SECTIONS: [(&str, &[&str]); 9] = [
+const SECTIONS: [(&str, &[&str]); 10] = [
     ("GROUP INFO", &["GROUP INFO"]),
     ("GROUP LIST", &["GROUP LIST"]),
     ("PREFIX OWNER", &["PREFIX OWNER cart:1", "PREFIX LIST"]),
@@ -18,6 +18,7 @@ const SECTIONS: [(&str, &[&str]); 9] = [
     ("CLUSTER MEMBERS", &["CLUSTER MEMBERS"]),
     ("CLUSTER PLAN", &["CLUSTER PLAN"]),
     ("CLUSTER RING", &["CLUSTER RING"]),
+    ("CLUSTER UPGRADE", &["CLUSTER UPGRADE"]),
     ("CLUSTER LINKS", &["CLUSTER LINKS"]),
 ];
 

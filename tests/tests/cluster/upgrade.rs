@@ -1,12 +1,16 @@
-//! The upgrade of a cluster of the released build, as the manual describes it.
+//! The upgrade of a cluster of the released build, and the way back, as the manual describes them.
+
+use std::fs;
+use std::path::PathBuf;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
-use bailiwick_harness::server::wait_until;
-use bailiwick_tests::counting::{Counting, check};
+use bailiwick_harness::ports::free_address;
+use bailiwick_harness::server::{Launch, directory, wait_until};
+use bailiwick_tests::counting::{Count, Counting, check};
 use bailiwick_tests::queueing::Queueing;
 
-use super::{connect, expect, leader_and_others};
+use super::{connect, expect, expect_error, leader_and_others};
 
 /// Number of answers that each client gets before, during and after the absence of a node.
 const ANSWERS: u64 = 300;
@@ -23,21 +27,25 @@ const VALUES: [(&str, &str); 7] = [
 ];
 
 /// A logged command that fails at the released level, where scripts have no table `server`.
-const NEW_COMMAND: [&str; 4] = [
+pub(super) const NEW_COMMAND: [&str; 4] = [
     "EVAL",
     "redis.call('SET', KEYS[1], 1) return server.call('GET', KEYS[1])",
     "1",
     "new",
 ];
 
+fn released() -> PathBuf {
+    let path = std::env::var_os("BAILIWICK_RELEASED_BIN");
+    path.expect("BAILIWICK_RELEASED_BIN").into()
+}
+
 #[test]
 #[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
 fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
-    let released = std::env::var_os("BAILIWICK_RELEASED_BIN").expect("BAILIWICK_RELEASED_BIN");
     // Old nodes lead new ones for as long as possible, or the other way round.
     for is_leader_first in [false, true] {
         let mut cluster = Cluster::start(&Options {
-            program: Some(released.clone().into()),
+            program: Some(released()),
             // Nodes restart from checkpoints as well as from the log.
             ..Options::direct(3).with("--checkpoint-log-size", "1mb")
         })
@@ -71,7 +79,7 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
             work().unwrap();
             assert_eq!(cluster.terminate(node).unwrap(), 0);
             work().unwrap();
-            cluster.upgrade(node).unwrap();
+            cluster.restart_as(node, None).unwrap();
             work().unwrap();
             counts.extend(counting.stop().unwrap());
             queueing.stop().unwrap();
@@ -82,7 +90,174 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
                 }
             }
         }
-        wait_until("the group uses new features", || is_new(&cluster, 1)).unwrap();
+        assert!(!is_new(&cluster, 1), "the upgrade is not finished");
+        expect(&cluster, 2, "CLUSTER UPGRADE FINISH", &Value::ok());
+        assert!(is_new(&cluster, 1));
         cluster.wait_for_agreement().unwrap();
     }
+}
+
+/// The prefixes of the root group, of a group of the released build, of one that is created during
+/// the upgrade, and an open one.
+const PREFIXES: [&str; 4] = ["any:", "eu:", "late:", "open:"];
+
+/// A cluster that changes between the builds, with all that its clients were told.
+struct Rolling {
+    cluster: Cluster,
+    counts: Vec<Count>,
+    rounds: u32,
+}
+
+impl Rolling {
+    fn order(&self, node: u32, line: &str) {
+        let mut client = self.cluster.lines(node);
+        let mut reply = String::new();
+        let done = wait_until(line, || {
+            reply = client.call(line);
+            reply == "+OK"
+        });
+        assert!(done.is_ok(), "{line}: {reply}");
+    }
+
+    /// Runs `meanwhile` under load from these nodes, with checkpoints and snapshots.
+    fn under_load(&mut self, nodes: &[u32], meanwhile: impl FnOnce(&mut Cluster)) {
+        self.rounds += 1;
+        let start = |prefix| {
+            let name = format!("{prefix}{}", self.rounds);
+            Counting::start(&self.cluster, &name, nodes.to_vec(), 1).unwrap()
+        };
+        let clients = PREFIXES.map(start);
+        let work = || clients.iter().for_each(|it| it.wait_for(30).unwrap());
+        work();
+        meanwhile(&mut self.cluster);
+        let (mut client, filler) = (connect(&self.cluster, nodes[0]), "x".repeat(400_000));
+        for prefix in PREFIXES.repeat(3) {
+            let reply = client.call(["SET", &format!("{prefix}filler"), &filler]);
+            assert_eq!(reply.unwrap(), Value::ok());
+        }
+        work();
+        let counts = clients.into_iter().flat_map(|it| it.stop().unwrap());
+        self.counts.extend(counts);
+    }
+
+    fn change_build(&mut self, node: u32, program: Option<PathBuf>) {
+        let others = Vec::from_iter(self.cluster.nodes().filter(|it| *it != node));
+        self.under_load(&others, |cluster| {
+            // One node is killed, so that the other build finds no checkpoint at the end of the log.
+            match node {
+                2 => cluster.kill(node).unwrap(),
+                _ => assert_eq!(cluster.terminate(node).unwrap(), 0),
+            }
+            cluster.restart_as(node, program).unwrap();
+        });
+        for asked in self.cluster.nodes() {
+            check(&self.cluster, asked, &self.counts).unwrap();
+        }
+        let output = self.cluster.output(node);
+        for fault in ["damaged", "is missing", "lost its end"] {
+            assert!(!output.contains(fault), "node {node}: {output}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn an_upgrade_is_taken_back_and_done_again() {
+    for joined in [false, true] {
+        let options = Options {
+            program: Some(released()),
+            joined,
+            ..Options::direct(3).with("--checkpoint-log-size", "1mb")
+        };
+        let mut it = Rolling {
+            cluster: Cluster::start(&options).unwrap(),
+            counts: Vec::new(),
+            rounds: 0,
+        };
+        it.order(1, "GROUP CREATE eu NODES 1 2 3");
+        it.order(1, "PREFIX CREATE eu: GROUP eu");
+        it.order(1, "PREFIX CREATE open: OPEN COPIES 3 READ 2 WRITE 2");
+        it.order(1, "ACL SETUSER early on >secret ~* +@all");
+        it.change_build(1, None);
+        let refusal = expect_error(&it.cluster, 1, "CLUSTER UPGRADE FINISH", "ERR");
+        assert!(
+            refusal.ends_with("older version: node 2, node 3"),
+            "{refusal}"
+        );
+        it.change_build(2, None);
+        it.change_build(3, None);
+
+        it.order(2, "GROUP CREATE late NODES 1 2 3");
+        it.order(2, "PREFIX CREATE late: GROUP late");
+        it.order(3, "ACL SETUSER late on >secret ~* +@all -flushall");
+        let call = |node, words: &[&str]| connect(&it.cluster, node).call(words).unwrap().text();
+        let script = call(1, &["SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])"]);
+        let library = "#!lua name=it\nredis.register_function('seven', function() return 7 end)";
+        assert_eq!(call(2, &["FUNCTION", "LOAD", library]), "it");
+        for _ in 0..2 {
+            it.under_load(&[1, 2, 3], |_| {});
+        }
+
+        for node in [2, 3, 1] {
+            it.change_build(node, Some(released()));
+        }
+        for (node, user) in [(1, "early"), (2, "late")] {
+            it.order(node, &format!("AUTH {user} secret"));
+        }
+        for prefix in &PREFIXES[..3] {
+            let evalsha = format!("EVALSHA {script} 1 {prefix}scripted");
+            expect(&it.cluster, 3, &evalsha, &Value::Integer(1));
+            let fcall = format!("FCALL seven 1 {prefix}scripted");
+            expect(&it.cluster, 3, &fcall, &Value::Integer(7));
+        }
+
+        for node in [3, 1, 2] {
+            it.change_build(node, None);
+        }
+        it.order(2, "CLUSTER UPGRADE FINISH");
+        for prefix in &PREFIXES[..3] {
+            let [eval, script, count, _] = NEW_COMMAND;
+            let reply = connect(&it.cluster, 3).call([eval, script, count, prefix]);
+            assert_eq!(reply.unwrap(), Value::bytes("1"));
+        }
+        it.change_build(2, None);
+    }
+}
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn a_node_alone_and_one_that_has_joined_it_return_to_the_released_build() {
+    let holder = directory().unwrap();
+    let file = holder.path().join("node.toml");
+    fs::write(&file, "maxmemory = 0\n").unwrap();
+    let new = Launch::bailiwick_in(&holder).at(free_address().unwrap());
+    let new = new.args(["--config".as_ref(), file.as_os_str()]);
+    let old = new.clone().program(Some(released()));
+    for (count, launch) in (1..).zip([&old, &new, &old, &new, &old]) {
+        let mut server = launch.start().unwrap();
+        let mut client = server.lines();
+        assert_eq!(client.call("INCR starts"), format!(":{count}"));
+        // With a limit, entries of the new level would have an item that the old build lacks.
+        for line in ["CONFIG SET maxmemory 1gb", "CONFIG REWRITE", "SET k v"] {
+            assert_eq!(client.call(line), "+OK", "{line}");
+        }
+        if count == 4 {
+            assert_eq!(client.call("SAVE"), "+OK");
+        }
+        server.kill().unwrap();
+    }
+
+    let first = new.start().unwrap();
+    let seed = format!("127.0.0.1:{}", first.port());
+    let joiner = Launch::bailiwick().unwrap().at(free_address().unwrap());
+    let mut second = joiner
+        .clone()
+        .args(["--join", &seed, "--zone", "a"])
+        .start()
+        .unwrap();
+    let mut client = first.lines();
+    wait_until("it is added", || client.call("GROUP ADD root 2") == "+OK").unwrap();
+    second.kill().unwrap();
+    let second = joiner.program(Some(released())).start().unwrap();
+    assert_eq!(second.lines().call("INCR starts"), ":6");
 }

@@ -27,6 +27,7 @@ use crate::node_key::NodeKey;
 use crate::overlay::{Overlay, OverlayWorker};
 use crate::proxy::Proxy;
 use crate::service::Service;
+use crate::upgrade_notices::UpgradeNotices;
 
 /// Maximum time between two turns.
 const TICK: Duration = Duration::from_millis(50);
@@ -59,6 +60,7 @@ pub(super) struct DirectorySync {
     cluster_members: Arc<ClusterMembers>,
     key: Arc<NodeKey>,
     overlay: Arc<Overlay>,
+    pub(super) upgrade: Arc<UpgradeNotices>,
     queue: Mutex<SyncQueue>,
     filled: Condvar,
 }
@@ -94,10 +96,12 @@ impl DirectorySync {
         directory: Arc<Directory>,
         cluster_members: Arc<ClusterMembers>,
         overlay: Arc<Overlay>,
+        upgrade: Arc<UpgradeNotices>,
         key: Arc<NodeKey>,
     ) -> Arc<Self> {
         let this = Arc::new(Self {
             overlay,
+            upgrade,
             host,
             directory,
             cluster_members,
@@ -190,6 +194,7 @@ impl SyncWorker<'_> {
         }
         drop(group_replicas);
         self.publisher.tick(now, fastrand::u64(..));
+        (self.directory_sync.upgrade).spread(&self.directory_sync.host);
         self.send();
         self.gossip(now);
         self.overlay
@@ -204,6 +209,7 @@ impl SyncWorker<'_> {
     fn handle(&mut self, event: SyncEvent) {
         match event {
             SyncEvent::Up(hello) => {
+                (self.directory_sync.upgrade).tell(&self.directory_sync.host, &hello, false);
                 self.publisher.link_up(hello.node);
                 self.overlay.link_up(&hello);
                 self.directory_sync.cluster_members.link_up(hello.node);

@@ -32,6 +32,7 @@ use crate::proxy::{Groups, Proxy, Timeouts};
 use crate::service::Service;
 use crate::threads::spawn_early;
 use crate::trace::TraceNotice;
+use crate::upgrade_notices::UpgradeNotices;
 pub use cluster_members::ClusterMembers;
 use directory_sync::{DirectorySync, SyncEvent};
 
@@ -63,7 +64,11 @@ pub struct ClusterNode {
 impl ClusterNode {
     /// Each of `others` is told about links, and gets the messages of its service.
     /// Nothing runs before [`ClusterNode::start`].
-    pub fn new(host: &Arc<Host>, others: Vec<(Service, Arc<dyn NodeServices>)>) -> Arc<Self> {
+    pub fn new(
+        host: &Arc<Host>,
+        upgrade: Arc<UpgradeNotices>,
+        others: Vec<(Service, Arc<dyn NodeServices>)>,
+    ) -> Arc<Self> {
         let (cluster, key) = (host.cluster(), host.key().clone());
         let mut keys = KeyPins::new();
         for node in &cluster.nodes {
@@ -89,6 +94,7 @@ impl ClusterNode {
             directory.clone(),
             cluster_members.clone(),
             overlay.clone(),
+            upgrade,
             key,
         );
         Arc::new(Self {
@@ -205,6 +211,10 @@ impl NodeServices for ClusterNode {
                     Some(notice) => self.host.trace_writes(from, notice),
                     None => {}
                 },
+                // At once, so that the groups in the records behind it begin at the level.
+                Service::Upgrade => {
+                    (self.directory_sync.upgrade).receive(&self.host, from, &frame.payload);
+                }
                 // The host has taken these.
                 Service::Heartbeat => {}
                 Service::PubSub

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::wakeups::Wakeups;
-use super::{DiskSpace, NodeMemory, Observer, ProposalForwarder};
+use super::{ClusterLevel, DiskSpace, NodeMemory, Observer, ProposalForwarder};
 use crate::threads::ThreadPool;
 use crate::trace::Tracer;
 
@@ -29,6 +29,8 @@ pub struct GroupHooks {
     pub disk_space: Arc<DiskSpace>,
     /// The memory of all the node's data, which shares one limit.
     pub memory: Arc<NodeMemory>,
+    /// The highest level that the node's groups may use.
+    pub cluster_level: Arc<ClusterLevel>,
     pub threads: GroupThreads,
 }
 

@@ -24,6 +24,7 @@
 pub mod batch_clients;
 pub(crate) mod checkpoint;
 pub mod clock;
+mod cluster_level;
 pub(crate) mod disk;
 mod hooks;
 mod host;
@@ -57,6 +58,7 @@ pub use checkpoint::restart::keep_start_directory;
 use checkpoint::restart::restart_process;
 pub use checkpoint::rests::Rests;
 pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
+pub use cluster_level::ClusterLevel;
 pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};

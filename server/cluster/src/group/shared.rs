@@ -71,6 +71,7 @@ impl Shared {
     /// Creates the shared part around a recovered state.
     #[must_use]
     pub fn new(state: State, tuning: Tuning, standing: Standing, hooks: GroupHooks) -> Self {
+        hooks.cluster_level.raise(state.level);
         Self {
             serves_all: AtomicBool::new(state.authority.serves_all()),
             copies: state.copies.clone(),
@@ -165,6 +166,7 @@ impl Shared {
     /// state.
     pub(super) fn note_replaced(&self, group: GroupId, state: &State) {
         self.note_served(state);
+        self.hooks.cluster_level.raise(state.level);
         self.memory.note(state.keyspace.memory_bytes());
         self.standby.summon_all();
         if let Some(wakeups) = &self.hooks.wakeups {

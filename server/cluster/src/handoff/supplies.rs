@@ -35,7 +35,7 @@ impl Supplies {
         });
         versions.retain(|group, _| !supplied.contains_key(group));
         // Earlier builds send each change to all groups themselves, and so does a followed master.
-        let has_earlier = || node.host().is_none_or(|it| it.lowest_level() < Level::V7);
+        let has_earlier = || node.host().is_none() || node.lasting_level() < Level::V7;
         if versions.is_empty() || has_earlier() || root.state().upstream.is_following() {
             return Vec::new();
         }

@@ -137,10 +137,9 @@ pub fn rearrange(
     log(node, home, &next)
 }
 
-/// Whether all nodes can read [`OpenSettings::spans_regions`].
+/// Whether all nodes can read [`OpenSettings::spans_regions`], and none can go back.
 fn knows_rules(node: &NodeCore) -> bool {
-    node.host()
-        .is_some_and(|host| host.lowest_level() >= Level::V7)
+    node.lasting_level() >= Level::V7
 }
 
 /// Makes an open prefix strong.

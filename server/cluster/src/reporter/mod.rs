@@ -3,7 +3,7 @@
 //! The root group records the members of all groups, so that all nodes can be told; if a group's
 //! members have changed, its leader reports them. Failed reports are repeated in the next turn. The
 //! reporter also drives the comparison of the cluster's file with the cluster's decisions
-//! (`review`).
+//! (`review`), and the end of an upgrade (`upgrade`).
 
 mod review;
 
@@ -20,6 +20,7 @@ use crate::group::Group;
 use crate::node_core::NodeCore;
 use crate::routing::internal_request;
 use crate::threads::spawn_early;
+use crate::upgrade::UpgradeWatch;
 use review::Review;
 
 /// Time between two turns.
@@ -47,6 +48,7 @@ impl MembershipReporter {
 
     fn run(&self, node: &NodeCore) {
         let mut review = Review::new();
+        let mut upgrade = UpgradeWatch::default();
         loop {
             {
                 let mut closed = self.closed.lock();
@@ -66,6 +68,7 @@ impl MembershipReporter {
             }
             drop(group_replicas);
             review.turn(node);
+            upgrade.turn(node);
         }
     }
 }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bailiwick_frame::{ReplyRef, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::commands::{self, CommandError, Handler};
+use bailiwick_state_machine::commands::{self, CommandError, FINISH_UPGRADE, Handler};
 
 use crate::attention::{Attention, Condition};
 use crate::node_core::NodeCore;
@@ -60,6 +60,14 @@ impl Failure {
     pub fn is_unsupported(&self) -> bool {
         let text = self.to_string();
         text.contains("unknown command") || text.contains("the leader of the group cannot run this")
+    }
+
+    /// Adds what to do, which the refusals of older builds do not say.
+    fn with_advice(self) -> Self {
+        match self.is_unsupported() && !self.to_string().contains("CLUSTER UPGRADE") {
+            true => Self::Refused(format!("{self}; {FINISH_UPGRADE}")),
+            false => self,
+        }
     }
 }
 
@@ -115,7 +123,7 @@ pub fn proposal(
 pub fn answer(answered: &Proposal) -> Result<Reply, Failure> {
     match answered.outcome.unserved.first() {
         Some(unserved) => Err(Failure::NotServed(unserved.not_served.clone())),
-        None => parse(&answered.outcome.replies),
+        None => parse(&answered.outcome.replies).map_err(Failure::with_advice),
     }
 }
 

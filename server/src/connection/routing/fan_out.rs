@@ -202,11 +202,12 @@ impl FanOutRequest {
     }
 }
 
-/// Commands that each group runs as a whole, while nodes that fetch no scripts are around.
+/// Commands that each group runs as a whole, while nodes that fetch no scripts are around, or may
+/// come back.
 impl FanOutRequest {
     fn has_earlier_builds(&self) -> bool {
-        let host = self.worker.node.core.host();
-        host.is_none_or(|host| host.lowest_level() < Level::V7)
+        let core = &self.worker.node.core;
+        core.host().is_none() || core.lasting_level() < Level::V7
     }
 
     async fn everywhere(

@@ -432,7 +432,11 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         name: "status",
         arity: 2,
         // It waits for other nodes, which a transaction must not, and which holds nobody up.
-        flags: Flag::Noscript as u32 | Flag::NoMulti as u32 | Flag::SkipSlowlog as u32 | ANYTIME,
+        flags: Flag::Noscript as u32
+            | Flag::NoMulti as u32
+            | Flag::SkipSlowlog as u32
+            | Flag::Level7 as u32
+            | ANYTIME,
         // It shows what INFO shows.
         categories: Category::Dangerous as u32,
         group: Group::Cluster,
@@ -441,6 +445,20 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         summary: "Describes nodes, groups, prefixes and what needs attention, as JSON.",
         parent: "cluster",
         handler: Handler::Node(NodeCommand::ClusterStatus),
+        tips: &["nondeterministic_output"],
+        ..DEFAULT
+    },
+    Command {
+        name: "upgrade",
+        arity: -2,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        group: Group::Cluster,
+        since: "0.2.0",
+        complexity: "O(N) where N is the number of nodes and groups",
+        summary: "Shows how far an upgrade is, or finishes it, after which no node can return to the older version.",
+        syntax: "[STATUS | FINISH]",
+        parent: "cluster",
+        handler: Handler::Node(NodeCommand::ClusterUpgrade),
         tips: &["nondeterministic_output"],
         ..DEFAULT
     },
@@ -524,7 +542,7 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "drop",
         arity: 3,
-        flags: CHANGES_GROUP,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of groups and prefixes",

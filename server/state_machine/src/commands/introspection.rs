@@ -4,7 +4,7 @@
 //! generated in [`docs`](super::docs), from all tables.
 
 use super::flags::{ADMIN, ANYTIME};
-use super::{Category, Command, DEFAULT, Group, Handler, NodeCommand};
+use super::{Category, Command, DEFAULT, Flag, Group, Handler, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[
     Command {
@@ -137,7 +137,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
     Command {
         name: "cluster",
         arity: -4,
-        flags: ADMIN,
+        flags: ADMIN | Flag::Level7 as u32,
         group: Group::Server,
         since: super::cluster::SINCE,
         complexity: "O(N) where N is the number of parameters",

@@ -81,6 +81,7 @@ pub enum NodeCommand {
     ClusterNodes,
     ClusterReplicas,
     ClusterRing,
+    ClusterUpgrade,
     ClusterSlots,
     ClusterSlotStats,
     ClusterStatus,

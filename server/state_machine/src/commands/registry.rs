@@ -87,6 +87,7 @@ static TABLES: &[&[Command]] = &[
     super::nodes::COMMANDS,
     super::placement::COMMANDS,
     super::cluster_tables::COMMANDS,
+    super::levels::COMMANDS,
     super::block::COMMANDS,
 ];
 

@@ -9,7 +9,7 @@ use bailiwick_replication::Level;
 
 use super::entry::{ItemReader, LoggedItem};
 use super::is_removal;
-use crate::commands::{self, CommandRef, Flag};
+use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
 /// encoded proposal.
@@ -76,7 +76,11 @@ fn examine(
             }
             let command = commands::lookup_logged(args)?;
             if level < command.since() && !injected_bug::is_on(InjectedBug::NewerCommandLogged) {
-                return Err("a member of the group runs a version that does not know it".into());
+                return Err(format!(
+                    "a member of the group runs a version that does not know it, or may return to \
+                     one; {FINISH_UPGRADE}"
+                )
+                .into());
             }
             found(command);
         }

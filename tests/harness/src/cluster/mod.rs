@@ -74,7 +74,7 @@ pub struct Options {
     pub joined: bool,
     /// True if nodes have a `sentinel-port`.
     pub sentinel: bool,
-    /// The program of the nodes until their [upgrade](Cluster::upgrade).
+    /// The program of the nodes until [`Cluster::restart_as`].
     pub program: Option<PathBuf>,
 }
 
@@ -421,13 +421,13 @@ impl Cluster {
         self.wait_until_ready(node)
     }
 
-    /// Like [`restart`](Self::restart), with the program under test from now on.
+    /// Like [`restart`](Self::restart), with this program from now on; `None` for the one under test.
     ///
     /// # Errors
     /// The node does not start.
-    pub fn upgrade(&mut self, node: u32) -> Result<()> {
+    pub fn restart_as(&mut self, node: u32, program: Option<PathBuf>) -> Result<()> {
         let launch = &mut self.member_mut(node).launch;
-        *launch = launch.clone().program(None);
+        *launch = launch.clone().program(program);
         self.restart(node)
     }
 

@@ -43,6 +43,7 @@ impl Shared {
         counters: &Counters,
     ) -> Applied {
         self.totals.add(counters);
+        self.hooks.cluster_level.raise(state.level);
         self.memory.note(state.keyspace.memory_bytes());
         self.publish_events(group, counters);
         let mut served = Vec::new();

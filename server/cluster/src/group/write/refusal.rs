@@ -1,6 +1,6 @@
 //! Decides which commands of a commit are refused, and why.
 
-use bailiwick_replication::WalError;
+use bailiwick_replication::{Level, WalError};
 use bailiwick_state_machine::commands::{CommandError, CommandRef};
 use bailiwick_state_machine::state::is_removal;
 
@@ -8,6 +8,12 @@ use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
 
 /// The error for commands that need memory when there is none.
 pub(crate) static OUT_OF_MEMORY: CommandError = CommandError::OUT_OF_MEMORY;
+
+/// The error for commands that the previous build could not replay.
+static TOO_NEW: CommandError = CommandError::text(
+    "ERR the leader of the group cannot run this: the node may return to a version that does not \
+     know it; run CLUSTER UPGRADE FINISH",
+);
 
 /// A short description of why the log takes no writes for now.
 pub(crate) fn hindrance(error: &WalError) -> &'static str {
@@ -39,12 +45,17 @@ pub(crate) struct Refusals {
     pub(crate) spares_removals: bool,
     /// True if writes that need memory are refused.
     pub(crate) growth: bool,
+    /// The level at which a node that runs alone is held; newer writes are refused.
+    pub(crate) above: Option<Level>,
 }
 
 impl Refusals {
     pub(crate) fn of(&self, command: CommandRef) -> Option<&CommandError> {
         if !command.is_write() || self.spares_removals && is_removal(command) {
             return None;
+        }
+        if self.above.is_some_and(|level| command.since() > level) {
+            return Some(&TOO_NEW);
         }
         let grows = self.growth && command.may_grow();
         self.writes.as_ref().or(grows.then_some(&OUT_OF_MEMORY))

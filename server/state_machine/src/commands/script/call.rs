@@ -32,6 +32,7 @@ use super::{engine, listing, released, stock};
 use crate::authority::{Authority, NotServed};
 use crate::commands::block::asks_to_wait;
 use crate::commands::growth::ELEMENT_BYTES;
+use crate::commands::levels;
 use crate::commands::memory_usage::estimated_usage;
 use crate::commands::not_served_of;
 use crate::commands::registry::{find, lookup};
@@ -383,7 +384,8 @@ fn known(args: Args<'_>) -> Result<CommandRef, CommandError> {
 
 /// Whether builds of this level do not know the command, and so would not check its arity either.
 fn is_too_new(args: Args<'_>, level: Level) -> bool {
-    level < Level::V7 && released::lacks(args, level)
+    let is_newer = |name| levels::is_newer(name, args.get(1), level);
+    level < Level::V7 && released::lacks(args, level) || args.get(0).is_some_and(is_newer)
 }
 
 fn is_unknown(error: &CommandError) -> bool {

@@ -9,15 +9,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_replication::Level;
 
 use super::ScriptInput;
 use super::current::Running;
 use crate::acl::{self, Rules};
 use crate::commands::flags::{INTERNAL, WRITE};
+use crate::commands::levels::names_new_command;
 use crate::commands::{
     Command, CommandError, CommandRef, DEFAULT, Group, Handler, Keys, Outcome, WriteContext,
-    effects, find, lookup_logged,
+    effects, lookup_logged,
 };
 
 /// Index of the first argument of the wrapped request.
@@ -71,7 +71,7 @@ thread_local! {
 
 fn run_as(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     // Members of a lower level cannot parse rules about commands that they do not know.
-    if ctx.level < Level::CURRENT && names_new_command(args.arg(2), ctx.level) {
+    if names_new_command(args.arg(2), ctx.level) {
         return Err(MALFORMED);
     }
     let limits = limits_of(args.arg(1), args.arg(2))?;
@@ -96,15 +96,6 @@ pub(super) fn run_wrapped(
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),
     })
-}
-
-fn names_new_command(rules: &[u8], level: Level) -> bool {
-    let names = rules
-        .split(|byte| b" ()|".contains(byte))
-        .filter_map(|rule| rule.strip_prefix(b"+").or(rule.strip_prefix(b"-")));
-    names
-        .filter_map(find)
-        .any(|command| level < command.since())
 }
 
 fn limits_of(name: &[u8], rules: &[u8]) -> Result<Arc<Limits>, CommandError> {

@@ -14,8 +14,6 @@ static ADDED: &[&[&str]] = &[
     &["cluster", "found"],
     &["cluster", "ring"],
     &["cluster", "slot-stats"],
-    &["cluster", "status"],
-    &["config", "cluster"],
     &["group", "recover"],
     &["prefix", "reclaim"],
     &["prefix", "set"],
@@ -31,7 +29,7 @@ static ADDED: &[&[&str]] = &[
 ];
 
 /// The same for level 7.
-static ADDED_IN_7: &[&[&str]] = &[&["group", "drop"], &["hotkeys"]];
+static ADDED_IN_7: &[&[&str]] = &[&["hotkeys"]];
 
 /// MIGRATE was a read of one key, which always failed.
 pub(super) static MIGRATE: Command = Command {

@@ -104,6 +104,7 @@ impl Group {
         standing.set_shows_copies(false);
         let mut state = self.shared.state.write();
         *state = State::empty();
+        self.shared.hooks.cluster_level.forget();
         self.shared.databases.store(0, Ordering::Relaxed);
         self.shared.note_replaced(self.id, &state);
         drop(state);

@@ -141,7 +141,14 @@ impl LocalOrder {
     ) -> Result<Committed, ExecuteError> {
         assert!(!self.is_suspended(), "the last entry is not finished");
         let index = shared.state.read().applied.next();
-        let mut refusals = Refusals::default();
+        let cluster_level = &shared.hooks.cluster_level;
+        if index == LogIndex(1) {
+            cluster_level.raise(Level::CURRENT);
+        }
+        let mut refusals = Refusals {
+            above: Some(cluster_level.get()).filter(|it| *it < Level::CURRENT),
+            ..Refusals::default()
+        };
         // If the entry is refused, a second one is tried with only its removals.
         while let Some(built) = self.build(shared, (index, now_ms), proposals, &mut refusals) {
             let uses_reserve = refusals.spares_removals;
@@ -205,7 +212,7 @@ impl LocalOrder {
         let (origin, floor) = (self.origin, self.sequence);
         let draft = Draft {
             may_evict: true,
-            level: Level::CURRENT,
+            level: refusals.above.unwrap_or(Level::CURRENT),
             now_ms,
             own: (origin, floor + 1, floor),
             housekeeping: Housekeeping {

@@ -20,6 +20,7 @@ use super::contacts::ExpiredNode;
 use super::in_flight::{EntriesInFlight, Proposed};
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
+use crate::group::ROOT_GROUP;
 use crate::group::write::build::{Draft, EntryBuilder, Genesis, Housekeeping};
 use crate::group::write::refusal::Refusals;
 
@@ -176,6 +177,9 @@ impl Member {
         }
         if self.leading.lingers(waiting).is_some() {
             return;
+        }
+        if self.options.group == ROOT_GROUP && self.replica.end() == LogIndex::ZERO {
+            self.begin_cluster();
         }
         self.form_batches(now);
         self.forget_forwarded_before_the_seal();
@@ -341,17 +345,28 @@ impl Member {
         }
     }
 
-    /// The highest level that all members can read, or that the group already has.
+    /// A new cluster has nothing to return to. It is held only if older builds take part in it.
+    fn begin_cluster(&self) {
+        let linked = self.peers.keys().map(|node| self.replica.level_of(*node));
+        let lowest = linked.fold(self.replica.level(), Level::min);
+        self.shared.hooks.cluster_level.raise(lowest);
+    }
+
+    /// The highest level that the cluster has and all members can read, or that the group already
+    /// has.
     pub(super) fn next_level(&self) -> Level {
         if injected_bug::is_on(InjectedBug::LevelRaisedEarly) {
             return Level::CURRENT;
         }
-        let lowest = self.replica.lowest_level();
+        let mut lowest = self.replica.lowest_level();
+        if !injected_bug::is_on(InjectedBug::UpgradeNotHeld) {
+            lowest = lowest.min(self.shared.hooks.cluster_level.get());
+        }
         self.shared.state.read().next_level(lowest)
     }
 
-    /// The proposal batches that go into the next entry. While a member has an older build,
-    /// proposals that it could not run are refused.
+    /// The proposal batches that go into the next entry. While a member has an older build, or may
+    /// return to one, proposals that it could not run are refused.
     fn due(&mut self, post: LeaderTerm, level: Level, now: u64) -> Vec<u64> {
         let mut due = self.proposal_batches.due(post, now);
         if level == Level::CURRENT {

@@ -35,6 +35,18 @@ fn blocking_commands_answer_at_once() {
 }
 
 #[test]
+fn a_newer_subcommand_is_unknown_in_entries_of_level_6() {
+    let mut fixture = Fixture {
+        level: Level::V6,
+        ..Fixture::default()
+    };
+    let script = |name| format!("return redis.pcall('cluster', '{name}')");
+    let unknown = eval(&mut fixture, &script("nothing"));
+    assert_eq!(eval(&mut fixture, &script("upgrade")), unknown);
+    assert_ne!(eval_new(&script("upgrade")), unknown);
+}
+
+#[test]
 fn a_log_of_the_released_level_is_run_as_it_was() {
     let mut fixture = released();
     let time = "return redis.call('time')";

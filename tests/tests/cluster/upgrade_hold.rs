@@ -1,0 +1,147 @@
+//! This build on data of the released one: it keeps the old level until the upgrade is finished.
+//!
+//! `released/` has the identity and the log that version 0.1.0 (level 6) leaves of a node alone after
+//! `SET released 0.1.0`, without most of the zeros at the end of the log. A group's level never
+//! falls, so a group that refuses [`NEW_COMMAND`] has no entry of the new level.
+
+use std::fs;
+
+use bailiwick_harness::client::Value;
+use bailiwick_harness::ports::free_address;
+use bailiwick_harness::server::{Launch, Server, wait_until};
+
+use super::upgrade::NEW_COMMAND;
+
+const FILES: [(&str, &[u8]); 2] = [
+    ("IDENTITY", include_bytes!("released/IDENTITY")),
+    (
+        "log/0000000000000001.raftlog",
+        include_bytes!("released/0000000000000001.raftlog"),
+    ),
+];
+
+fn empty_node() -> Launch {
+    Launch::bailiwick().unwrap().at(free_address().unwrap())
+}
+
+fn released_node() -> Launch {
+    let launch = empty_node();
+    fs::create_dir_all(launch.data_path().join("log")).unwrap();
+    for (name, bytes) in FILES {
+        fs::write(launch.data_path().join(name), bytes).unwrap();
+    }
+    launch
+}
+
+fn joining(seed: &Server) -> Launch {
+    empty_node().args(["--join", &format!("127.0.0.1:{}", seed.port())])
+}
+
+/// Repeats a request until its reply contains a text.
+#[track_caller]
+fn eventually(server: &Server, line: &str, text: &str) {
+    let (mut client, mut reply) = (server.lines(), String::new());
+    let waited = wait_until(line, || {
+        reply = client.call(line);
+        reply.contains(text)
+    });
+    assert!(waited.is_ok(), "{line}: {reply}\n{}", server.output());
+}
+
+/// Whether the group of a key logs at the new level.
+#[track_caller]
+fn is_new(server: &Server, key: &str) -> bool {
+    let [eval, script, count, _] = NEW_COMMAND;
+    let mut client = server.connect().unwrap();
+    match client.call([eval, script, count, key]).unwrap() {
+        Value::Error(text) if text.contains("'server'") => false,
+        Value::Error(text) => panic!("{text}"),
+        _ => true,
+    }
+}
+
+#[test]
+fn a_node_alone_keeps_its_level_until_it_is_told_or_the_time_is_over() {
+    for (order, is_at_once) in [
+        ("CLUSTER UPGRADE FINISH", true),
+        ("CONFIG SET upgrade-finish-after 1", false),
+    ] {
+        let launch = released_node();
+        let mut server = launch.start().unwrap();
+        let mut client = server.lines();
+        assert_eq!(client.call("GET released"), "$5|0.1.0");
+        assert!(!is_new(&server, "k"));
+        assert_eq!(client.info("server", "upgrade_level"), "6");
+        let left = client.info("server", "upgrade_finishes_in_seconds");
+        assert!((80_000..=86_400).contains(&left.parse().unwrap()), "{left}");
+        assert_eq!(client.call("CLUSTER UPGRADE NOW"), "-ERR syntax error");
+        assert_eq!(client.call(order), "+OK");
+        if !is_at_once {
+            wait_until("the time is over", || is_new(&server, "k")).unwrap();
+        }
+        server.kill().unwrap();
+        let server = launch.start().unwrap();
+        assert!(is_new(&server, "k"));
+        assert!(server.lines().call("CLUSTER UPGRADE").contains("finished"));
+    }
+}
+
+#[test]
+fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
+    let first = released_node().start().unwrap();
+    let mut second_launch = joining(&first);
+    let mut second = second_launch.clone().args(["--zone", "a"]).start().unwrap();
+    let third = joining(&first).start().unwrap();
+    eventually(&first, "GROUP CREATE eu NODES 2", "+OK");
+    eventually(&first, "PREFIX CREATE eu: GROUP eu", "+OK");
+    assert!(!is_new(&third, "k") && !is_new(&third, "eu:k"));
+    let rule = "ACL SETUSER operator +cluster|upgrade";
+    assert!(third.lines().call(rule).ends_with("CLUSTER UPGRADE FINISH"));
+
+    second.kill().unwrap();
+    let refusal = third.lines().call("CLUSTER UPGRADE FINISH");
+    assert!(refusal.ends_with("; not reachable: node 2"), "{refusal}");
+    // One node is enough to keep the upgrade from finishing by itself.
+    second_launch = second_launch.args(["--upgrade-finish-after", "0"]);
+    let second = second_launch.start().unwrap();
+    assert_eq!(second.lines().call("CONFIG GET zone"), "*2|$4|zone|$1|a");
+    let joined = fs::read_to_string(second_launch.data_path().join("JOINED")).unwrap();
+    assert!(!joined.contains("zone"), "the old build reads {joined}");
+    let held = "*12|$5|state|$4|held|$5|level|:6|$12|newest-level|:7|$11|finishes-in|:-1|\
+                $9|old-nodes|*0|$17|unreachable-nodes|*0";
+    eventually(&third, "CLUSTER UPGRADE STATUS", held);
+    assert!(!is_new(&second, "k") && !is_new(&second, "eu:k"));
+
+    assert_eq!(third.lines().call("CLUSTER UPGRADE FINISH"), "+OK");
+    assert!(is_new(&second, "k") && is_new(&first, "eu:k"));
+    assert_eq!(third.lines().call(rule), "+OK");
+    // A node that joins now learns the level from the others.
+    let fourth = joining(&first).start().unwrap();
+    eventually(&first, "GROUP CREATE us NODES 4", "+OK");
+    eventually(&first, "PREFIX CREATE us: GROUP us", "+OK");
+    assert!(is_new(&fourth, "us:k"));
+}
+
+#[test]
+fn a_cluster_finishes_by_itself_and_raises_its_idle_groups() {
+    // Without links to all nodes, the leader has to ask them.
+    for mesh_nodes in ["16", "0"] {
+        let flags = ["--mesh-nodes", mesh_nodes];
+        let first = released_node().args(flags).start().unwrap();
+        let second = joining(&first).args(flags).start().unwrap();
+        eventually(&first, "GROUP CREATE eu NODES 2", "+OK");
+        eventually(&first, "PREFIX CREATE eu: GROUP eu", "+OK");
+        // Only the new level knows this option, and a read makes no entry.
+        let read = "GEOSEARCH eu:places BYPOLYGON 3 0 0 1 1 0 1";
+        assert!(second.lines().call(read).starts_with("-ERR"));
+        wait_until("both have run for a second", || {
+            second.lines().info("server", "uptime_in_seconds") != "0"
+        })
+        .unwrap();
+        for server in [&second, &first] {
+            eventually(server, "CONFIG SET upgrade-finish-after 1", "+OK");
+        }
+        eventually(&second, read, "*0");
+        assert_eq!(second.lines().info("server", "upgrade_level"), "7");
+    }
+}
