@@ -28,7 +28,7 @@ use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 
 use crate::node::{Node, system};
 use census::Census;
-use purges::{Purges, Usage};
+use purges::{ProcessLoad, Purges};
 use remainder::Remainder;
 
 /// Interval for returning free pages, and for looking at a node whose memory is not short.
@@ -154,7 +154,7 @@ impl Keeper {
 
     fn puts_off_purge(&mut self) -> bool {
         let groups = self.node.core.group_replicas.all();
-        let usage = Usage {
+        let usage = ProcessLoad {
             resident_bytes: system::resident_bytes(),
             used_bytes: self.node.used_memory_bytes(),
             accesses: groups.values().map(|it| it.totals().accesses()).sum(),
@@ -174,7 +174,7 @@ impl Keeper {
         self.waste_bytes = resident.saturating_sub(used + self.node.startup_bytes);
         let expects_rounding = !self.is_short();
         self.remainder
-            .follow(self.waste_bytes, used, expects_rounding);
+            .update(self.waste_bytes, used, expects_rounding);
     }
 
     /// Returns the waste that is worth a pass.

@@ -12,7 +12,7 @@ const CHEAP_BYTES: u64 = 4 << 20;
 
 /// The process at one moment.
 #[derive(Clone, Copy)]
-pub(super) struct Usage {
+pub(super) struct ProcessLoad {
     pub(super) resident_bytes: u64,
     /// Memory of the data.
     pub(super) used_bytes: u64,
@@ -39,7 +39,7 @@ impl Purges {
 
     /// Whether the next purge should wait: clients are still at work, have taken back most of what
     /// the last one returned `since` this long, and have removed little.
-    pub(super) fn puts_off(&mut self, now: Usage, since: Duration) -> bool {
+    pub(super) fn puts_off(&mut self, now: ProcessLoad, since: Duration) -> bool {
         let is_busy = std::mem::replace(&mut self.accesses, now.accesses) != now.accesses;
         is_busy
             && since < LONGEST_DELAY
@@ -57,7 +57,7 @@ mod tests {
     fn puts_off(before: u64, (resident, used, accesses): (u64, u64, u64), seconds: u64) -> bool {
         let mut purges = Purges::default();
         purges.note(before << 20, 120 << 20, 100 << 20);
-        let usage = Usage {
+        let usage = ProcessLoad {
             resident_bytes: resident << 20,
             used_bytes: used << 20,
             accesses,

@@ -34,7 +34,7 @@ impl Remainder {
 
     /// Notes the present waste and data. With `expects_rounding`, waste that comes with new data is
     /// taken for its rounding, as far as it can be.
-    pub(super) fn follow(&mut self, waste_bytes: u64, used_bytes: u64, expects_rounding: bool) {
+    pub(super) fn update(&mut self, waste_bytes: u64, used_bytes: u64, expects_rounding: bool) {
         let before = std::mem::replace(&mut self.used_bytes, used_bytes);
         if expects_rounding {
             self.bytes += used_bytes.saturating_sub(before) / ROUNDING_PARTS;
@@ -60,14 +60,14 @@ mod tests {
     #[test]
     fn new_data_explains_its_rounding_and_no_more() {
         let mut remainder = Remainder::default();
-        let mut follow = |waste, used, expects_rounding| {
-            remainder.follow(waste, used, expects_rounding);
+        let mut update = |waste, used, expects_rounding| {
+            remainder.update(waste, used, expects_rounding);
             remainder.bytes_after(Duration::ZERO)
         };
-        assert_eq!(follow(150, 1000, true), 150);
-        assert_eq!(follow(900, 1400, true), 250);
-        assert_eq!(follow(900, 1800, false), 250);
-        assert_eq!(follow(1300, 1400, true), 150);
+        assert_eq!(update(150, 1000, true), 150);
+        assert_eq!(update(900, 1400, true), 250);
+        assert_eq!(update(900, 1800, false), 250);
+        assert_eq!(update(1300, 1400, true), 150);
     }
 
     #[test]
