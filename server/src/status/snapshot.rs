@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use bailiwick_cluster::cluster_file::{Cluster, NodeEntry, Port};
 use bailiwick_cluster::open::OpenSettings;
 use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
+use bailiwick_cluster::upgrade::UpgradeStatus;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::authority::OpenStage;
 use bytes::Bytes;
@@ -35,6 +36,17 @@ pub(crate) struct ClusterStatus {
     pub(crate) prefixes: Vec<PrefixStatus>,
     /// `None` if no leader of the root group has reported one.
     pub(crate) plan: Option<PlanReport>,
+    /// `None` unless the cluster is held at the level of an older version.
+    pub(crate) upgrade: Option<HeldUpgrade>,
+}
+
+/// An upgrade that can still be taken back.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct HeldUpgrade {
+    pub(crate) level: u8,
+    newest_level: u8,
+    /// Seconds until it finishes by itself; `None` if it will not as things stand.
+    pub(crate) finishes_in_s: Option<u64>,
 }
 
 /// A node.
@@ -145,6 +157,7 @@ pub(super) fn of(node: &Node, reports: &[(NodeId, Bytes)]) -> ClusterStatus {
     add_reported_leaders(&mut status);
     add_zones(node, &mut status);
     move_plan_and_rules(&mut status);
+    status.upgrade = held_upgrade(node);
     let prefix = |(prefix, group): &(Vec<u8>, GroupId)| {
         let (group, open) = (node.core.group_name(*group), of_open_prefix(node, prefix));
         PrefixStatus::new(prefix, group, open)
@@ -220,6 +233,17 @@ fn move_plan_and_rules(status: &mut ClusterStatus) {
             group.rule = Some(rules.remove(&group.name).unwrap_or_default());
         }
     }
+}
+
+fn held_upgrade(node: &Node) -> Option<HeldUpgrade> {
+    // The level is unknown until the data is loaded.
+    node.core.group()?;
+    let known = UpgradeStatus::known_to(&node.core);
+    (known.level < Level::CURRENT).then(|| HeldUpgrade {
+        level: known.level.0,
+        newest_level: Level::CURRENT.0,
+        finishes_in_s: known.finishes_in.map(|left| left.as_secs()),
+    })
 }
 
 fn of_open_prefix(node: &Node, prefix: &[u8]) -> Option<OpenPrefixStatus> {

@@ -170,6 +170,10 @@ fn released_nodes_are_shown_and_can_be_asked() {
     let parts = [" 1(down) 2 3", "seen from node 2", "runs version 0.1.0"];
     expect(cluster.address(2), "", DEGRADED, &parts);
     cluster.upgrade(1).unwrap();
-    let parts = [" up 0.1.0 ", "different versions: 0.1.0 on 2, 3; "];
+    let parts = [
+        " up 0.1.0 ",
+        "different versions: 0.1.0 on 2, 3; ",
+        "held at level 6",
+    ];
     expect(cluster.address(1), "", HEALTHY, &parts);
 }

@@ -10,6 +10,20 @@ const NEARLY_FULL = 0.9;
 
 export function showNodes(model) {
   render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "Actions"], model.nodes.map((node) => row(node, model))));
+  byId("finish-upgrade").hidden = !model.upgrade;
+  byId("finish-upgrade").onclick = () => finishUpgrade(model.upgrade);
+}
+
+function finishUpgrade({ level, newest_level: newest }) {
+  ask({
+    title: "Finish the upgrade",
+    text: `The level rises from ${level} to ${newest}, which brings the new features. After that, no node can return to the older version.`,
+    verb: "Finish",
+    async submit() {
+      await call("CLUSTER", "UPGRADE", "FINISH");
+      toast("The upgrade is finished");
+    },
+  });
 }
 
 function row(node, model) {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use super::{Problem, Severity};
 use crate::status::plan::PlanReport;
-use crate::status::snapshot::ClusterStatus;
+use crate::status::snapshot::{ClusterStatus, HeldUpgrade};
 use crate::status::text::list;
 
 pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
     let mut found = Vec::from_iter(of_versions(status));
+    found.extend(status.upgrade.as_ref().map(of_upgrade));
     if let Some(plan) = &status.plan {
         let is_upgrading = !found.is_empty();
         found.extend(of_state(plan, is_upgrading));
@@ -36,6 +37,18 @@ fn of_versions(status: &ClusterStatus) -> Option<Problem> {
     let each: Vec<String> = each.collect();
     let text = format!("Nodes run different versions: {}.", each.join("; "));
     (each.len() > 1).then(|| Severity::Notice.says(text))
+}
+
+fn of_upgrade(upgrade: &HeldUpgrade) -> Problem {
+    let by_itself = match upgrade.finishes_in_s {
+        Some(seconds) => format!(", or by itself in {} min", seconds.div_ceil(60)),
+        None => String::new(),
+    };
+    Severity::Notice.says(format!(
+        "The upgrade is held at level {}, so it can be taken back. It ends with CLUSTER UPGRADE \
+         FINISH{by_itself}.",
+        upgrade.level
+    ))
 }
 
 fn of_state(plan: &PlanReport, is_upgrading: bool) -> Option<Problem> {
