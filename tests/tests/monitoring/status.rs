@@ -169,7 +169,7 @@ fn released_nodes_are_shown_and_can_be_asked() {
     assert_eq!(cluster.terminate(1).unwrap(), 0);
     let parts = [" 1(down) 2 3", "seen from node 2", "runs version 0.1.0"];
     expect(cluster.address(2), "", DEGRADED, &parts);
-    cluster.upgrade(1).unwrap();
+    cluster.restart_as(1, None).unwrap();
     let parts = [
         " up 0.1.0 ",
         "different versions: 0.1.0 on 2, 3; ",
