@@ -44,7 +44,11 @@ fn has_checkpoints(cluster: &Cluster, node: u32, group: u32) -> bool {
 
 /// Writes enough to the prefix `g:` for these nodes to have keys and a checkpoint of its group.
 fn fill(cluster: &Cluster, nodes: &[u32]) {
-    order(cluster, 1, &format!("SET g:large {}", "v".repeat(1_200_000)));
+    order(
+        cluster,
+        1,
+        &format!("SET g:large {}", "v".repeat(1_200_000)),
+    );
     for &node in nodes {
         await_keys(cluster, node, true);
         wait_until("a checkpoint", || has_checkpoints(cluster, node, 1)).unwrap();

@@ -139,7 +139,7 @@ fn rules_drains_and_lost_members_are_shown() {
     // No node can take its place.
     order("CLUSTER DRAIN 2");
     order("CLUSTER PLAN RESUME");
-    let parts = ["up, draining", "warning Not as wanted in root: "];
+    let parts = ["up, draining", "warning Unmet for root: "];
     expect(cluster.address(3), "", DEGRADED, &parts);
     order("CLUSTER DRAIN 2 CANCEL");
     expect(cluster.address(3), "", HEALTHY, &["Plan: idle"]);

@@ -28,7 +28,7 @@ function row(group, model) {
   const action = (label, show) => h("button", { "aria-label": `${label} of group ${name}`, onclick: () => show(group, model) }, label);
   return h("tr", { "data-key": name },
     h("td.name", {}, groupTag(group), rule && h("small.rule", {}, rule)),
-    h("td", {}, leader ? `Node ${leader.id} in ${leader.region}` : h("span.state.bad", {}, "none")),
+    h("td.leader", {}, leader ? `Node ${leader.id} in ${leader.region}` : h("span.state.bad", {}, "none")),
     h("td.number", {}, count(report?.keys)),
     h("td.number", {}, size(report?.bytes)),
     h("td.wide", {}, h("div.members", {}, members.map((node) =>

@@ -15,7 +15,7 @@ import { showSlowlog } from "./slowlog.js";
 
 /** Nodes notice a lost link within a second, so a lost region shows within two. */
 const POLL_MS = 500;
-const ALERTS_MAX = 6;
+const ALERTS_MAX = 3;
 const HEALTH = { healthy: ["good", "Healthy"], degraded: ["warn", "Degraded"], outage: ["bad", "Outage"] };
 const LEVELS = { outage: "bad", warning: "warn", notice: "notice" };
 /** What happens when a page is opened, with the rest of its address. */

@@ -21,6 +21,6 @@ export function showPlan({ cluster, plan }) {
     h("td.name", {}, h("code", {}, command ?? subject)),
     h("td", {}, h(`span.state.${TONES[state] ?? ""}`, {}, state)),
     h("td.wide", {}, reason)));
-  const notes = [plan.reason, all.length === 0 && !plan.reason && "There is nothing to do.", rows.length < all.length && `${rows.length} of ${count(all.length)} lines are shown.`];
+  const notes = [!isPaused && plan.reason, all.length === 0 && !plan.reason && "There is nothing to do.", rows.length < all.length && `${rows.length} of ${count(all.length)} lines are shown.`];
   render(byId("plan"), rows.length > 0 && table(["Step", "State", "Reason"], rows), notes.filter(Boolean).map((note) => h("p.note", {}, note)));
 }

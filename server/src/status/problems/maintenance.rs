@@ -72,7 +72,7 @@ fn unmet(plan: &PlanReport) -> Vec<Problem> {
         alike.push(&unmet.subject);
     }
     let problem = |(reason, subjects): (&str, Vec<&str>)| {
-        Severity::Warning.says(format!("Not as wanted in {}: {reason}.", list(&subjects)))
+        Severity::Warning.says(format!("Unmet for {}: {reason}.", list(&subjects)))
     };
     subjects.into_iter().map(problem).collect()
 }

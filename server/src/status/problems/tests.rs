@@ -164,7 +164,7 @@ fn rules_that_are_unmet_for_one_reason_are_one_problem() {
         unmet: (0..30).map(unmet).collect(),
         ..PlanReport::default()
     });
-    let text = "Not as wanted in g0, g1, g2, g3, g4 and 25 more: no node.";
+    let text = "Unmet for g0, g1, g2, g3, g4 and 25 more: no node.";
     assert_eq!(judged(status), (Verdict::Degraded, text.to_owned()));
 }
 
