@@ -4,12 +4,16 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
+const MEMBERS: [u32; 3] = [1, 2, 3];
+
 /// Starts a group of three nodes and one outside it. Returns them with the leader and a follower.
 pub(super) fn group_and_outsider(options: Options) -> (Cluster, u32, u32) {
     let options = Options {
-        group: vec![1, 2, 3],
+        group: MEMBERS.to_vec(),
         ..options
     };
+    // The leader should last on a busy machine, too.
+    let options = options.with("--election-period", "500");
     let cluster = Cluster::start(&options.with("--fsync", "never")).unwrap();
     let leader = cluster.wait_for_lasting_leader().unwrap();
     (cluster, leader, leader % 3 + 1)
@@ -41,19 +45,25 @@ fn entries(cluster: &Cluster, node: u32) -> Vec<String> {
     log.list().iter().map(shown).collect()
 }
 
+/// Waits until one of these nodes has the entry. Any member may be asked for a read.
 #[track_caller]
-fn expect_entry(cluster: &Cluster, node: u32, entry: &str) {
+fn expect_entry(cluster: &Cluster, nodes: &[u32], entry: &str) {
+    let all = || Vec::from_iter(nodes.iter().flat_map(|node| entries(cluster, *node)));
+    let mut first = None;
     let found = wait_until(entry, || {
-        entries(cluster, node).iter().any(|it| it == entry)
+        let all = all();
+        first.get_or_insert_with(|| all.clone());
+        all.iter().any(|it| it == entry)
     });
-    assert!(found.is_ok(), "{entry}: {:#?}", entries(cluster, node));
+    assert!(found.is_ok(), "{entry}: at first there were {first:#?}");
 }
 
 #[test]
 fn a_member_names_the_command_the_client_and_its_node() {
     let (cluster, leader, follower) = group_and_outsider(Options::direct(4));
+    let leaders = [leader];
     let set_threshold = |micros: &str| {
-        for node in [leader, follower] {
+        for node in MEMBERS {
             let line = format!("CONFIG SET slowlog-log-slower-than {micros} slowlog-max-len 999");
             assert_eq!(cluster.lines(node).call(&line), "+OK");
         }
@@ -74,7 +84,11 @@ fn a_member_names_the_command_the_client_and_its_node() {
         drop(client);
         expect_entry(
             &cluster,
-            leader,
+            if command == "EVAL" {
+                &leaders
+            } else {
+                &MEMBERS
+            },
             &format!("{command} {script} 1 n, {address}, slow via node {node}"),
         );
     }
@@ -97,7 +111,7 @@ fn a_member_names_the_command_the_client_and_its_node() {
             for words in [cut, format!("RPUSH l {name}"), format!("APPEND {name} x")] {
                 expect_entry(
                     &cluster,
-                    leader,
+                    &leaders,
                     &format!("{words}, {address}, {name} via node {node}"),
                 );
             }
@@ -106,13 +120,17 @@ fn a_member_names_the_command_the_client_and_its_node() {
     let (mut client, address) = named(&cluster, 4, "");
     for words in ["STRLEN a", "BLPOP l 1"] {
         client.run(words).unwrap();
-        expect_entry(&cluster, leader, &format!("{words}, {address}, via node 4"));
+        expect_entry(
+            &cluster,
+            &MEMBERS,
+            &format!("{words}, {address}, via node 4"),
+        );
     }
     let (mut client, address) = named(&cluster, leader, "near");
     client.run("SET near 1").unwrap();
     expect_entry(
         &cluster,
-        follower,
+        &[follower],
         &format!("SET near 1, {address}, near via node {leader}"),
     );
 
@@ -129,7 +147,7 @@ fn a_member_names_the_command_the_client_and_its_node() {
     few.run("EVAL return 1 n").unwrap();
     expect_entry(
         &cluster,
-        leader,
+        &leaders,
         &format!("EVAL return 1 n, {address}, few via node 4"),
     );
     let all = [entries(&cluster, leader), entries(&cluster, follower)].concat();
