@@ -6,7 +6,7 @@ use bailiwick_harness::cluster::Options;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{Launch, wait_until};
 
-use super::slowlog::group_and_outsider;
+use super::slowlog::{MEMBERS, group_and_outsider};
 
 /// Returns the keys of a ranking with their sums.
 fn ranking(client: &mut Lines, name: &str) -> BTreeMap<String, u64> {
@@ -159,50 +159,60 @@ fn a_leader_counts_what_comes_through_any_node() {
         asked.call("EVAL return 1 o:k").contains("open prefix")
     })
     .unwrap();
-    assert_eq!(
-        asked.call("HOTKEYS START METRICS 2 CPU NET COUNT 64"),
-        "+OK"
-    );
-    // The follower counts reads from when it has heard of the tracking.
-    let is_reported =
-        || near.call("GET p") == "$-1" && ranking(&mut asked, "by-net-bytes").contains_key("p");
-    wait_until("the follower reports", is_reported).unwrap();
-    assert_eq!(far.call("HOTKEYS START METRICS 1 NET"), "+OK");
+    let mut members = MEMBERS.map(|node| cluster.lines(node));
+    for client in members.iter_mut().chain([&mut far]) {
+        assert_eq!(
+            client.call("HOTKEYS START METRICS 2 CPU NET COUNT 64"),
+            "+OK"
+        );
+    }
 
-    pipeline(&mut asked, "SET a 1\nGET a\nSET o:k 1\nGET o:k");
-    pipeline(
-        &mut near,
-        "GET b\nGET b\nSET c 1\nGET c\nMULTI\nSET d 1\nGET e\nEXEC",
-    );
-    pipeline(&mut far, "GET f\nGET f");
-    pipeline(
-        &mut far,
-        "SET g 1\nGET g\nMULTI\nSET h 1\nGET i\nEXEC\nEVAL return 1 j",
-    );
-    let outside = [("f", 50), ("g", 59), ("h", 32), ("i", 25), ("j", 45)];
+    // A member's own clients and the log count the same, whoever leads.
+    pipeline(&mut asked, "SET a 1\nSET o:k 1\nGET o:k");
+    pipeline(&mut near, "SET c 1\nMULTI\nSET d 1\nEXEC");
+    pipeline(&mut far, "MULTI\nSET h 1\nGET i\nEXEC\nEVAL return 1 j");
+    let outside = [("h", 32), ("i", 25), ("j", 45)];
     assert_eq!(ranking(&mut far, "by-net-bytes"), sums(&outside));
-    let inside = [
-        ("a", 59),
-        ("o:k", 63),
-        ("b", 50),
-        ("c", 59),
-        ("d", 32),
-        ("e", 25),
-    ];
+    let inside = [("a", 59), ("o:k", 63), ("c", 32), ("d", 32)];
     let expected = sums(&[&inside[..], &outside].concat());
-    let mut counted = BTreeMap::new();
-    let _ = wait_until("all is reported", || {
-        counted = ranking(&mut asked, "by-net-bytes");
-        counted.remove("p");
-        counted == expected
-    });
-    assert_eq!(counted, expected);
+    // This read waits until the node has applied the writes.
+    asked.call("GET a");
+    assert_eq!(ranking(&mut asked, "by-net-bytes"), expected);
     let times = ranking(&mut asked, "by-cpu-time-us");
     assert!(
         expected.keys().all(|key| times.contains_key(key)),
         "{times:?}"
     );
 
+    // Reads are in no log. They show at the leader while clients go on reading.
+    let is_shown = || {
+        for (node, client) in MEMBERS.iter().zip(&mut members) {
+            pipeline(
+                client,
+                &format!("GET {node}\nMULTI\nSET d 1\nGET t{node}\nEXEC"),
+            );
+        }
+        far.call("GET f");
+        cluster.leader().is_some_and(|leader| {
+            let counted = ranking(&mut members[leader as usize - 1], "by-net-bytes");
+            let reads = [
+                ("1", 25),
+                ("2", 25),
+                ("3", 25),
+                ("t1", 26),
+                ("t2", 26),
+                ("t3", 26),
+                ("f", 25),
+            ];
+            let is_counted =
+                |(key, bytes): &(&str, u64)| counted.get(*key).is_some_and(|sum| sum % bytes == 0);
+            reads.iter().all(is_counted)
+        })
+    };
+    wait_until("the leader has the reads of all nodes", is_shown).unwrap();
+
+    // No write from above is left to be applied.
+    asked.call("GET a");
     // Key `a` is in slot 15495.
     let mut by_slot = cluster.redirecting_lines(leader);
     let start = "HOTKEYS STOP\nHOTKEYS START METRICS 1 NET SLOTS";

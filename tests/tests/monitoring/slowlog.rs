@@ -4,7 +4,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-const MEMBERS: [u32; 3] = [1, 2, 3];
+pub(super) const MEMBERS: [u32; 3] = [1, 2, 3];
 
 /// Starts a group of three nodes and one outside it. Returns them with the leader and a follower.
 pub(super) fn group_and_outsider(options: Options) -> (Cluster, u32, u32) {
@@ -12,8 +12,6 @@ pub(super) fn group_and_outsider(options: Options) -> (Cluster, u32, u32) {
         group: MEMBERS.to_vec(),
         ..options
     };
-    // The leader should last on a busy machine, too.
-    let options = options.with("--election-period", "500");
     let cluster = Cluster::start(&options.with("--fsync", "never")).unwrap();
     let leader = cluster.wait_for_lasting_leader().unwrap();
     (cluster, leader, leader % 3 + 1)
