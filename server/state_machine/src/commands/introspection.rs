@@ -142,7 +142,7 @@ static CONFIG_SUBCOMMANDS: &[Command] = &[
         since: super::cluster::SINCE,
         complexity: "O(N) where N is the number of parameters",
         summary: "Sets, shows or removes the values of parameters for all nodes of the cluster.",
-        syntax: "<SET parameter value [parameter value ...] | GET pattern [pattern ...] | UNSET \
+        syntax: "<SET <parameter value [parameter value ...]> | GET pattern [pattern ...] | UNSET \
                  parameter [parameter ...]>",
         parent: "config",
         handler: Handler::Node(NodeCommand::ConfigCluster),
