@@ -190,13 +190,13 @@ fn an_upgrade_is_taken_back_and_done_again() {
         it.order(2, "GROUP CREATE late NODES 1 2 3");
         it.order(2, "PREFIX CREATE late: GROUP late");
         it.order(3, "ACL SETUSER late on >secret ~* +@all -flushall");
+        // A script reaches only the groups that own a prefix, so the move has to be over.
+        it.under_load(&[1, 2, 3], |_| {});
         let call = |node, words: &[&str]| connect(&it.cluster, node).call(words).unwrap().text();
         let script = call(1, &["SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])"]);
         let library = "#!lua name=it\nredis.register_function('seven', function() return 7 end)";
         assert_eq!(call(2, &["FUNCTION", "LOAD", library]), "it");
-        for _ in 0..2 {
-            it.under_load(&[1, 2, 3], |_| {});
-        }
+        it.under_load(&[1, 2, 3], |_| {});
 
         for node in [2, 3, 1] {
             it.change_build(node, Some(released()));
