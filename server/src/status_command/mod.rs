@@ -21,6 +21,8 @@ use crate::status::text::{is_hidden, printable};
 
 /// Timeout for a reply. A node that works waits far less for the others.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Each change of members is followed by an election. An outage counts only if it lasts longer.
+const ELECTION: Duration = Duration::from_secs(1);
 
 const COMMAND: &str = "CLUSTER STATUS";
 
@@ -36,9 +38,18 @@ pub struct StatusError(#[from] NodeError);
 pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     let (user, tls) = (args.user.as_deref(), args.tls.as_ref());
     let mut node = NodeClient::open(&args.from, user, tls, REPLY_TIMEOUT)?;
-    let json = ask(&mut node, &args.from)?;
-    let status: ClusterStatus = serde_json::from_str(&json)
-        .map_err(|error| node.refused(COMMAND, format!("something else than a status: {error}")))?;
+    let mut read = || {
+        let json = ask(&mut node, &args.from)?;
+        let status: ClusterStatus = serde_json::from_str(&json).map_err(|error| {
+            node.refused(COMMAND, format!("something else than a status: {error}"))
+        })?;
+        Ok::<_, NodeError>((json, status))
+    };
+    let (mut json, mut status) = read()?;
+    if status.health == Verdict::Outage {
+        std::thread::sleep(ELECTION);
+        (json, status) = read()?;
+    }
     let text = match args.is_json {
         true => escaped(&json) + "\n",
         false => screen::of(&status, args.shows_all),

@@ -121,7 +121,7 @@ impl RosterService {
         for (_, record) in view.open().records() {
             if OpenSettings::of(record).is_some_and(|it| it.node(node).is_some()) {
                 return Some(format!(
-                    "node {node} has copies of open prefix '{}'; first remove it with PREFIX SET",
+                    "node {node} has copies of open prefix '{}'; first remove it with PREFIX SET, or CLUSTER DRAIN {node}",
                     record.prefix.escape_ascii()
                 ));
             }

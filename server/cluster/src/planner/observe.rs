@@ -17,6 +17,8 @@ use crate::open::OpenSettings;
 /// Silence after which a node is down, however irregular its heartbeats were, in milliseconds. It is
 /// below the shortest `replace-after`, so nodes that fail together are all down before one is gone.
 const DOWN_AFTER_MS: u64 = 3_000;
+/// The same without a link to it; others may still pass on its heartbeats.
+const UNLINKED_DOWN_AFTER_MS: u64 = DOWN_AFTER_MS / 2;
 
 /// The cluster as a node sees it now.
 #[must_use]
@@ -87,7 +89,7 @@ fn of_gossip(status: &MemberStatus, host: &Host) -> NodeState {
     let link = host.linked(status.node);
     let is_up = match link {
         Some(_) => status.silent_ms < DOWN_AFTER_MS || !host.links().is_mesh(),
-        None => status.liveness == Liveness::Alive && status.silent_ms < DOWN_AFTER_MS,
+        None => status.liveness == Liveness::Alive && status.silent_ms < UNLINKED_DOWN_AFTER_MS,
     };
     let up_ms = match status.liveness {
         Liveness::Alive => status.liveness_ms,

@@ -49,7 +49,17 @@ fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangem
     let (state, memory) = (layout.state, layout.memory);
     let nodes = || open.weights.keys().copied();
     let down = Vec::from_iter(nodes().filter(|id| !layout.node(*id).is_up()));
-    let gone = down.iter().copied().filter(|id| memory.is_gone(state, *id));
+    // A node that has begun to hand over its keys was up when it was drained, and may only restart.
+    let is_given_up = |id: &NodeId| match layout.node(*id).presence {
+        Presence::Down { for_ms } if layout.node(*id).is_draining && open.weights[id] > 0 => {
+            for_ms >= memory.timing.settled_ms
+        }
+        _ => false,
+    };
+    let gone = down
+        .iter()
+        .copied()
+        .filter(|id| is_given_up(id) || memory.is_gone(state, *id));
     if let Some(gone) = gone.max_by_key(|id| layout.node(*id).is_draining) {
         check_forgettable(layout, open, gone, down.len())?;
         return Ok(Some(Rearrangement {
@@ -58,6 +68,13 @@ fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangem
             reason: format!("node {gone} is gone"),
             waits_for: None,
         }));
+    }
+    if let Some(id) = down.iter().find(|id| open.weights[id] == 0) {
+        return Err(format!(
+            "node {id} fell silent while it handed over its keys, and is waited for until \
+             replace-after; PREFIX SET {} FORGET {id} gives up what it alone has",
+            open.prefix.escape_ascii()
+        ));
     }
     let missing = down.first().map(|id| format!("node {id} is missing"));
     let leaving = nodes().find(|id| open.weights[id] == 0);

@@ -335,6 +335,21 @@ fn an_open_prefix_forgets_no_node_that_alone_may_have_writes() {
 }
 
 #[test]
+fn an_open_prefix_waits_for_a_drained_node_only_if_that_has_begun_to_hand_over() {
+    for (weight, expected) in [(1, &["PREFIX SET o: NODES 1 2 FORGET 3"][..]), (0, &[])] {
+        let mut model = Model::new(&["eu"; 3]);
+        model.add_open(&[1, 2, 3], (2, 1), true);
+        model.state.open_prefixes[0]
+            .weights
+            .insert(NodeId(3), weight);
+        model.silence(3, 1);
+        model.node(3).is_draining = true;
+        assert_eq!(model.settle(), expected);
+        assert_eq!(model.unmet().contains("fell silent while"), weight == 0);
+    }
+}
+
+#[test]
 fn an_open_prefix_takes_new_nodes_unless_it_has_named_ones() {
     for (spans_regions, expected) in [(true, &["PREFIX SET o: NODES 1 2 3"][..]), (false, &[])] {
         let mut model = Model::new(&["eu", "eu", "eu", "us"]);
