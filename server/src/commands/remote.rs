@@ -79,7 +79,7 @@ fn check_room(node: &Node, bytes: u64) -> Outcome {
     let lacking = if lacks_memory && tuning.eviction == Eviction::None {
         "below maxmemory"
     } else if !host.has_room_for(bytes) {
-        "on its disk"
+        "on its disk, beside disk-reserve,"
     } else {
         return Ok(());
     };

@@ -192,7 +192,10 @@ fn of_disk(node: &Node) -> Option<DiskReport> {
         size_bytes,
         reserve_bytes: node.settings.load().disk_reserve_bytes,
         full: any(|it| it.totals().refused_commits.load(Ordering::Relaxed) > 0),
-        checkpoint_failed: any(|it| it.checkpoints().status().last_failed),
+        // A node that has left a group writes no further checkpoint of it.
+        checkpoint_failed: any(|it| {
+            it.standing().takes_part() && it.checkpoints().status().last_failed
+        }),
     })
 }
 

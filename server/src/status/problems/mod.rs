@@ -254,7 +254,8 @@ fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
     let limit = size(memory.max_bytes);
     match percent {
         100.. => Some(Severity::Outage.says(format!(
-            "Node {id} has reached its maxmemory of {limit}, so writes that need memory are refused."
+            "Node {id} has reached its maxmemory of {limit}, so writes that need memory are refused \
+             there."
         ))),
         MEMORY_PERCENT.. => Some(Severity::Warning.says(format!(
             "Node {id} uses {percent} % of its maxmemory of {limit}, and evicts nothing."

@@ -25,7 +25,7 @@ pub enum ChangeRefusal {
     Chosen,
     #[error("the members have changed meanwhile")]
     Outdated,
-    #[error("a member is missing, has not caught up, or has only just started")]
+    #[error("a member is missing, behind or full, or has only just started")]
     TooEarly,
     #[error("another change of this group is under way; see GROUP INFO")]
     Busy,
