@@ -144,7 +144,6 @@ fn open_prefixes(view: &View) -> Vec<OpenPrefixState> {
             version: record.version,
             weights: settings.nodes.iter().map(|it| (it.id, it.weight)).collect(),
             copies: settings.copies,
-            write: settings.write,
             spans_regions: settings.spans_regions,
             is_moving: record.stage != OpenStage::Open,
         })

@@ -1,8 +1,9 @@
 //! The steps that change the nodes of open prefixes.
 //!
-//! A node that is cut off goes on taking writes, and with `WRITE 1` it may be alone in having them.
-//! *Invariant: a silent node is forgotten only if every acknowledged write is also on a node that is
-//! up, if it has come back without its data, or if the operator has drained it.*
+//! A silent node may be alone in having some writes, whatever the quorum: it may be cut off and still
+//! take them, or the other copy may have been lost since, and not been made again. Nobody else can
+//! tell. *Invariant: a node is forgotten only if the operator has drained it, or if it has come back
+//! without its data.*
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -60,7 +61,7 @@ fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangem
         .iter()
         .copied()
         .filter(|id| is_given_up(id) || memory.is_gone(state, *id));
-    if let Some(gone) = gone.max_by_key(|id| layout.node(*id).is_draining) {
+    if let Some(gone) = gone.max_by_key(|id| is_written_off(layout, *id)) {
         check_forgettable(layout, open, gone, down.len())?;
         return Ok(Some(Rearrangement {
             weights: without(layout, open, gone)?,
@@ -105,6 +106,10 @@ fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangem
     }))
 }
 
+fn is_written_off(layout: &Layout<'_>, id: NodeId) -> bool {
+    layout.node(id).is_draining || layout.node(id).presence == Presence::Superseded
+}
+
 fn check_forgettable(
     layout: &Layout<'_>,
     open: &OpenPrefixState,
@@ -117,21 +122,13 @@ fn check_forgettable(
             "node {gone} is gone, and no node that is up may have some of the keys; if they are \
              lost for good, see PREFIX SET {prefix} FORGET {gone}"
         ))
-    } else if layout.node(gone).is_draining {
+    } else if is_written_off(layout, gone) {
         Ok(())
-    } else if !open.spans_regions {
-        Err(format!(
-            "node {gone} is gone, but the prefix keeps the nodes that it was given; see CLUSTER \
-             DRAIN {gone}"
-        ))
-    } else if down >= open.write && layout.node(gone).presence != Presence::Superseded {
-        Err(format!(
-            "node {gone} is gone, and with WRITE {} it may have writes that no node that is up \
-             has; CLUSTER DRAIN {gone} gives them up",
-            open.write
-        ))
     } else {
-        Ok(())
+        Err(format!(
+            "node {gone} is gone, and may have writes that no other node has; CLUSTER DRAIN {gone} \
+             gives them up"
+        ))
     }
 }
 

@@ -92,8 +92,6 @@ pub struct OpenPrefixState {
     /// Its nodes with their weights; 0 for those that are leaving.
     pub weights: BTreeMap<NodeId, u32>,
     pub copies: usize,
-    /// Number of copies that an acknowledged write has.
-    pub write: usize,
     /// True if it is meant to be on all nodes of its regions.
     pub spans_regions: bool,
     /// True while it is being opened or closed.

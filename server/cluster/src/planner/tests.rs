@@ -70,13 +70,12 @@ impl Model {
         });
     }
 
-    fn add_open(&mut self, nodes: &[u64], (copies, write): (usize, usize), spans_regions: bool) {
+    fn add_open(&mut self, nodes: &[u64], copies: usize, spans_regions: bool) {
         self.state.open_prefixes.push(OpenPrefixState {
             prefix: b"o:".to_vec(),
             version: 1,
             weights: nodes.iter().map(|id| (NodeId(*id), 1)).collect(),
             copies,
-            write,
             spans_regions,
             is_moving: false,
         });
@@ -320,17 +319,18 @@ fn a_node_that_was_gone_is_filled_only_after_it_has_stayed() {
 }
 
 #[test]
-fn an_open_prefix_forgets_no_node_that_alone_may_have_writes() {
-    for (write, is_drained, expected) in [
-        (1, false, &[][..]),
-        (1, true, &["PREFIX SET o: NODES 1 2 4 FORGET 3"]),
-        (2, false, &["PREFIX SET o: NODES 1 2 4 FORGET 3"]),
-    ] {
+fn an_open_prefix_forgets_a_silent_node_only_if_it_is_drained_or_has_lost_its_data() {
+    for is_drained in [true, false] {
         let mut model = Model::new(&["eu"; 4]);
-        model.add_open(&[1, 2, 3], (3, write), true);
-        model.silence(3, 10);
-        model.node(3).is_draining = is_drained;
-        assert_eq!(model.settle(), expected);
+        model.add_open(&[1, 2, 3], 3, true);
+        model.silence(3, 1000);
+        assert_eq!(model.settle(), [""; 0]);
+        assert!(model.unmet().ends_with("CLUSTER DRAIN 3 gives them up"));
+        match is_drained {
+            true => model.node(3).is_draining = true,
+            false => model.node(3).presence = Presence::Superseded,
+        }
+        assert_eq!(model.settle(), ["PREFIX SET o: NODES 1 2 4 FORGET 3"]);
     }
 }
 
@@ -338,7 +338,7 @@ fn an_open_prefix_forgets_no_node_that_alone_may_have_writes() {
 fn an_open_prefix_waits_for_a_drained_node_only_if_that_has_begun_to_hand_over() {
     for (weight, expected) in [(1, &["PREFIX SET o: NODES 1 2 FORGET 3"][..]), (0, &[])] {
         let mut model = Model::new(&["eu"; 3]);
-        model.add_open(&[1, 2, 3], (2, 1), true);
+        model.add_open(&[1, 2, 3], 2, true);
         model.state.open_prefixes[0]
             .weights
             .insert(NodeId(3), weight);
@@ -353,7 +353,7 @@ fn an_open_prefix_waits_for_a_drained_node_only_if_that_has_begun_to_hand_over()
 fn an_open_prefix_takes_new_nodes_unless_it_has_named_ones() {
     for (spans_regions, expected) in [(true, &["PREFIX SET o: NODES 1 2 3"][..]), (false, &[])] {
         let mut model = Model::new(&["eu", "eu", "eu", "us"]);
-        model.add_open(&[1, 2], (2, 1), spans_regions);
+        model.add_open(&[1, 2], 2, spans_regions);
         assert_eq!(model.settle(), expected);
         model.node(1).is_draining = true;
         assert_eq!(model.settle(), ["PREFIX SET o: NODES 2 3"]);
