@@ -207,7 +207,7 @@ mod tests {
             format!(
                 "state=alive state-age-ms=250 suspicion=0.46 silent-ms=31 region=eu \
                  client=10.0.0.2:6379 cluster= tls= cluster-tls= peer=10.0.0.2:7379 \
-                 incarnation=1700 leads=g1,g2 follows=g0 directory=same key={key}"
+                 incarnation=1700 leads=g1,g2 follows=g0 directory=same key={key} zone="
             )
         );
         let suspect = shown(&status(Liveness::Suspect), 98);

@@ -65,6 +65,12 @@ impl World {
         self.submit(node, proposal);
     }
 
+    /// Whether a node that is up waits for the answer to an internal request.
+    pub(super) fn awaits_internal_requests(&self) -> bool {
+        let mut requests = self.case.internal_requests.values();
+        requests.any(|it| self.nodes[&it.node].starts == it.starts)
+    }
+
     pub(super) fn next_ticket(&mut self) -> usize {
         self.case.last_ticket += 1;
         self.case.last_ticket

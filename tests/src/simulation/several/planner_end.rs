@@ -16,10 +16,15 @@ const REST_NS: u64 = 40 * TIMING.failure_ms * MS;
 
 impl World {
     pub(super) fn check_planner(&mut self) {
+        // A late order from the time of the faults would undo the last ones.
+        self.run_until(RECOVERY_NS, |world| !world.awaits_internal_requests());
         let until = self.now + RECOVERY_NS;
-        while self.violation.is_none() && self.now < until && !self.is_instructed() {
+        while self.violation.is_none() && self.now < until {
             self.send_instructions();
-            self.run_until(SECOND / 2, Self::is_instructed);
+            self.run_until(SECOND, |_| false);
+            if self.is_instructed() && !self.awaits_internal_requests() {
+                break;
+            }
         }
         self.await_rest();
         if self.violation.is_none() && !self.has_lost_a_group() {
