@@ -126,7 +126,7 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
 }
 
 #[test]
-fn a_node_outside_a_group_has_all_databases_and_names_the_members() {
+fn a_node_outside_a_group_has_all_databases_and_passes_orders_on() {
     let first = node().args(["--databases", "4"]).start().unwrap();
     let second = joining(&node(), &first).start().unwrap();
     eventually(&second, "SELECT 3", "+OK");
@@ -148,7 +148,7 @@ fn a_node_outside_a_group_has_all_databases_and_names_the_members() {
         "*3|+OK|+OK|:1"
     );
     eventually(&first, "GROUP CREATE other NODES 1", "+OK");
-    eventually(&second, "GROUP TRANSFER other 1", "one of its members: 1");
+    eventually(&second, "GROUP TRANSFER other 1", "+OK");
 }
 
 #[test]
