@@ -81,7 +81,10 @@ fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
     }
     // Last, since the planner may move the root group's leader.
     if let Some(rule) = &cluster.root().rule {
-        order::set_rule(node, ROOT_GROUP, Some(rule))?;
+        // An operator may have set another one already.
+        let words = ["_RULE", &ROOT_GROUP.0.to_string(), &rule.to_string(), "NX"];
+        let set = order::run(node, ROOT_GROUP, &words.map(Vec::from));
+        set.map_err(|failure| order::explain(node, &failure))?;
     }
     let mark = [b"_FOUNDED".to_vec()];
     let marked = order::run(node, ROOT_GROUP, &mark);

@@ -169,21 +169,6 @@ pub fn create_group(
     Ok(id)
 }
 
-/// Gives a group a rule, or removes it.
-///
-/// # Errors
-/// The root group cannot be asked.
-pub fn set_rule(
-    node: &NodeCore,
-    group: GroupId,
-    rule: Option<&GroupRule>,
-) -> Result<(), CommandError> {
-    let rule = rule.map_or_else(String::new, ToString::to_string);
-    let command = [b"_RULE".to_vec(), group.0.to_string().into(), rule.into()];
-    let logged = run(node, ROOT_GROUP, &command);
-    logged.map(drop).map_err(|failure| explain(node, &failure))
-}
-
 /// The group with this name, according to the directory or else to the root group.
 ///
 /// # Errors

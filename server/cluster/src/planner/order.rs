@@ -64,7 +64,8 @@ pub fn create_group(node: &NodeCore, name: &str, rule: &GroupRule) -> Outcome {
 /// A region does not exist, or the root group cannot be asked.
 pub fn set_rule(node: &NodeCore, group: GroupId, rule: Option<&GroupRule>) -> Outcome {
     rule.map_or(Ok(()), |rule| check_regions(node, rule))?;
-    order::set_rule(node, group, rule)
+    let rule = rule.map_or_else(String::new, ToString::to_string);
+    log(node, &["_RULE", &group.0.to_string(), &rule])
 }
 
 /// Begins or ends the draining of a node.

@@ -10,8 +10,8 @@ use super::{Command, DEFAULT, Flag, Handler, Outcome, WriteContext, WriteHandler
 pub(super) static COMMANDS: &[Command] = &[
     // name rule node:disk... -> the number of the group.
     row("_ruledgroup", -4, ruled_group),
-    // group rule -> OK. An empty rule is none.
-    row("_rule", 3, rule),
+    // group rule [NX] -> OK. An empty rule is none; with NX, an existing one stays.
+    row("_rule", -3, rule),
     // node 0|1 -> OK.
     row("_nodedrain", 3, drain),
     // 0|1 -> OK.
@@ -43,7 +43,10 @@ fn ruled_group(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
 
 fn rule(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let rule = String::from_utf8_lossy(args.arg(2));
-    ctx.authority.set_rule(group_at(args, 1)?, &rule)?;
+    let group = group_at(args, 1)?;
+    if args.len() == 3 || !ctx.authority.placement().rules.contains_key(&group) {
+        ctx.authority.set_rule(group, &rule)?;
+    }
     out.ok();
     Ok(())
 }
@@ -73,6 +76,7 @@ mod tests {
         assert_eq!(run(&mut fixture, "_RULEDGROUP g eu:1 2:8"), "1");
         assert!(run(&mut fixture, "_RULEDGROUP g eu:2 1:7").starts_with("-EXISTS"));
         assert_eq!(run(&mut fixture, "_RULE 1 eu:2"), "+OK");
+        assert_eq!(run(&mut fixture, "_RULE 1 eu:3 NX"), "+OK");
         assert_eq!(run(&mut fixture, "_RULEDGROUP g eu:2 1:7"), "1");
         assert_eq!(
             run(&mut fixture, "_RULE 2 eu:2"),
