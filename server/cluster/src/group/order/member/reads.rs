@@ -48,8 +48,7 @@ impl Member {
             proposal.request.may_be_stale && proposal.request.only_reads()
         });
         let stale: Vec<_> = stale.collect();
-        let has_begun = || self.shared.state.read().keyspace.databases() > 0;
-        if !stale.is_empty() && self.shared.standing.shows_copies() && has_begun() {
+        if !stale.is_empty() && self.shared.standing.shows_copies() && self.has_begun() {
             self.run_reads(stale, now);
         } else {
             proposals.extend(stale);
@@ -57,7 +56,9 @@ impl Member {
         if proposals.is_empty() {
             return;
         }
-        if self.shared.linearizable(|| now).is_some() && self.replica.lease_until() > now {
+        let is_leased =
+            self.shared.linearizable(|| now).is_some() && self.replica.lease_until() > now;
+        if is_leased && self.has_begun() {
             self.run_reads(proposals, now);
             return;
         }
@@ -86,10 +87,18 @@ impl Member {
         let applied = self.replica.applied();
         let may_run = |index| index <= applied || injected_bug::is_on(InjectedBug::ReadsDoNotWait);
         let is_due = |asked: &ReadBatch| asked.index.is_some_and(may_run);
-        while let Some(at) = self.reads.asked.iter().position(is_due) {
+        while let Some(at) = self.reads.asked.iter().position(is_due)
+            && self.has_begun()
+        {
             let asked = self.reads.asked.swap_remove(at);
             self.run_reads(asked.proposals, now);
         }
+    }
+
+    /// Whether the state has databases. A new group's leader can confirm a read before its first
+    /// entry, which makes them, is decided.
+    fn has_begun(&self) -> bool {
+        self.shared.state.read().keyspace.databases() > 0
     }
 
     /// Runs reads on the current state; scripts run on a separate thread.
