@@ -150,6 +150,8 @@ fn every_row_parses_and_agrees_with_its_arity() {
         }
         let name_words = if command.parent.is_empty() { 1 } else { 2 };
         let (least, most) = words(&arguments);
+        // As in Redis, its arity lets it say itself that METRICS is missing.
+        let least = if name == "hotkeys|start" { 0 } else { least };
         assert_eq!(
             usize::from(command.arity.unsigned_abs()),
             name_words + least,
