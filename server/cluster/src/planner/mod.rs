@@ -141,7 +141,8 @@ impl Planner {
         mut proposed: Vec<ProposedStep>,
         is_halted: bool,
     ) -> Vec<(PlannerStep, StepDescription)> {
-        proposed.sort_by_key(|it| moves_planner(&it.step, state));
+        // Steps that even out must keep their order, or a later one would be taken back.
+        proposed.sort_by_key(|it| it.evens_out.is_none() && moves_planner(&it.step, state));
         let (mut begun, mut passed, mut regions) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for mut next in proposed {
             let (subject, moves_leader) = (next.step.subject(), next.step.moves_leader());
