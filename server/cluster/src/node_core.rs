@@ -67,6 +67,13 @@ impl NodeCore {
             Some(cluster_node) => cluster_node.proxy.submit(proposals),
             None => turn_away(proposals, &CommandError::Loading),
         };
+        let publishing = cluster_node.clone();
+        let on_authority = Arc::new(move || {
+            on_authority();
+            if let Some(cluster_node) = publishing.get() {
+                cluster_node.note_authority();
+            }
+        });
         let group_replicas = Arc::new(GroupReplicas::new(
             observer,
             attention.clone(),

@@ -1,6 +1,6 @@
 //! The information about groups and nodes that notifications need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 
 use bailiwick_cluster::NodeCore;
@@ -32,15 +32,6 @@ impl ClusterView {
         self.host.linked(node).is_some()
     }
 
-    /// Whether this node, as the leader of a group, has links to enough members for a majority.
-    fn has_majority(&self, group: GroupId) -> bool {
-        let members = self.members(group);
-        let own = self.host.me().node;
-        let linked = members
-            .iter()
-            .filter(|node| **node == own || self.is_linked(**node));
-        members.is_empty() || 2 * linked.count() > members.len()
-    }
 }
 
 impl ClusterPeers for ClusterView {
@@ -98,11 +89,21 @@ impl ClusterPeers for ClusterView {
         let taken = group_replicas
             .values()
             .filter(|group_replica| group_replica.standing().serves());
+        let linked = BTreeSet::from_iter(self.host.all_linked().iter().map(|hello| hello.node));
+        let view = node.cluster_node().map(|it| it.directory.snapshot());
+        let has_majority = |group: GroupId| {
+            let record = view.as_ref().and_then(|view| view.group(group));
+            record.is_none_or(|record| {
+                let members = record.members.iter();
+                let reached = members.filter(|it| it.node == own || linked.contains(&it.node));
+                record.members.is_empty() || 2 * reached.count() > record.members.len()
+            })
+        };
         let contact = |standing: &bailiwick_cluster::group::Standing, group: GroupId| {
             if standing.leads() {
-                return Some(own).filter(|_| self.has_majority(group));
+                return Some(own).filter(|_| has_majority(group));
             }
-            standing.leader().filter(|leader| self.is_linked(*leader))
+            standing.leader().filter(|leader| linked.contains(leader))
         };
         taken
             .map(|group_replica| {

@@ -37,6 +37,9 @@ const SLOW_TICK: Duration = Duration::from_millis(500);
 /// over all of the group's prefixes, and if there are very many, commits should not have to wait
 /// for looks most of the time.
 const REST: u64 = 4;
+/// Time between two looks at all groups while no log changes an authority, in nanoseconds. Such a
+/// look finds new leaders, and states that were loaded.
+const SURVEY_NS: u64 = 400_000_000;
 /// Minimum time between two turns of the gossip, in nanoseconds.
 const GOSSIP_NS: u64 = 50_000_000;
 /// Minimum time between two reports that the directory has changed, in nanoseconds.
@@ -69,6 +72,7 @@ pub(super) struct DirectorySync {
 struct SyncQueue {
     events: Vec<SyncEvent>,
     is_woken: bool,
+    has_new_authority: bool,
     closed: bool,
 }
 
@@ -84,6 +88,9 @@ struct SyncWorker<'a> {
     tick: Duration,
     /// End of each group's pause, in nanoseconds.
     rests_until: BTreeMap<GroupId, u64>,
+    /// Time of the next look at all groups, and of the next search for earlier runs.
+    surveys_at: u64,
+    checks_runs_at: u64,
     /// Time of the last report of the directory's digest, and the digest.
     digest: (u64, u64),
     /// Time of the last turn of gossip.
@@ -124,6 +131,12 @@ impl DirectorySync {
         self.filled.notify_one();
     }
 
+    /// Has the groups looked at soon, since a log has changed an authority.
+    pub(super) fn note_authority(&self) {
+        self.queue.lock().has_new_authority = true;
+        self.filled.notify_one();
+    }
+
     pub(super) fn close(&self) {
         self.queue.lock().closed = true;
         self.filled.notify_one();
@@ -150,6 +163,8 @@ impl DirectorySync {
             ),
             tick: Duration::ZERO,
             rests_until: BTreeMap::new(),
+            surveys_at: 0,
+            checks_runs_at: 0,
             digest: (0, 0),
             gossiped_at: 0,
         };
@@ -161,13 +176,17 @@ impl DirectorySync {
         loop {
             let events = {
                 let mut queue = self.queue.lock();
-                if queue.events.is_empty() && !queue.is_woken && !queue.closed {
+                let is_called = queue.is_woken || queue.has_new_authority || queue.closed;
+                if queue.events.is_empty() && !is_called {
                     self.filled.wait_for(&mut queue, worker.tick);
                 }
                 if queue.closed {
                     return;
                 }
                 queue.is_woken = false;
+                if std::mem::take(&mut queue.has_new_authority) {
+                    worker.surveys_at = 0;
+                }
                 std::mem::take(&mut queue.events)
             };
             worker.turn(events);
@@ -183,16 +202,9 @@ impl SyncWorker<'_> {
             self.handle(event);
         }
         self.publisher.flood().set_mode(self.overlay.flood_mode());
-        let group_replicas = self.group_replicas.all();
-        for group in group_replicas.values() {
-            self.look_at(group, clock::boot_ns());
+        if now >= self.surveys_at {
+            self.survey(now);
         }
-        self.end_dropped(&group_replicas);
-        let root = group_replicas.get(&ROOT_GROUP);
-        if let Some(retired) = root.and_then(|root| root.group_replica()?.retired()) {
-            self.publisher.vouch_for_root(retired);
-        }
-        drop(group_replicas);
         self.publisher.tick(now, fastrand::u64(..));
         (self.directory_sync.upgrade).spread(&self.directory_sync.host);
         self.send();
@@ -201,14 +213,31 @@ impl SyncWorker<'_> {
             .finish(&self.publisher.flood().take_published());
         if self.publisher.has_news() {
             self.take_group_replicas();
+            self.surveys_at = 0;
             // Requests may be waiting for a group to become known.
             self.proxy.look();
         }
     }
 
+    /// Shows the publisher all groups of this node, and ends those that were dropped.
+    fn survey(&mut self, now: u64) {
+        let group_replicas = self.group_replicas.all();
+        let mut is_finished = true;
+        for group in group_replicas.values() {
+            is_finished &= self.look_at(group, clock::boot_ns());
+        }
+        is_finished &= self.end_dropped(&group_replicas);
+        let root = group_replicas.get(&ROOT_GROUP);
+        if let Some(retired) = root.and_then(|root| root.group_replica()?.retired()) {
+            self.publisher.vouch_for_root(retired);
+        }
+        self.surveys_at = if is_finished { now + SURVEY_NS } else { now };
+    }
+
     fn handle(&mut self, event: SyncEvent) {
         match event {
             SyncEvent::Up(hello) => {
+                self.checks_runs_at = 0;
                 (self.directory_sync.upgrade).tell(&self.directory_sync.host, &hello, false);
                 self.publisher.link_up(hello.node);
                 self.overlay.link_up(&hello);
@@ -262,7 +291,10 @@ impl SyncWorker<'_> {
         }
         self.gossiped_at = now;
         let sync = self.directory_sync;
-        earlier_runs::check(&sync.host, &sync.cluster_members, self.group_replicas);
+        if now >= self.checks_runs_at {
+            self.checks_runs_at = now + SURVEY_NS;
+            earlier_runs::check(&sync.host, &sync.cluster_members, self.group_replicas);
+        }
         let facts = self.facts(now);
         let is_mesh = self.directory_sync.host.links().is_mesh();
         let is_idle = !is_mesh && facts.group_replicas.is_empty();
@@ -308,15 +340,16 @@ impl SyncWorker<'_> {
         facts
     }
 
-    fn look_at(&mut self, group: &Group, now: u64) {
+    /// Publishes what a group has decided; false if that has to wait, or there may be more.
+    fn look_at(&mut self, group: &Group, now: u64) -> bool {
         let rests_until = self.rests_until.get(&group.id());
         if rests_until.is_some_and(|&until| now < until) {
-            return;
+            return false;
         }
         let leads = group.standing().leads();
         // Other groups must not wait for a script of this one.
         let Some(state) = group.state_unless_held() else {
-            return;
+            return false;
         };
         let began = clock::boot_ns();
         let records = self.publisher.survey(group.id(), leads, &state);
@@ -325,13 +358,18 @@ impl SyncWorker<'_> {
         let ended = clock::boot_ns();
         let rests_until = ended + REST * ended.saturating_sub(began);
         self.rests_until.insert(group.id(), rests_until);
+        let is_finished = records.is_empty();
         self.publisher.proclaim(records);
+        is_finished
     }
 
-    /// Has the replicas of dropped groups delete their data, and then removes them.
-    fn end_dropped(&mut self, groups: &BTreeMap<GroupId, Arc<Group>>) {
+    /// Has the replicas of dropped groups delete their data, and then removes them; true if there
+    /// were none.
+    fn end_dropped(&mut self, groups: &BTreeMap<GroupId, Arc<Group>>) -> bool {
+        let mut is_finished = true;
         let view = self.directory_sync.directory.snapshot();
         for (&id, group) in groups.iter().filter(|(id, _)| view.is_dropped(**id)) {
+            is_finished = false;
             if group.standing().configuration() == ConfigurationId::DROPPED {
                 self.group_replicas.remove(id);
                 self.publisher.forget(id);
@@ -340,6 +378,7 @@ impl SyncWorker<'_> {
                 group_replica.note_dropped();
             }
         }
+        is_finished
     }
 
     /// Creates the group replicas that this node should have but lacks.

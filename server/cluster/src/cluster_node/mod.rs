@@ -130,6 +130,11 @@ impl ClusterNode {
         self.proxy.close();
     }
 
+    /// Has what a group's log has just decided about prefixes or groups published.
+    pub(crate) fn note_authority(&self) {
+        self.directory_sync.note_authority();
+    }
+
     /// The part that this node's groups share.
     #[must_use]
     pub fn host(&self) -> &Arc<Host> {

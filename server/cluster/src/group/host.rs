@@ -300,7 +300,8 @@ impl Host {
     }
 
     /// The identities of all nodes whose links are up.
-    pub(crate) fn all_linked(&self) -> Vec<Hello> {
+    #[must_use]
+    pub fn all_linked(&self) -> Vec<Hello> {
         self.router.table.read().up.values().copied().collect()
     }
 
