@@ -38,8 +38,8 @@ pub(crate) struct IdleArgs {
     /// Groups besides the root group
     #[arg(long, default_value_t = 200)]
     groups: usize,
-    /// For how long each situation is watched; quiet groups take a turn every ten seconds
-    #[arg(long, default_value_t = 10.0)]
+    /// For how long each situation is watched; quiet groups take a turn every thirty seconds
+    #[arg(long, default_value_t = 30.0)]
     seconds: f64,
     /// Write the JSON here instead of after the table
     #[arg(long, value_name = "FILE")]

@@ -1,6 +1,6 @@
 //! The heartbeats that all quiet groups of a node share (`quiet`).
 //!
-//! With each tick, a node sends one *beat* to each node that follows it in any quiet group. The
+//! Every other tick, a node sends one *beat* to each node that follows it in any quiet group. The
 //! beat has a digest of these groups. The other node renews the lease of every quiet group in which
 //! it follows the sender, and answers with an *echo*: that its digest is the same, or else the list
 //! of its groups. So the messages do not grow with the number of groups.
@@ -34,6 +34,9 @@ use message::HeartbeatMessage;
 /// Election periods after which a follower whose digest keeps differing wakes its groups. It may
 /// follow in a group that the other node no longer leads.
 const DIFFERING_PERIODS: u64 = 8;
+
+/// Ticks from one beat to the next. Waking up for beats is most of what idle groups cost.
+const BEAT_TICKS: u64 = 2;
 
 /// Gets the new end of a quiet leader's lease. It must not block.
 pub type LeaseObserver = Arc<dyn Fn(u64) + Send + Sync>;
@@ -93,9 +96,9 @@ impl Partner {
         }
     }
 
-    /// Counts a tick; true if it has been silent for more than `limit`.
+    /// Counts the ticks of a beat; true if it has been silent for more than `limit`.
     fn is_missed_after(&mut self, limit: u64) -> bool {
-        self.silent_ticks += 1;
+        self.silent_ticks += BEAT_TICKS;
         self.silent_ticks > limit
     }
 }
@@ -119,7 +122,12 @@ impl SharedHeartbeats {
         SharedHeartbeats { timing, inner }
     }
 
-    /// To be called once per tick.
+    /// The time from one beat to the next, in nanoseconds.
+    pub fn interval_ns(&self) -> u64 {
+        BEAT_TICKS * self.timing.tick_ns
+    }
+
+    /// To be called once per [`SharedHeartbeats::interval_ns`].
     pub fn tick(&self, now: u64) -> Beats {
         let period = self.timing.election_ticks;
         let mut inner = self.inner.lock();
@@ -209,7 +217,7 @@ impl SharedHeartbeats {
                     *differing_beats + 1
                 };
                 group.is_alarmed =
-                    *differing_beats > DIFFERING_PERIODS * self.timing.election_ticks;
+                    *differing_beats * BEAT_TICKS > DIFFERING_PERIODS * self.timing.election_ticks;
             }
         }
         list

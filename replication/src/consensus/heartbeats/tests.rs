@@ -99,15 +99,15 @@ fn silence_alarms_both_sides() {
     let (pair, period) = (Pair::with_groups(1), Timing::default().election_ticks);
     let first_alarm =
         |node: &SharedHeartbeats| (1..99).find(|now| !node.tick(*now).alarmed.is_empty());
-    assert_eq!(first_alarm(&pair.follower), Some(period + 2));
-    assert_eq!(first_alarm(&pair.leader), Some(2 * period + 1));
+    assert_eq!(first_alarm(&pair.follower), Some((period + 1) / BEAT_TICKS + 1));
+    assert_eq!(first_alarm(&pair.leader), Some(2 * period / BEAT_TICKS + 1));
 }
 
 #[test]
 fn a_follower_is_not_kept_quiet_by_the_beats_for_other_groups() {
     let pair = Pair::with_groups(2);
     pair.leader.leave(GroupId(0));
-    for now in 1..=DIFFERING_PERIODS * Timing::default().election_ticks + 1 {
+    for now in 1..=DIFFERING_PERIODS * Timing::default().election_ticks / BEAT_TICKS + 1 {
         assert!(pair.follower.tick(now).alarmed.is_empty());
         pair.deliver(&pair.beat(now).1);
     }

@@ -26,8 +26,8 @@ impl Host {
     /// Starts the threads. They end by themselves, soon after the node.
     pub(super) fn start_upkeep(self: &Arc<Self>) {
         self.router.host.get_or_init(|| Arc::downgrade(self));
-        let tick = Duration::from_nanos(self.config.timing.tick_ns);
-        self.repeat("heartbeats", tick, Self::send_heartbeats);
+        let interval = Duration::from_nanos(self.router.heartbeats.interval_ns());
+        self.repeat("heartbeats", interval, Self::send_heartbeats);
         self.repeat("replica-watch", LOOK, |host| {
             host.scheduler.look(&host.links, &host.wal)
         });

@@ -12,7 +12,7 @@ use crate::group::memory::MemoryPressure;
 use crate::group::shared::Shared;
 
 /// Longest time between two turns of a quiet member, in nanoseconds. In each it reports its clock.
-const REST_NS: u64 = 10_000_000_000;
+const REST_NS: u64 = 30_000_000_000;
 /// The same while it reports on memory, or waits for something that takes seconds.
 const SHORT_REST_NS: u64 = 1_000_000_000;
 
