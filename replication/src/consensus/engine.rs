@@ -65,6 +65,10 @@ impl Replica {
         self.peers.clear();
         self.judge_distance();
         self.start_engine();
+        // Clients would wait for the two periods that an election takes.
+        if self.seniority == LED {
+            self.lead(self.promised_number());
+        }
     }
 
     /// Whether this node led the previous configuration and the present one has just begun. The
@@ -73,6 +77,13 @@ impl Replica {
     pub(super) fn leads_on(&self) -> bool {
         let grace = GRACE_PERIODS * self.options.timing.election_ticks;
         self.seniority == LED && self.ticks < self.began_at + grace
+    }
+
+    fn promised_number(&self) -> u32 {
+        match &self.engine {
+            Engine::Paxos(instance) => instance.get_promise().n,
+            Engine::Idle | Engine::Solo => 0,
+        }
     }
 
     pub(super) fn majority(&self) -> usize {
