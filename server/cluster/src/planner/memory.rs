@@ -97,6 +97,8 @@ pub(super) struct PlannerMemory {
     pub(super) patient_until_ms: u64,
     /// Nodes that were gone, and have not been up for as long since.
     unreliable: BTreeSet<NodeId>,
+    /// The time at which each drained node was first seen as such.
+    drained_at_ms: BTreeMap<NodeId, u64>,
 }
 
 impl PlannerMemory {
@@ -130,6 +132,15 @@ impl PlannerMemory {
             _ => self.unreliable.contains(id) || self.is_gone(state, *id),
         };
         self.unreliable = state.nodes.keys().copied().filter(is_unreliable).collect();
+        let drained = state.nodes.iter().filter(|(_, node)| node.is_draining);
+        let since = |id: &NodeId| self.drained_at_ms.get(id).copied().unwrap_or(now_ms);
+        self.drained_at_ms = drained.map(|(id, _)| (*id, since(id))).collect();
+    }
+
+    /// Whether a node was drained so lately that it may have died before, unnoticed.
+    pub(super) fn is_newly_drained(&self, state: &ClusterState, node: NodeId) -> bool {
+        let drained_at_ms = self.drained_at_ms.get(&node);
+        drained_at_ms.is_some_and(|at_ms| state.now_ms < at_ms + self.timing.news_ms)
     }
 
     /// Whether a node is no longer waited for.

@@ -85,7 +85,11 @@ fn next(layout: &Layout<'_>, open: &OpenPrefixState) -> Result<Option<Rearrangem
             weights: without(layout, open, old)?,
             forgotten: None,
             reason: format!("node {old} is drained"),
-            waits_for,
+            // A dead node would never finish handing over its keys.
+            waits_for: waits_for.or_else(|| {
+                let is_unsure = memory.is_newly_drained(state, old);
+                is_unsure.then(|| format!("node {old} has yet to show that it is up"))
+            }),
         }));
     }
     let mut weights = staying(open);
