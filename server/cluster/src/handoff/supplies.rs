@@ -16,6 +16,8 @@ use crate::routing::libraries;
 /// Time after which a group is compared again, where links stand anyway. A client's node may have
 /// failed while it copied a change that was taken back before the leader looked.
 const RECHECK: Duration = Duration::from_secs(60);
+/// Number of groups for which that time holds; it grows with more, since a comparison may wake a group.
+const RECHECKED_GROUPS: usize = 20;
 
 /// What a comparison holds for: a leadership, its libraries, and a configuration of the group.
 type SupplyVersion = (u64, u64, u32);
@@ -29,9 +31,10 @@ impl Supplies {
     pub(super) fn due(&self, node: &NodeCore, root: &Group) -> Vec<GroupId> {
         let mut versions = versions(root);
         let is_mesh = node.host().is_some_and(|host| host.links().is_mesh());
+        let recheck = RECHECK * versions.len().div_ceil(RECHECKED_GROUPS) as u32;
         let mut supplied = self.0.lock();
         supplied.retain(|group, (version, at)| {
-            versions.get(group) == Some(version) && !(is_mesh && at.elapsed() > RECHECK)
+            versions.get(group) == Some(version) && !(is_mesh && at.elapsed() > recheck)
         });
         versions.retain(|group, _| !supplied.contains_key(group));
         // Earlier builds send each change to all groups themselves, and so does a followed master.
