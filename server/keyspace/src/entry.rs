@@ -101,6 +101,16 @@ impl Entry {
         }
     }
 
+    /// The value, if it has an allocation of its own.
+    pub(crate) fn separate_object(&self) -> Option<&Object> {
+        self.0.object()
+    }
+
+    /// Whether both share one block, which is not read.
+    pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
+        self.0.address().pointer() == other.0.address().pointer()
+    }
+
     #[inline]
     fn object(&self) -> ObjectRef<'_> {
         match self.0.kind() {

@@ -7,6 +7,7 @@
 //! **Expiry.** A field may have a time of its own. An expired field stays until it is removed, and
 //! only the methods that take the time hide it.
 
+mod diff;
 mod expiry;
 mod expiry_index;
 mod field;

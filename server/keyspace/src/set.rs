@@ -5,6 +5,8 @@
 //! everything else (`hashtable`). A set is only converted towards the last of these, when it grows
 //! beyond the keyspace's thresholds ([`Layout`]).
 
+mod diff;
+
 use super::defrag::Mover;
 use super::elements::{Elements, Restore};
 use super::hash_tree::HashTree;

@@ -31,7 +31,6 @@ impl ClusterView {
     fn is_linked(&self, node: NodeId) -> bool {
         self.host.linked(node).is_some()
     }
-
 }
 
 impl ClusterPeers for ClusterView {

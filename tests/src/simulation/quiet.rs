@@ -42,7 +42,8 @@ impl<C: Case> Simulation<C> {
         let node = &self.nodes[&id];
         let running = node.running.as_ref();
         let interval_ns = running.map_or(TICK_NS, |it| it.heartbeats.interval_ns());
-        self.agenda.at(self.now + interval_ns, Event::Heartbeats(id));
+        self.agenda
+            .at(self.now + interval_ns, Event::Heartbeats(id));
         let Some(process) = node.running.as_ref().filter(|_| self.is_awake(id)) else {
             return;
         };

@@ -99,7 +99,10 @@ fn silence_alarms_both_sides() {
     let (pair, period) = (Pair::with_groups(1), Timing::default().election_ticks);
     let first_alarm =
         |node: &SharedHeartbeats| (1..99).find(|now| !node.tick(*now).alarmed.is_empty());
-    assert_eq!(first_alarm(&pair.follower), Some((period + 1) / BEAT_TICKS + 1));
+    assert_eq!(
+        first_alarm(&pair.follower),
+        Some((period + 1) / BEAT_TICKS + 1)
+    );
     assert_eq!(first_alarm(&pair.leader), Some(2 * period / BEAT_TICKS + 1));
 }
 

@@ -13,6 +13,7 @@ mod defrag;
 mod edit;
 mod field_expiries;
 mod partitions;
+mod patches;
 mod read_log;
 mod undo;
 mod watch;

@@ -14,6 +14,7 @@
 //! **Bounds.** A change moves at most the bytes of one leaf (a few kilobytes, or one long record),
 //! sometimes the pointers of a page, and once in some thousand changes the pointers to all pages.
 
+mod diff;
 mod interpolation;
 mod leaf;
 mod page;

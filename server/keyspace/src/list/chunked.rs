@@ -360,13 +360,17 @@ impl Chunked {
         result
     }
 
-    fn insert_link(&mut self, at: usize, pack: Pack) {
+    pub(super) fn insert_link(&mut self, at: usize, pack: Pack) {
         self.len += pack.len();
         self.pack_bytes += pack.heap_bytes();
         self.links.insert(at, PackLink::new(pack));
     }
 
-    fn remove_link(&mut self, at: usize) {
+    pub(super) fn replace_link(&mut self, at: usize, pack: Pack) {
+        self.edit(at, |held| *held = pack);
+    }
+
+    pub(super) fn remove_link(&mut self, at: usize) {
         self.remove_links(at..at + 1);
     }
 

@@ -10,6 +10,7 @@
 //! using one that does not exist is a bug in the caller and panics.
 
 mod chunked;
+mod diff;
 pub(crate) mod element;
 mod iter;
 mod pack;

@@ -41,6 +41,11 @@ impl ScoredMember {
         &self.block
     }
 
+    /// Returns the score, without reading the block.
+    pub(super) fn score(&self) -> f64 {
+        self.score
+    }
+
     /// Returns member and score.
     pub(super) fn scored(&self) -> Scored<'_> {
         (self.block.key(), self.score)

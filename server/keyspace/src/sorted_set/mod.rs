@@ -8,6 +8,7 @@
 //! Members with equal scores are ordered by their bytes. A score is never NaN, which commands
 //! ensure. Large sets can hold -0 and small ones cannot, but Redis displays both as 0.
 
+mod diff;
 mod element;
 mod large;
 mod small;

@@ -18,6 +18,8 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
 use super::Scored;
 use super::element::{ScoredMember, count_before};
 #[cfg(test)]
@@ -179,7 +181,7 @@ impl Tree {
 
     /// Returns the leaf that contains the element with this rank, and the rank of the leaf's first
     /// element.
-    fn leaf(&self, rank: usize) -> (&[ScoredMember], usize) {
+    pub(super) fn leaf(&self, rank: usize) -> (&[ScoredMember], usize) {
         let mut passed = 0;
         let mut node = &*self.root;
         loop {
@@ -192,6 +194,26 @@ impl Tree {
                 }
             }
         }
+    }
+
+    /// Returns the number of elements from `rank` to the end of the largest node that both trees
+    /// share there. `other_rank` is the same place in the other tree.
+    pub(super) fn shared_len(&self, rank: usize, other: &Self, other_rank: usize) -> usize {
+        let theirs: SmallVec<[_; 8]> = other.path(other_rank).map(|it| it.0).collect();
+        let mut ours = self.path(rank);
+        let shared = ours.find(|(node, _)| theirs.iter().any(|it| Arc::ptr_eq(it, node)));
+        shared.map_or(0, |(node, before)| node.len() - before)
+    }
+
+    /// Returns the nodes from the root down to a rank, each with its elements before that rank.
+    fn path(&self, rank: usize) -> impl Iterator<Item = (&Arc<Node>, usize)> {
+        std::iter::successors(Some((&self.root, rank)), |&(node, rank)| {
+            let Node::Inner(children) = &**node else {
+                return None;
+            };
+            let (at, before) = child_with(children, rank);
+            Some((&children[at].node, rank - before))
+        })
     }
 
     /// Moves the leaves that begin within a range of ranks; returns whether there are more ranges.

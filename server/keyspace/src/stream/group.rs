@@ -10,11 +10,13 @@
 
 use std::collections::BTreeMap;
 use std::mem::size_of;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use super::Entries;
 use super::id::StreamId;
-use super::id_map::IdMap;
+use super::id_map::{IdCursor, IdMap};
+use crate::patch::DiffPlace;
 
 /// Estimated memory for a name in a map of groups or consumers, without its bytes.
 const NAME_BYTES: usize = 32;
@@ -161,7 +163,23 @@ impl Group {
 
     /// Records that a consumer has received an entry.
     pub fn note_active(&mut self, slot: Slot, now_ms: i64) {
-        self.edit(slot, |consumer| consumer.active_ms = Some(now_ms));
+        self.set_active(slot, Some(now_ms));
+    }
+
+    pub(super) fn set_active(&mut self, slot: Slot, active_ms: Option<i64>) {
+        self.edit(slot, |consumer| consumer.active_ms = active_ms);
+    }
+
+    /// Returns the consumer that follows a name, or the first one.
+    pub(super) fn consumer_after(&self, name: Option<&[u8]>) -> Option<&Consumer> {
+        let after = name.map_or(Bound::Unbounded, Bound::Excluded);
+        let mut names = self.names.range::<[u8], _>((after, Bound::Unbounded));
+        names.next().map(|(_, &slot)| self.consumer(slot))
+    }
+
+    /// Returns a cursor among the pending entries.
+    pub(super) fn pending_cursor<'a>(&'a self, at: &'a mut DiffPlace) -> IdCursor<'a, Pending> {
+        IdCursor(&self.pending, at)
     }
 
     /// Removes a consumer with all its pending entries. Returns their number, or `None` if there is

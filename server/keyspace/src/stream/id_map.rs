@@ -5,11 +5,13 @@
 //! neighbour when they have become nearly empty. The division into pages is not visible: content
 //! and order do not depend on it.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::mem::size_of;
 use std::sync::Arc;
 
 use super::id::StreamId;
+use crate::patch::{DiffCursor, DiffPlace};
 
 /// Maximum number of records in a page.
 const PAGE_MAX: usize = 128;
@@ -193,6 +195,38 @@ impl<V, K> Default for IdMap<V, K> {
             len: 0,
             page_bytes: 0,
         }
+    }
+}
+
+/// A position among the records, for comparing two versions of a map.
+pub(super) struct IdCursor<'a, V>(pub(super) &'a IdMap<V>, pub(super) &'a mut DiffPlace);
+
+impl<V: Copy> DiffCursor for IdCursor<'_, V> {
+    type Item = (StreamId, V);
+
+    fn item(&mut self) -> Option<Self::Item> {
+        Some(self.0.pages.get(self.1.page)?[self.1.element])
+    }
+
+    fn advance(&mut self) {
+        self.1.element += 1;
+        if self.1.element == self.0.pages[self.1.page].len() {
+            (self.1.page, self.1.element) = (self.1.page + 1, 0);
+        }
+    }
+
+    fn pass_shared(&mut self, other: &mut Self) -> bool {
+        let is_shared = (self.1.element, other.1.element) == (0, 0)
+            && Arc::ptr_eq(&self.0.pages[self.1.page], &other.0.pages[other.1.page]);
+        if is_shared {
+            self.1.page += 1;
+            other.1.page += 1;
+        }
+        is_shared
+    }
+
+    fn order(one: Self::Item, other: Self::Item) -> Ordering {
+        one.0.cmp(&other.0)
     }
 }
 

@@ -4,6 +4,7 @@
 //! writing to a stream that a checkpoint holds costs one copy of the deque, with a few bytes for
 //! each hundred entries, and one of the node that changes.
 
+use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::mem::size_of;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use super::id::StreamId;
 use super::node::{Pairs, StreamEntry, StreamNode};
 use crate::defrag::Mover;
 use crate::layout::Thresholds;
+use crate::patch::DiffCursor;
 
 /// A node with its first ID, so that a search does not access the node's memory.
 #[derive(Clone)]
@@ -123,13 +125,49 @@ impl Log {
 
     /// Appends a node.
     pub(super) fn push(&mut self, node: StreamNode) {
+        self.insert(self.links.len(), node);
+    }
+
+    fn insert(&mut self, at: usize, node: StreamNode) {
         self.len += node.live as usize;
         self.node_bytes += bytes_of(&node);
-        self.links.push_back(NodeLink {
+        let link = NodeLink {
             first: node.first,
             held: 0,
             node: Arc::new(node),
-        });
+        };
+        self.links.insert(at, link);
+    }
+
+    /// Adds a node, or replaces the one with the same first ID, and returns it. Does nothing if it
+    /// would overlap another one.
+    pub(super) fn put_node(&mut self, node: StreamNode) -> Option<&StreamNode> {
+        let at = self.links.partition_point(|link| link.first < node.first);
+        let replaces = self.links.get(at).is_some_and(|it| it.first == node.first);
+        let next = self.links.get(at + usize::from(replaces));
+        if at > 0 && self.node(at - 1).last >= node.first
+            || next.is_some_and(|next| next.first <= node.last)
+        {
+            return None;
+        }
+        if replaces {
+            self.len = self.len - self.node(at).live as usize + node.live as usize;
+            self.edit(at, |held| *held = node);
+        } else {
+            self.insert(at, node);
+        }
+        Some(self.node(at))
+    }
+
+    /// Removes the node with this first ID; false if there is none.
+    pub(super) fn remove_node(&mut self, first: StreamId) -> bool {
+        let at = self.find(first).filter(|&at| self.links[at].first == first);
+        at.map(|at| self.drop_node(at)).is_some()
+    }
+
+    /// Returns a cursor at the node with this number.
+    pub(super) fn cursor<'a>(&'a self, at: &'a mut usize) -> NodeCursor<'a> {
+        NodeCursor(self, at)
     }
 
     /// Removes an entry; false if it does not exist.
@@ -338,6 +376,35 @@ impl Log {
             node.defragment(mover);
         }
         piece + 1 < self.links.len()
+    }
+}
+
+/// A position among the nodes, for comparing two versions of a log.
+pub(super) struct NodeCursor<'a>(&'a Log, &'a mut usize);
+
+impl<'a> DiffCursor for NodeCursor<'a> {
+    type Item = (StreamId, &'a StreamNode);
+
+    fn item(&mut self) -> Option<Self::Item> {
+        let link = self.0.links.get(*self.1)?;
+        Some((link.first, &link.node))
+    }
+
+    fn advance(&mut self) {
+        *self.1 += 1;
+    }
+
+    fn pass_shared(&mut self, other: &mut Self) -> bool {
+        let is_shared = std::ptr::eq(self.0.node(*self.1), other.0.node(*other.1));
+        if is_shared {
+            self.advance();
+            other.advance();
+        }
+        is_shared
+    }
+
+    fn order(one: Self::Item, other: Self::Item) -> Ordering {
+        one.0.cmp(&other.0)
     }
 }
 

@@ -10,6 +10,7 @@
 //! time.
 
 mod bytes;
+mod diff;
 mod group;
 mod id;
 mod id_map;

@@ -1,0 +1,42 @@
+//! Steps between versions of a large hash: a field's name, value and expiry.
+
+use super::large::LargeHash;
+use super::{Fields, Hash, HashField};
+use crate::FIELD_EXPIRY_MAX_MS;
+use crate::patch::{DiffProgress, PUT, PatchStep, PatchWriter, Patchable, REMOVE};
+
+impl Hash {
+    pub(crate) fn is_large(&self) -> bool {
+        matches!(self.0, Fields::Large(_))
+    }
+}
+
+impl Patchable for Hash {
+    fn empty_large(seed: u64) -> Self {
+        Self(Fields::Large(Box::new(LargeHash::new(seed))))
+    }
+
+    fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
+        let (Fields::Large(old), Fields::Large(new)) = (&old.0, &self.0) else {
+            unreachable!("only large hashes are compared");
+        };
+        new.tree.diff(&old.tree, progress, out)
+    }
+
+    fn is_valid(step: PatchStep<'_>) -> bool {
+        matches!(step.action, PUT | REMOVE) && step.number <= FIELD_EXPIRY_MAX_MS as u64
+    }
+
+    fn apply(&mut self, step: PatchStep<'_>) -> bool {
+        let Fields::Large(large) = &mut self.0 else {
+            return false;
+        };
+        if step.action == REMOVE {
+            return large.remove(step.name);
+        }
+        let at_ms = (step.number > 0).then_some(step.number as i64);
+        let record = HashField::new(step.name, step.value, at_ms).record();
+        large.put(record);
+        large.tree.record(step.name) == Some(record)
+    }
+}

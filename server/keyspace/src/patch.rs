@@ -1,0 +1,200 @@
+//! The steps that turn one version of a large value into another, and how they are found.
+//!
+//! ```text
+//! step = action u8 | number | name | value
+//! ```
+//!
+//! Each type of value gives the fields its own meaning. Two versions of a value share the pieces
+//! that have not changed, so these are passed by comparing pointers.
+
+use std::cmp::Ordering;
+use std::collections::HashSet;
+
+use crate::codec::{Reader, put_bytes, put_varint};
+
+/// Adds or replaces an element.
+pub(crate) const PUT: u8 = 0;
+/// Removes an element.
+pub(crate) const REMOVE: u8 = 1;
+/// The last step of a difference, which describes the whole value.
+pub(crate) const END: u8 = 2;
+/// The actions from here on belong to single types.
+pub(crate) const OWN_ACTIONS: u8 = 3;
+
+/// A step counts as at least this many bytes, because small ones take as long to apply.
+const STEP_MIN_BYTES: usize = 48;
+/// Comparing this many bytes takes about as long as writing one byte of a step.
+pub(crate) const COMPARED_PER_BYTE: usize = 128;
+/// Comparing two elements or pointers takes about as long as writing this many bytes.
+pub(crate) const COMPARISON_BYTES: usize = 2;
+
+/// One change of a value.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PatchStep<'a> {
+    pub(crate) action: u8,
+    pub(crate) number: u64,
+    pub(crate) name: &'a [u8],
+    pub(crate) value: &'a [u8],
+}
+
+impl<'a> PatchStep<'a> {
+    pub(crate) fn take(reader: &mut Reader<'a>) -> Option<Self> {
+        let [action] = reader.array().ok()?;
+        Some(Self {
+            action,
+            number: reader.varint().ok()?,
+            name: reader.string().ok()?,
+            value: reader.string().ok()?,
+        })
+    }
+
+    /// The number as a position, which is beyond every value if it is too large.
+    pub(crate) fn position(&self) -> usize {
+        usize::try_from(self.number).unwrap_or(usize::MAX)
+    }
+}
+
+/// Collects steps, until their size and the work of finding them have used up a budget.
+pub struct PatchWriter {
+    steps: Vec<u8>,
+    budget: usize,
+}
+
+impl PatchWriter {
+    /// Creates a writer for about `bytes` of steps. The last one may exceed that.
+    #[must_use]
+    pub fn new(bytes: usize) -> Self {
+        Self {
+            steps: Vec::new(),
+            budget: bytes,
+        }
+    }
+
+    /// Whether the budget is used up.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.budget == 0
+    }
+
+    /// Uses up a part of the budget.
+    pub fn charge(&mut self, bytes: usize) {
+        self.budget = self.budget.saturating_sub(bytes);
+    }
+
+    pub(crate) fn take_steps(&mut self) -> Vec<u8> {
+        std::mem::take(&mut self.steps)
+    }
+
+    pub(crate) fn step(&mut self, action: u8, number: u64, name: &[u8], value: &[u8]) {
+        let start = self.steps.len();
+        self.steps.push(action);
+        put_varint(&mut self.steps, number);
+        put_bytes(&mut self.steps, name);
+        put_bytes(&mut self.steps, value);
+        self.charge((self.steps.len() - start).max(STEP_MIN_BYTES));
+    }
+
+    /// Compares two strings at the cost of their length.
+    pub(crate) fn is_same(&mut self, one: &[u8], other: &[u8]) -> bool {
+        self.charge(one.len().min(other.len()) / COMPARED_PER_BYTE);
+        one == other
+    }
+}
+
+/// A type whose large representation can be changed by steps.
+pub(crate) trait Patchable: Sized {
+    /// Creates a value without elements in the large representation.
+    fn empty_large(seed: u64) -> Self;
+
+    /// Writes further steps from `old` to `self`, both in the large representation. Returns true
+    /// after the last one. The value is fit for a checkpoint after each step, or empty.
+    fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool;
+
+    /// Whether [`Patchable::diff`] could have written the step.
+    fn is_valid(step: PatchStep<'_>) -> bool;
+
+    /// Applies a valid step, unless it does not fit the value. Returns whether the value holds
+    /// what the step says when it is read again.
+    fn apply(&mut self, step: PatchStep<'_>) -> bool;
+}
+
+/// A position in a value that does not change; each type uses the levels that it has.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct DiffPlace {
+    pub(crate) page: usize,
+    pub(crate) leaf: usize,
+    pub(crate) element: usize,
+}
+
+/// How far two versions of a value have been compared.
+#[derive(Debug, Default)]
+pub(crate) struct DiffProgress {
+    pub(crate) old: DiffPlace,
+    pub(crate) new: DiffPlace,
+    /// For values that are walked several times: the number of the walk.
+    pub(crate) walk: u8,
+    /// For lists: the addresses of the old and the new packs.
+    pub(crate) packs: [HashSet<usize>; 2],
+    /// For streams: the group that is being compared, and the last consumer that was.
+    pub(crate) group: Option<Box<[u8]>>,
+    pub(crate) consumer: Option<Box<[u8]>>,
+}
+
+impl DiffProgress {
+    pub(crate) fn begin_walk(&mut self, walk: u8) {
+        (self.old, self.new) = Default::default();
+        (self.walk, self.consumer) = (walk, None);
+    }
+}
+
+/// A position in sorted elements.
+pub(crate) trait DiffCursor {
+    type Item: Copy;
+
+    /// Cost of passing shared pieces, beyond that of a comparison.
+    const PASSING_BYTES: usize = 0;
+
+    /// The element here; `None` at the end.
+    fn item(&mut self) -> Option<Self::Item>;
+
+    /// Passes the element that [`DiffCursor::item`] has returned.
+    fn advance(&mut self);
+
+    /// Moves both cursors behind a piece that they share, if they are at one.
+    fn pass_shared(&mut self, other: &mut Self) -> bool;
+
+    fn order(one: Self::Item, other: Self::Item) -> Ordering;
+}
+
+/// Calls `compare` with the old and the new version of each element outside the shared pieces,
+/// until `out` is full. Returns true at the end.
+pub(crate) fn merge<C: DiffCursor>(
+    (mut old, mut new): (C, C),
+    out: &mut PatchWriter,
+    mut compare: impl FnMut(Option<C::Item>, Option<C::Item>, &mut PatchWriter),
+) -> bool {
+    while !out.is_full() {
+        out.charge(COMPARISON_BYTES);
+        let (before, after) = (old.item(), new.item());
+        let order = match (before, after) {
+            (None, None) => return true,
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (Some(_), Some(_)) if old.pass_shared(&mut new) => {
+                out.charge(C::PASSING_BYTES);
+                continue;
+            }
+            (Some(before), Some(after)) => C::order(before, after),
+        };
+        let before = before.filter(|_| order.is_le());
+        let after = after.filter(|_| order.is_ge());
+        compare(before, after, out);
+        if before.is_some() {
+            old.advance();
+        }
+        if after.is_some() {
+            new.advance();
+        }
+    }
+    false
+}

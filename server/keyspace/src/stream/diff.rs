@@ -1,0 +1,280 @@
+//! Steps between versions of a stream: for its nodes, its head, and each group that has changed.
+//!
+//! Their order keeps the stream valid: nodes go before others come that might overlap them, and a
+//! consumer exists as long as it has pending entries. The name of a step is that of its group.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use super::bytes::{SliceReader, put_id, put_signed, put_string};
+use super::group::{Consumer, Group, Pending};
+use super::node::StreamNode;
+use super::{Stream, StreamId};
+use crate::layout::Layout;
+use crate::patch::{
+    self, COMPARISON_BYTES, DiffProgress, OWN_ACTIONS, PUT, PatchStep, PatchWriter, Patchable,
+    REMOVE,
+};
+
+const HEAD: u8 = OWN_ACTIONS;
+const PUT_GROUP: u8 = OWN_ACTIONS + 1;
+const REMOVE_GROUP: u8 = OWN_ACTIONS + 2;
+const PUT_CONSUMER: u8 = OWN_ACTIONS + 3;
+const REMOVE_CONSUMER: u8 = OWN_ACTIONS + 4;
+const PUT_PENDING: u8 = OWN_ACTIONS + 5;
+const REMOVE_PENDING: u8 = OWN_ACTIONS + 6;
+
+/// The walks of a comparison, in order. Those from `NEXT_GROUP` on are repeated for each group.
+const OLD_NODES: u8 = 0;
+const NEW_NODES: u8 = 1;
+const OLD_GROUPS: u8 = 2;
+const NEXT_GROUP: u8 = 3;
+const NEW_CONSUMERS: u8 = 4;
+const PENDING: u8 = 5;
+const OLD_CONSUMERS: u8 = 6;
+
+/// Cost of finding a group or consumer by its name.
+const LOOKUP_BYTES: usize = 8 * COMPARISON_BYTES;
+
+/// A decoded step.
+enum StreamChange<'a> {
+    PutNode(StreamNode),
+    RemoveNode(StreamId),
+    /// The last ID and the greatest deleted one.
+    Head(StreamId, StreamId),
+    PutGroup(StreamId),
+    RemoveGroup,
+    /// The name, and when it was seen and active.
+    PutConsumer(&'a [u8], i64, Option<i64>),
+    RemoveConsumer(&'a [u8]),
+    /// The ID, the consumer, and the time of delivery.
+    PutPending(StreamId, &'a [u8], i64),
+    RemovePending(StreamId),
+}
+
+impl<'a> StreamChange<'a> {
+    fn of(step: PatchStep<'a>) -> Option<Self> {
+        let mut value = SliceReader::new(step.value);
+        let change = match step.action {
+            PUT => {
+                let thresholds = Layout::of_anything(0).thresholds;
+                return StreamNode::take(step.value, &thresholds).map(Self::PutNode);
+            }
+            REMOVE => Self::RemoveNode(value.id()?),
+            HEAD => Self::Head(value.id()?, value.id()?),
+            PUT_GROUP => Self::PutGroup(value.id()?),
+            REMOVE_GROUP => Self::RemoveGroup,
+            PUT_CONSUMER => {
+                let (name, seen_ms, active_ms) =
+                    (value.string()?, value.signed()?, value.signed()?);
+                Self::PutConsumer(name, seen_ms, (step.number > 0).then_some(active_ms))
+            }
+            REMOVE_CONSUMER => return Some(Self::RemoveConsumer(step.value)),
+            PUT_PENDING => Self::PutPending(value.id()?, value.string()?, value.signed()?),
+            REMOVE_PENDING => Self::RemovePending(value.id()?),
+            _ => return None,
+        };
+        value.rest.is_empty().then_some(change)
+    }
+}
+
+impl Patchable for Stream {
+    fn empty_large(_: u64) -> Self {
+        Self::default()
+    }
+
+    fn diff(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) -> bool {
+        while !out.is_full() {
+            match at.walk {
+                OLD_NODES | NEW_NODES => self.diff_nodes(old, at, out),
+                OLD_GROUPS => match old.next_group(at, out) {
+                    Some((name, _)) if self.group(name).is_none() => {
+                        out.step(REMOVE_GROUP, 0, name, b"");
+                    }
+                    Some(_) => {}
+                    None => at.begin_walk(NEXT_GROUP),
+                },
+                NEXT_GROUP => {
+                    let Some((name, group)) = self.next_group(at, out) else {
+                        return true;
+                    };
+                    if !old.group(name).is_some_and(|old| std::ptr::eq(old, group)) {
+                        let read = group.entries_read.map_or(0, |read| read.wrapping_add(1));
+                        out.step(PUT_GROUP, read, name, &group.last_id.to_bytes());
+                        at.begin_walk(NEW_CONSUMERS);
+                    }
+                }
+                _ => {
+                    let name = at.group.clone().expect("set before its walks");
+                    let none = Group::new(StreamId::MIN, None);
+                    let old = old.group(&name).unwrap_or(&none);
+                    let new = self.group(&name).expect("it was found here");
+                    diff_group(&name, (old, new), at, out);
+                }
+            }
+        }
+        false
+    }
+
+    fn is_valid(step: PatchStep<'_>) -> bool {
+        StreamChange::of(step).is_some()
+    }
+
+    fn apply(&mut self, step: PatchStep<'_>) -> bool {
+        match StreamChange::of(step) {
+            Some(StreamChange::PutNode(node)) => {
+                let mut held = Vec::new();
+                if let Some(node) = self.body.log.put_node(node) {
+                    node.put(&mut held);
+                }
+                self.body.last_id = self.last_id().max(self.top_id());
+                held == step.value
+            }
+            Some(StreamChange::RemoveNode(first)) => self.body.log.remove_node(first),
+            Some(StreamChange::Head(last, deleted)) if last >= self.top_id() => {
+                self.set_last_id(last, Some(step.number), Some(deleted));
+                true
+            }
+            Some(StreamChange::RemoveGroup) => self.remove_group(step.name),
+            Some(change) => {
+                if let StreamChange::PutGroup(last_id) = change {
+                    self.add_group(step.name, Group::new(last_id, None));
+                }
+                let number = step.number;
+                self.edit_group(step.name, |group, _| change_group(group, &change, number))
+                    == Some(true)
+            }
+            None => false,
+        }
+    }
+}
+
+impl Stream {
+    fn diff_nodes(&self, old: &Self, at: &mut DiffProgress, out: &mut PatchWriter) {
+        let cursors = (
+            old.body.log.cursor(&mut at.old.leaf),
+            self.body.log.cursor(&mut at.new.leaf),
+        );
+        let (walk, mut value) = (at.walk, Vec::new());
+        let is_done = patch::merge(cursors, out, |old, new, out| match (walk, old, new) {
+            (OLD_NODES, Some((first, _)), None) => out.step(REMOVE, 0, b"", &first.to_bytes()),
+            (NEW_NODES, _, Some((_, node))) => {
+                value.clear();
+                node.put(&mut value);
+                out.step(PUT, 0, b"", &value);
+            }
+            _ => {}
+        });
+        if is_done && walk == NEW_NODES {
+            let ids = [self.last_id(), self.max_deleted_id()].map(StreamId::to_bytes);
+            out.step(HEAD, self.entries_added(), b"", ids.as_flattened());
+        }
+        if is_done {
+            at.begin_walk(walk + 1);
+        }
+    }
+
+    /// Moves on to the next group by name; after the last one, to the start.
+    fn next_group(&self, at: &mut DiffProgress, out: &mut PatchWriter) -> Option<(&[u8], &Group)> {
+        out.charge(LOOKUP_BYTES);
+        let after = (at.group.as_deref()).map_or(Bound::Unbounded, Bound::Excluded);
+        let mut groups = self.body.groups.range::<[u8], _>((after, Bound::Unbounded));
+        let next = groups.next();
+        at.group = next.map(|(name, _)| name.clone());
+        next.map(|(name, group)| (&**name, Arc::as_ref(group)))
+    }
+}
+
+/// Continues one of the walks of a group.
+fn diff_group(
+    name: &[u8],
+    (old, new): (&Group, &Group),
+    at: &mut DiffProgress,
+    out: &mut PatchWriter,
+) {
+    if at.walk == PENDING {
+        if diff_pending(name, (old, new), at, out) {
+            at.begin_walk(OLD_CONSUMERS);
+        }
+        return;
+    }
+    out.charge(LOOKUP_BYTES);
+    let is_new = at.walk == NEW_CONSUMERS;
+    let (walked, other) = if is_new { (new, old) } else { (old, new) };
+    let Some(consumer) = walked.consumer_after(at.consumer.as_deref()) else {
+        return at.begin_walk(if is_new { PENDING } else { NEXT_GROUP });
+    };
+    at.consumer = Some(consumer.name().into());
+    let times = |consumer: &Consumer| (consumer.seen_ms, consumer.active_ms);
+    let slot = other.slot(consumer.name());
+    if is_new && slot.map(|slot| times(other.consumer(slot))) != Some(times(consumer)) {
+        let mut value = Vec::new();
+        put_string(&mut value, consumer.name());
+        put_signed(&mut value, consumer.seen_ms);
+        put_signed(&mut value, consumer.active_ms.unwrap_or(0));
+        let was_active = consumer.active_ms.is_some();
+        out.step(PUT_CONSUMER, was_active.into(), name, &value);
+    } else if slot.is_none() {
+        out.step(REMOVE_CONSUMER, 0, name, consumer.name());
+    }
+}
+
+fn diff_pending(
+    name: &[u8],
+    (old, new): (&Group, &Group),
+    at: &mut DiffProgress,
+    out: &mut PatchWriter,
+) -> bool {
+    // Slots mean nothing outside one version of a group.
+    fn content(group: &Group, pending: Pending) -> (&[u8], i64, u64) {
+        let consumer = group.consumer(pending.consumer).name();
+        (consumer, pending.delivered_ms, pending.deliveries)
+    }
+    let cursors = (
+        old.pending_cursor(&mut at.old),
+        new.pending_cursor(&mut at.new),
+    );
+    let mut value = Vec::new();
+    patch::merge(cursors, out, |before, after, out| match (before, after) {
+        (Some(before), Some(after)) if content(old, before.1) == content(new, after.1) => {}
+        (_, Some((id, pending))) => {
+            let (consumer, delivered_ms, deliveries) = content(new, pending);
+            value.clear();
+            put_id(&mut value, id);
+            put_string(&mut value, consumer);
+            put_signed(&mut value, delivered_ms);
+            out.step(PUT_PENDING, deliveries, name, &value);
+        }
+        (Some((id, _)), None) => out.step(REMOVE_PENDING, 0, name, &id.to_bytes()),
+        (None, None) => {}
+    })
+}
+
+fn change_group(group: &mut Group, change: &StreamChange<'_>, number: u64) -> bool {
+    match *change {
+        StreamChange::PutGroup(last_id) => {
+            (group.last_id, group.entries_read) = (last_id, number.checked_sub(1));
+            true
+        }
+        StreamChange::PutConsumer(name, seen_ms, active_ms) => {
+            let slot = group.see_consumer(name, seen_ms);
+            group.set_active(slot, active_ms);
+            true
+        }
+        StreamChange::RemoveConsumer(name) => group.remove_consumer(name) == Some(0),
+        StreamChange::PutPending(id, name, delivered_ms) => {
+            let Some(consumer) = group.slot(name) else {
+                return false;
+            };
+            let pending = Pending {
+                consumer,
+                delivered_ms,
+                deliveries: number,
+            };
+            group.set_pending(id, pending);
+            group.pending(id) == Some(pending)
+        }
+        StreamChange::RemovePending(id) => group.remove_pending(id),
+        _ => false,
+    }
+}

@@ -1,0 +1,186 @@
+//! A large value on its way to another keyspace, in patches of bounded size, while it is in use.
+//!
+//! ```text
+//! patch = type u8 | 0, or 1 and the key's expiry i64 | step *
+//! ```
+//!
+//! The sender keeps a [`Transfer`], which knows what the receiver has. A *pass* sends the
+//! difference to the present value; the first one starts from nothing. Collections are compared
+//! with a clone, which shares all pieces that have not been written to since. Strings are in
+//! `string`, the receiver's side is in `receive`.
+
+mod receive;
+mod string;
+#[cfg(test)]
+mod tests;
+
+pub use receive::Patch;
+
+use crate::patch::{DiffProgress, END, PatchWriter, Patchable};
+use crate::{Elements, ValueRef};
+use crate::{Entry, Hash, List, NewValue, Object, ObjectRef, Set, SortedSet, Stamp, Stream};
+use string::SentString;
+
+/// The types of values that can be patched, with their numbers in a patch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PatchType {
+    String = 0,
+    List = 1,
+    Set = 2,
+    Hash = 3,
+    SortedSet = 4,
+    Stream = 5,
+}
+
+impl PatchType {
+    const ALL: [Self; 6] = [
+        Self::String,
+        Self::List,
+        Self::Set,
+        Self::Hash,
+        Self::SortedSet,
+        Self::Stream,
+    ];
+
+    /// `None` for the compact representations.
+    fn of(entry: &Entry) -> Option<Self> {
+        let ValueRef::Object(_) = entry.value() else {
+            return None;
+        };
+        match entry.separate_object()? {
+            Object::String(_) | Object::SharedString(_) | Object::Fenced(_) => Some(Self::String),
+            Object::List(list) => list.is_chunked().then_some(Self::List),
+            Object::Set(set) => set.is_large().then_some(Self::Set),
+            Object::Hash(hash) => hash.is_large().then_some(Self::Hash),
+            Object::SortedSet(set) => set.is_large().then_some(Self::SortedSet),
+            Object::Stream(_) => Some(Self::Stream),
+        }
+    }
+
+    fn empty(self, key: &[u8], seed: u64) -> Entry {
+        let object = match self {
+            Self::String => Object::String(Vec::new()),
+            Self::List => Object::List(List::empty_large(seed)),
+            Self::Set => Object::Set(Set::empty_large(seed)),
+            Self::Hash => Object::Hash(Hash::empty_large(seed)),
+            Self::SortedSet => Object::SortedSet(SortedSet::empty_large(seed)),
+            Self::Stream => Object::Stream(Stream::empty_large(seed)),
+        };
+        Entry::new(key, NewValue::Object(object), None, Stamp::default())
+    }
+}
+
+/// What the receiver has of one key.
+pub struct Transfer {
+    patch_type: PatchType,
+    sent: SentValue,
+}
+
+enum SentValue {
+    String(SentString),
+    Elements {
+        /// The version at the end of the last pass.
+        old: Entry,
+        /// The version that the present pass leads to.
+        pass: Option<(Entry, Box<DiffProgress>)>,
+    },
+}
+
+impl Transfer {
+    /// Whether the entry's representation can be sent in patches.
+    #[must_use]
+    pub fn is_possible(entry: &Entry) -> bool {
+        PatchType::of(entry).is_some()
+    }
+
+    /// Starts with a receiver that does not have the key; `None` unless
+    /// [`Transfer::is_possible`]. `seed` is that of the sender's keyspace.
+    #[must_use]
+    pub fn new(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
+        let patch_type = PatchType::of(entry)?;
+        let sent = match patch_type {
+            PatchType::String => SentValue::String(SentString::new(seed, patch_bytes)),
+            _ => SentValue::Elements {
+                old: patch_type.empty(b"", seed),
+                pass: None,
+            },
+        };
+        Some(Self { patch_type, sent })
+    }
+
+    /// Whether patches can turn what was sent into this entry's value.
+    #[must_use]
+    pub fn can_reach(&self, entry: &Entry) -> bool {
+        PatchType::of(entry) == Some(self.patch_type)
+    }
+
+    /// Returns the next patch, and whether it ends a pass. After a pass the receiver has the key as
+    /// it was when the pass began, unless it is a string that has been written to since.
+    ///
+    /// `entry` is the present one. Versions that are no longer needed are added to `garbage`.
+    ///
+    /// # Panics
+    /// Unless [`Transfer::can_reach`] holds for the entry.
+    pub fn next_patch(
+        &mut self,
+        entry: &Entry,
+        out: &mut PatchWriter,
+        garbage: &mut Vec<Entry>,
+    ) -> (Vec<u8>, bool) {
+        assert!(self.can_reach(entry), "a patch to another type");
+        let (expires_at_ms, is_last) = match &mut self.sent {
+            SentValue::String(sent) => (entry.expires_at_ms(), sent.diff(object_of(entry), out)),
+            SentValue::Elements { old, pass } => {
+                let (new, progress) = pass.get_or_insert_with(|| (entry.clone(), Box::default()));
+                let expires_at_ms = new.expires_at_ms();
+                let is_last = diff(object_of(old), object_of(new), progress, out);
+                if let Some((new, _)) = pass.take_if(|_| is_last) {
+                    out.step(END, size_of_value(object_of(&new)), b"", b"");
+                    garbage.push(std::mem::replace(old, new));
+                }
+                (expires_at_ms, is_last)
+            }
+        };
+        let mut patch = vec![self.patch_type as u8, u8::from(expires_at_ms.is_some())];
+        patch.extend(expires_at_ms.into_iter().flat_map(i64::to_le_bytes));
+        patch.extend_from_slice(&out.take_steps());
+        (patch, is_last)
+    }
+
+    /// Ends the transfer, and adds the versions that it holds to `garbage`.
+    pub fn end(self, garbage: &mut Vec<Entry>) {
+        if let SentValue::Elements { old, pass } = self.sent {
+            garbage.push(old);
+            garbage.extend(pass.map(|(new, _)| new));
+        }
+    }
+}
+
+fn object_of(entry: &Entry) -> &Object {
+    let object = entry.separate_object();
+    object.expect("values that can be patched are not embedded")
+}
+
+fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
+    match (old, new) {
+        (Object::List(old), Object::List(new)) => new.diff(old, progress, out),
+        (Object::Set(old), Object::Set(new)) => new.diff(old, progress, out),
+        (Object::Hash(old), Object::Hash(new)) => new.diff(old, progress, out),
+        (Object::SortedSet(old), Object::SortedSet(new)) => new.diff(old, progress, out),
+        (Object::Stream(old), Object::Stream(new)) => new.diff(old, progress, out),
+        _ => unreachable!("a transfer keeps its type"),
+    }
+}
+
+/// A number that both sides compare after a pass, to notice steps that are missing.
+fn size_of_value(object: &Object) -> u64 {
+    let size = match object.view() {
+        ObjectRef::Stream(stream) => {
+            let groups = stream.groups().map(|(_, group)| group);
+            let held = groups.map(|group| 1 + group.consumer_count() + group.pending_len());
+            stream.len() + held.sum::<usize>()
+        }
+        other => other.elements().map_or(0, Elements::len),
+    };
+    size as u64
+}
