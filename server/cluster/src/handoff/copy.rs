@@ -3,16 +3,18 @@
 //!
 //! A first pass walks over the tables. The keyspace records all writes meanwhile, and these keys
 //! are sent again in rounds, each of which should be shorter than the previous one. When a round is
-//! so short that clients can wait for it, it is time to freeze.
+//! so short that clients can wait for it, it is time to freeze. A key that is larger than a chunk
+//! travels in patches, and only its changes are sent again.
 //!
 //! The source does not walk over its keys to compute their digest: the ledger records what was last
 //! sent of each key. If it matches the destination, and there are as many keys as in the ledger,
 //! the destination has everything.
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::Level;
 use bailiwick_state_machine::state::{ExportPosition, Exported, State};
 
-/// Approximate size of a chunk in bytes, unless a single key is larger. Writers wait while a chunk
+/// Approximate size of a chunk in bytes, unless one element is larger. Writers wait while a chunk
 /// is read: about a millisecond if keys and values are small. Tests have few keys, and need many
 /// chunks.
 pub(crate) const CHUNK_BYTES: usize = if cfg!(test) { 400 } else { 128 * 1024 };
@@ -27,6 +29,8 @@ const FEW: usize = 500;
 const MAX_STALLS: u32 = 4;
 /// Maximum number of keys that clients have to wait for in any case.
 const MANY: usize = 100_000;
+/// Maximum number of chunks of patches that clients have to wait for, as long as they get fewer.
+const FEW_CHUNKS: usize = 2;
 
 const TOO_MUCH: &str = "too many changes at once; restarting the copy";
 const TOO_FAST: &str = "writes come faster than they can be copied";
@@ -56,6 +60,9 @@ pub struct Copying {
     /// Number of keys in the previous round.
     last_round: usize,
     stalls: u32,
+    /// The same two for the bytes of patches.
+    last_patch_bytes: usize,
+    patch_stalls: u32,
     bytes: u64,
 }
 
@@ -69,13 +76,32 @@ impl Copying {
             prefix: prefix.to_vec(),
             chunk_bytes,
             pass: Some(ExportPosition::default()),
-            ledger: Exported::default(),
+            ledger: match state.level >= Level::V7 {
+                true => Exported::with_patches_above(chunk_bytes),
+                false => Exported::default(),
+            },
             taken: Vec::new(),
             round: 0,
             last_round: usize::MAX,
             stalls: 0,
+            last_patch_bytes: usize::MAX,
+            patch_stalls: 0,
             bytes: 0,
         }
+    }
+
+    /// Like [`Copying::new`], for a receiver that takes each key as one record.
+    #[must_use]
+    pub fn of_whole_keys(prefix: &[u8], state: &State, chunk_bytes: usize) -> Self {
+        Self {
+            ledger: Exported::default(),
+            ..Self::new(prefix, state, chunk_bytes)
+        }
+    }
+
+    /// Frees old versions of large values. That can take long, so the state must not be locked.
+    pub fn release_garbage(&mut self) {
+        self.ledger.release_garbage();
     }
 
     /// Number of keys that were sent and still exist, and total number of bytes sent.
@@ -92,7 +118,11 @@ impl Copying {
 
     /// The next chunk while clients are served.
     pub fn next_piece(&mut self, state: &State) -> CopyPiece {
-        if let Some(from) = self.pass {
+        loop {
+            if let Some(piece) = self.next_patches(state) {
+                return piece;
+            }
+            let Some(from) = self.pass else { break };
             let (chunk, next) =
                 state.export_chunk(&self.prefix, from, self.chunk_bytes, &mut self.ledger);
             self.pass = next;
@@ -125,14 +155,47 @@ impl Copying {
         let Some(changed) = self.changed(state) else {
             return Some(CopyPiece::Lost(TOO_MUCH));
         };
+        let stalls = self.stalls;
         if self.is_short_enough(changed) {
-            return Some(CopyPiece::Settled);
-        }
-        if self.stalls > MAX_STALLS {
+            if !self.take_changes(state, TAKEN_KEYS) {
+                return Some(CopyPiece::Lost(TOO_MUCH));
+            }
+            if self.has_few_patches(state) {
+                return Some(CopyPiece::Settled);
+            }
+            // This round is for the patches, and not held against the other keys.
+            self.stalls = stalls;
+        } else if self.stalls > MAX_STALLS {
             return Some(CopyPiece::Lost(TOO_FAST));
         }
         self.round = changed;
+        self.ledger.begin_round();
         None
+    }
+
+    /// Takes changed keys until there are `most`; false if they are unknown.
+    fn take_changes(&mut self, state: &State, most: usize) -> bool {
+        let more = most.saturating_sub(self.taken.len());
+        let changes = state.keyspace.take_changes(&self.prefix, more);
+        let changes = changes.filter(|changes| !changes.restart);
+        changes.map(|it| self.taken.extend(it.keys)).is_some()
+    }
+
+    /// Whether clients can wait for the large keys among those taken, or more rounds are in vain.
+    fn has_few_patches(&mut self, state: &State) -> bool {
+        let bytes = state.expected_patch_bytes(&self.prefix, &self.taken, &self.ledger);
+        if bytes <= FEW_CHUNKS * self.chunk_bytes {
+            return true;
+        }
+        self.patch_stalls += u32::from(bytes > self.last_patch_bytes / 4 * 3);
+        self.last_patch_bytes = bytes;
+        self.patch_stalls > MAX_STALLS
+    }
+
+    /// The next chunk of the large keys that are under way.
+    fn next_patches(&mut self, state: &State) -> Option<CopyPiece> {
+        let chunk = state.export_patches(&self.prefix, self.chunk_bytes, &mut self.ledger);
+        (!chunk.is_empty()).then(|| self.chunk(chunk))
     }
 
     /// Number of changed keys to be sent; `None` if it is unknown.
@@ -155,13 +218,15 @@ impl Copying {
         if injected_bug::is_on(InjectedBug::ChangesNotCopied) {
             self.round = 0;
         }
-        while self.round > 0 {
-            if self.taken.is_empty() {
-                let most = self.round.min(TAKEN_KEYS);
-                match state.keyspace.take_changes(&self.prefix, most) {
-                    Some(changes) if !changes.restart => self.taken = changes.keys,
-                    _ => return CopyPiece::Lost(TOO_MUCH),
-                }
+        loop {
+            if let Some(piece) = self.next_patches(state) {
+                return piece;
+            }
+            if self.round == 0 {
+                break;
+            }
+            if self.taken.is_empty() && !self.take_changes(state, self.round.min(TAKEN_KEYS)) {
+                return CopyPiece::Lost(TOO_MUCH);
             }
             if self.taken.is_empty() {
                 self.round = 0;

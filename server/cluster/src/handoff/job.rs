@@ -75,6 +75,7 @@ fn hand_over(
             break End::Later;
         }
         let step = source.next(&group.state(), answer.take());
+        source.release_garbage();
         let (keys, bytes) = source.sent();
         progress.note(Sample {
             phase: source.stage().name(),

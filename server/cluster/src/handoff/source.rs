@@ -156,6 +156,11 @@ impl Source {
         self.copy.as_ref().map_or((0, 0), Copying::sent)
     }
 
+    /// Frees old versions of large values. That can take long, so the state must not be locked.
+    pub fn release_garbage(&mut self) {
+        self.copy.iter_mut().for_each(Copying::release_garbage);
+    }
+
     /// Whether it continues without waiting for an answer.
     #[must_use]
     pub fn sends_ahead(&self) -> bool {

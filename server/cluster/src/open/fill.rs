@@ -34,7 +34,7 @@ pub(super) fn run(job: &mut OpenJob) -> Outcome {
 fn copy(job: &mut OpenJob) -> Outcome {
     let replica = job.wait_for_nodes(|report| report.is_settled)?;
     let (group, prefix) = (job.group.clone(), job.record.prefix.clone());
-    let mut copying = Copying::new(&prefix, &group.state(), CHUNK_BYTES);
+    let mut copying = Copying::of_whole_keys(&prefix, &group.state(), CHUNK_BYTES);
     loop {
         job.check_leads()?;
         let (state, is_frozen) = (group.state(), job.record.stage == OpenStage::Frozen);

@@ -30,7 +30,7 @@ use super::flags::{INTERNAL, WRITE};
 use super::key_change::ChangeKind;
 use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
 use crate::authority::{Delegations, Effect, Refusal};
-use crate::record::import_chunk;
+use crate::record::{Patches, import_chunk};
 
 const ROW: Command = Command {
     flags: WRITE | INTERNAL,
@@ -249,7 +249,11 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
             Level::V5 => Layout::new(ctx.keyspace.seed()),
             _ => Layout::of_anything(ctx.keyspace.seed()),
         };
-        let imported = import_chunk(ctx.keyspace, prefix, payload, (access, &layout));
+        let patches = match ctx.level >= Level::V7 {
+            true => Patches::Allowed,
+            false => Patches::Refused,
+        };
+        let imported = import_chunk(ctx.keyspace, prefix, payload, (access, &layout, patches));
         let imported = imported.map_err(|_| MALFORMED)?;
         ctx.authority
             .note_chunk(prefix, imported.added, imported.removed, imported.digest);

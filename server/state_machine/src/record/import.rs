@@ -1,11 +1,13 @@
 //! Storing the keys that another group hands over. `state::handoff` defines the chunks in which
 //! they arrive.
 
-use bailiwick_keyspace::codec::{DecodeError, put_bytes, put_varint};
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, Layout, Stamp};
+use bailiwick_keyspace::codec::DecodeError;
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, Layout, Patch, Stamp};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    GONE, Record, Stop, put_record, record_hash, take, take_bytes, take_record, take_varint,
+    DISCARD, GONE, PATCH, Record, Stop, put_key_item, put_record, record_hash, take, take_bytes,
+    take_record, take_varint,
 };
 
 /// Effect of a chunk at the destination.
@@ -19,19 +21,26 @@ pub(crate) struct Imported {
     pub(crate) digest: u64,
 }
 
+/// Whether a chunk may have large values in patches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Patches {
+    Allowed,
+    Refused,
+}
+
 /// Stores a chunk in a staged partition. Stores nothing if any part of it is invalid, or is a value
 /// that is not allowed in `layout`.
 pub(crate) fn import_chunk(
     keyspace: &mut Keyspace,
     prefix: &[u8],
     chunk: &[u8],
-    (access, layout): (u32, &Layout),
+    (access, layout, patches): (u32, &Layout, Patches),
 ) -> Result<Imported, DecodeError> {
     let mut changes = Vec::new();
     let mut rest = chunk;
     while !rest.is_empty() {
         let malformed = DecodeError::Malformed(chunk.len() - rest.len());
-        let change = take_change(&mut rest, layout).map_err(|_| malformed)?;
+        let change = take_change(&mut rest, layout, patches).map_err(|_| malformed)?;
         let (database, key) = change.place();
         if database >= keyspace.databases() || !key.starts_with(prefix) {
             return Err(malformed);
@@ -41,17 +50,27 @@ pub(crate) fn import_chunk(
     let mut imported = Imported::default();
     for change in changes {
         let (database, key) = change.place();
+        let is_whole = matches!(change, Change::Set(_) | Change::Gone(..));
         let held = |keyspace: &Keyspace| {
-            let entry = keyspace.partition_entry(prefix, database, key);
-            entry.map(|entry| held_hash(entry, database))
+            let entry = keyspace.partition_entry(prefix, database, key)?;
+            Some(if is_whole {
+                held_hash(entry, database)
+            } else {
+                0
+            })
         };
         let before = held(keyspace);
         match change {
             Change::Set(record) => {
                 keyspace.stage(prefix, (database, key), record.value, record.expiry, access);
             }
-            Change::Gone(..) => {
+            Change::Gone(..) | Change::Discard(..) => {
                 keyspace.unstage(prefix, database, key);
+            }
+            Change::Patch(_, _, patch, hash) => {
+                if keyspace.stage_patch(prefix, (database, key), &patch, access) {
+                    imported.digest = imported.digest.wrapping_add(hash);
+                }
             }
         }
         let after = held(keyspace);
@@ -77,7 +96,7 @@ impl MovedKey {
     pub fn all_of(mut chunk: &[u8], seed: u64) -> Option<Vec<Self>> {
         let (layout, mut keys) = (Layout::of_anything(seed), Vec::new());
         while !chunk.is_empty() {
-            let change = take_change(&mut chunk, &layout).ok()?;
+            let change = take_change(&mut chunk, &layout, Patches::Refused).ok()?;
             let (database, key) = change.place();
             let entry = match change {
                 Change::Set(record) => {
@@ -88,6 +107,7 @@ impl MovedKey {
                     Some(Entry::new(key, record.value, at_ms, record.stamp))
                 }
                 Change::Gone(..) => None,
+                Change::Patch(..) | Change::Discard(..) => return None,
             };
             keys.push(Self {
                 database,
@@ -103,33 +123,52 @@ impl MovedKey {
         if let Some(entry) = &self.entry {
             return put_record(entry, self.database, Stamp::default(), chunk);
         }
-        chunk.push(GONE);
-        put_varint(chunk, self.database as u64);
-        put_bytes(chunk, &self.key);
+        put_key_item(GONE, self.database, &self.key, chunk);
     }
 }
 
 enum Change<'a> {
     Set(Record<'a>),
     Gone(usize, &'a [u8]),
+    Discard(usize, &'a [u8]),
+    /// With the hash of the item.
+    Patch(usize, &'a [u8], Patch<'a>, u64),
 }
 
 impl<'a> Change<'a> {
     fn place(&self) -> (usize, &'a [u8]) {
         match self {
             Self::Set(record) => (record.database, record.key),
-            Self::Gone(database, key) => (*database, key),
+            Self::Gone(database, key)
+            | Self::Discard(database, key)
+            | Self::Patch(database, key, ..) => (*database, key),
         }
     }
 }
 
-fn take_change<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Change<'a>, Stop> {
-    if rest.first() != Some(&GONE) {
-        return take_record(rest, layout).map(Change::Set);
+fn take_change<'a>(
+    rest: &mut &'a [u8],
+    layout: &Layout,
+    patches: Patches,
+) -> Result<Change<'a>, Stop> {
+    let start = *rest;
+    match rest.first() {
+        Some(&GONE) => {}
+        Some(&(PATCH | DISCARD)) if patches == Patches::Allowed => {}
+        _ => return take_record(rest, layout).map(Change::Set),
     }
-    let [_] = take(rest)?;
+    let [item] = take(rest)?;
     let database = usize::try_from(take_varint(rest)?).map_err(|_| Stop::Malformed)?;
-    Ok(Change::Gone(database, take_bytes(rest)?))
+    let key = take_bytes(rest)?;
+    Ok(match item {
+        GONE => Change::Gone(database, key),
+        DISCARD => Change::Discard(database, key),
+        _ => {
+            let patch = Patch::decode(take_bytes(rest)?).ok_or(Stop::Malformed)?;
+            let hash = xxh3_64(&start[..start.len() - rest.len()]);
+            Change::Patch(database, key, patch, hash)
+        }
+    })
 }
 
 fn held_hash(entry: &Entry, database: usize) -> u64 {
@@ -149,7 +188,7 @@ mod tests {
         fn arbitrary_chunks_never_panic(chunk in proptest::collection::vec(any::<u8>(), 0..80)) {
             let mut keyspace = Keyspace::without_partitions(2, 1);
             keyspace.add_partition(b"", bailiwick_keyspace::Visibility::Staged);
-            let _ = import_chunk(&mut keyspace, b"", &chunk, (0, &Layout::of_anything(0)));
+            let _ = import_chunk(&mut keyspace, b"", &chunk, (0, &Layout::of_anything(0), Patches::Allowed));
         }
     }
 }

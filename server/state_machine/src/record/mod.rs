@@ -26,7 +26,7 @@ use bailiwick_keyspace::{
 };
 
 pub use import::MovedKey;
-pub(crate) use import::import_chunk;
+pub(crate) use import::{Patches, import_chunk};
 
 const KIND_INT: u8 = 0;
 const KIND_STRING: u8 = 1;
@@ -59,6 +59,10 @@ pub(crate) const USERS: u8 = KIND_MASK - 4;
 pub(crate) const SETTINGS: u8 = KIND_MASK - 9;
 /// First byte of an item that stands in place of a record and holds the numbers of nodes.
 pub(crate) const NODES: u8 = KIND_MASK - 5;
+/// First byte of an item of a transfer that holds a part of a large value.
+pub(crate) const PATCH: u8 = KIND_MASK - 32;
+/// First byte of an item of a transfer that says that a key which came in patches is deleted.
+pub(crate) const DISCARD: u8 = KIND_MASK - 33;
 
 /// A decoded record.
 pub(crate) struct Record<'a> {
@@ -87,6 +91,13 @@ pub(crate) fn put_record(entry: &Entry, database: usize, stamp: Stamp, out: &mut
         }
         put_end(out);
     }
+}
+
+/// Writes the start of an item that stands in place of a key's record.
+pub(crate) fn put_key_item(item: u8, database: usize, key: &[u8], out: &mut Vec<u8>) {
+    out.push(item);
+    put_varint(out, database as u64);
+    put_bytes(out, key);
 }
 
 /// Writes a record up to the elements of its value, or all of it if the value has none.

@@ -258,6 +258,8 @@ pub struct Restorer {
     version: u32,
     /// Bytes of an incomplete record.
     pending: Vec<u8>,
+    /// Length of `pending` before which it is not read again.
+    wanted_bytes: usize,
     consumed: u64,
     state: Option<State>,
     /// The staged partition that the next records belong to.
@@ -277,6 +279,7 @@ impl Restorer {
         Self {
             version: CONTENT_VERSION,
             pending: Vec::new(),
+            wanted_bytes: 0,
             consumed: 0,
             state: None,
             staged: None,
@@ -296,8 +299,15 @@ impl Restorer {
 
     /// Processes the next block.
     pub fn block(&mut self, block: &[u8]) -> Result<(), RestoreError> {
+        self.pending.extend_from_slice(block);
+        if (4 * BLOCK_BYTES..self.wanted_bytes).contains(&self.pending.len()) {
+            return Ok(());
+        }
+        self.read_pending()
+    }
+
+    fn read_pending(&mut self) -> Result<(), RestoreError> {
         let mut pending = std::mem::take(&mut self.pending);
-        pending.extend_from_slice(block);
         let mut rest = &pending[..];
         if self.state.is_none() {
             self.state =
@@ -319,6 +329,8 @@ impl Restorer {
         let done = pending.len() - rest.len();
         self.consumed += done as u64;
         pending.drain(..done);
+        // Looking for the end of a large value after each block would take quadratic time.
+        self.wanted_bytes = pending.len() + pending.len() / 8;
         self.pending = pending;
         Ok(())
     }
@@ -330,7 +342,8 @@ impl Restorer {
     }
 
     /// Returns the state, after the last block.
-    pub fn finish(self) -> Result<State, RestoreError> {
+    pub fn finish(mut self) -> Result<State, RestoreError> {
+        self.read_pending()?;
         match self.state {
             Some(mut state) if self.pending.is_empty() => {
                 // The waiters have looked at these keys before the checkpoint was taken. If only

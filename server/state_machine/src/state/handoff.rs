@@ -10,22 +10,27 @@
 //! chunk  = change*
 //! change = record                      as in a checkpoint, with an empty stamp
 //!        | GONE u8 | database | key    the key is not there any more
+//!        | PATCH u8 | database | key | patch     a part of a large value, from level 7
+//!        | DISCARD u8 | database | key           like GONE, for a key that came in patches
 //! ```
 //!
 //! **The digest** is a sum of record hashes. The source hashes what it sends, the destination what
 //! it holds after storing it, so a value that was damaged in transit or while it was stored is
-//! noticed.
+//! noticed. A patch adds its own hash, which the destination does only if it finds every step of it
+//! in the value afterwards. Neither side takes these out again, so neither reads a whole large value.
 //!
 //! Expired keys are sent like others until they are removed.
 
+mod large_keys;
+
 use std::collections::HashMap;
 
-use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, Stamp};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
-use crate::record::{GONE, put_record, record_hash};
+use crate::record::{DISCARD, GONE, put_key_item, put_record, record_hash};
+use large_keys::LargeKeys;
 
 /// Maximum number of keys scanned at once, and the number scanned at first, as keys can be large.
 const SCAN_KEYS: usize = 256;
@@ -40,12 +45,13 @@ pub struct ExportPosition {
 
 /// The ledger of an export: everything sent so far.
 ///
-/// Invariant: `digest` is the wrapping sum of the values of `sent`.
-#[derive(Clone, Debug, Default)]
+/// Invariant: `digest` is the wrapping sum of the values of `sent` and the hashes of all patches.
+#[derive(Default)]
 pub struct Exported {
-    /// Hash of the record sent last, by the hash of database and key.
+    /// Hash of the record sent last, by the hash of database and key; 0 for a large key.
     sent: HashMap<u64, u64>,
     digest: u64,
+    large: LargeKeys,
 }
 
 impl Exported {
@@ -78,8 +84,8 @@ impl Exported {
 
 impl State {
     /// Exports keys of a partition from a position on, until the chunk has reached `max_bytes`,
-    /// which it may exceed a little, or by one large value. Returns the position to continue from;
-    /// `None` after the last key.
+    /// which it may exceed a little, or by one value that cannot travel in patches. Returns the
+    /// position to continue from; `None` after the last key.
     pub fn export_chunk(
         &self,
         prefix: &[u8],
@@ -91,7 +97,7 @@ impl State {
         let (mut at, mut keys, mut sent) = (from, FIRST_SCAN_KEYS, 0);
         let tables = self.keyspace.partition_tables(prefix);
         while let Some(table) = tables.get(at.database) {
-            if chunk.len() >= max_bytes {
+            if chunk.len() >= max_bytes || exported.has_patches() {
                 return (chunk, Some(at));
             }
             let database = at.database;
@@ -125,14 +131,7 @@ impl State {
             }
             match self.keyspace.partition_entry(prefix, *database, key) {
                 Some(entry) => put_entry(entry, *database, &mut chunk, exported),
-                // The deletion of a key that was never sent need not be reported.
-                None if exported.has(*database, key) => {
-                    chunk.push(GONE);
-                    put_varint(&mut chunk, *database as u64);
-                    put_bytes(&mut chunk, key);
-                    exported.note(*database, key, None);
-                }
-                None => {}
+                None => put_gone(*database, key, &mut chunk, exported),
             }
         }
         (chunk, keys.len())
@@ -140,6 +139,24 @@ impl State {
 }
 
 fn put_entry(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {
+    if !exported.large.defer(entry, database) {
+        put_whole(entry, database, chunk, exported);
+    }
+}
+
+fn put_gone(database: usize, key: &[u8], chunk: &mut Vec<u8>, exported: &mut Exported) {
+    // The deletion of a key that was never sent need not be reported.
+    if exported.has(database, key) {
+        let was_large = exported.large.forget(database, key);
+        put_key_item(if was_large { DISCARD } else { GONE }, database, key, chunk);
+        exported.note(database, key, None);
+    }
+}
+
+fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {
+    if exported.large.forget(database, entry.key()) {
+        put_key_item(DISCARD, database, entry.key(), chunk);
+    }
     let start = chunk.len();
     put_record(entry, database, Stamp::default(), chunk);
     let hash = record_hash(entry, database, &chunk[start..]);

@@ -1,0 +1,177 @@
+//! The keys of an export that travel in patches.
+
+use std::collections::{HashMap, VecDeque};
+
+use bailiwick_keyspace::codec::put_bytes;
+use bailiwick_keyspace::{Entry, PatchWriter, Transfer};
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{Exported, key_hash, put_gone, put_whole};
+use crate::record::{PATCH, put_key_item};
+use crate::state::State;
+
+/// The large keys of an export.
+#[derive(Default)]
+pub(super) struct LargeKeys {
+    /// A value that takes more memory is large; `None` if all travel whole.
+    above_bytes: Option<usize>,
+    /// By the hash of database and key.
+    sent: HashMap<u64, LargeKey>,
+    /// Keys that need a pass; that of the first one may have begun.
+    waiting: VecDeque<(usize, Box<[u8]>)>,
+    /// Bytes sent of each key in the present round.
+    round_bytes: HashMap<u64, usize>,
+    garbage: Vec<Entry>,
+}
+
+struct LargeKey {
+    transfer: Transfer,
+    /// The value's size when the last patch was sent.
+    memory_bytes: usize,
+}
+
+impl LargeKeys {
+    /// Lets a key wait for a pass, if it is large.
+    pub(super) fn defer(&mut self, entry: &Entry, database: usize) -> bool {
+        let is_large = self.is_large(entry);
+        if is_large {
+            self.waiting.push_back((database, entry.key().into()));
+        }
+        is_large
+    }
+
+    /// Forgets what was sent of a key; false if it has not travelled in patches.
+    pub(super) fn forget(&mut self, database: usize, key: &[u8]) -> bool {
+        if self.sent.is_empty() {
+            return false;
+        }
+        let sent = self.sent.remove(&key_hash(database, key));
+        sent.map(|it| it.transfer.end(&mut self.garbage)).is_some()
+    }
+
+    fn is_large(&self, entry: &Entry) -> bool {
+        let is_above = |bytes| entry.memory_bytes() > bytes;
+        self.above_bytes.is_some_and(is_above) && Transfer::is_possible(entry)
+    }
+
+    /// What was sent of a key, unless it is better to start from nothing.
+    fn base_of(&self, hash: u64, entry: &Entry) -> Option<&LargeKey> {
+        self.sent.get(&hash).filter(|sent| {
+            sent.transfer.can_reach(entry) && entry.memory_bytes() >= sent.memory_bytes / 2
+        })
+    }
+}
+
+impl Exported {
+    /// Creates a ledger for an export in which values of more than `bytes` travel in patches. Only
+    /// groups of level 7 accept these.
+    #[must_use]
+    pub fn with_patches_above(bytes: usize) -> Self {
+        let mut exported = Self::default();
+        exported.large.above_bytes = Some(bytes);
+        exported
+    }
+
+    /// Whether [`State::export_patches`] has something to send. That comes before further keys.
+    #[must_use]
+    pub fn has_patches(&self) -> bool {
+        !self.large.waiting.is_empty()
+    }
+
+    /// Begins a round, as far as [`State::expected_patch_bytes`] is concerned.
+    pub fn begin_round(&mut self) {
+        self.large.round_bytes.clear();
+    }
+
+    /// Frees the versions of values that are no longer needed, which can take long.
+    pub fn release_garbage(&mut self) {
+        self.large.garbage.clear();
+    }
+}
+
+impl State {
+    /// Exports about `max_bytes` of the large keys that the other exports have passed over. The
+    /// work is bounded too, so there may be few bytes although more follow.
+    pub fn export_patches(
+        &self,
+        prefix: &[u8],
+        max_bytes: usize,
+        exported: &mut Exported,
+    ) -> Vec<u8> {
+        let (mut chunk, mut out) = (Vec::new(), PatchWriter::new(max_bytes));
+        while !out.is_full()
+            && let Some((database, key)) = exported.large.waiting.pop_front()
+        {
+            let start = chunk.len();
+            // The key may have changed in any way since it began to wait.
+            match self.keyspace.partition_entry(prefix, database, &key) {
+                Some(entry) if exported.large.is_large(entry) => {
+                    out.charge(key.len());
+                    if !self.put_patch((entry, database), &mut out, &mut chunk, exported) {
+                        exported.large.waiting.push_front((database, key));
+                    }
+                    continue;
+                }
+                Some(entry) => put_whole(entry, database, &mut chunk, exported),
+                None => put_gone(database, &key, &mut chunk, exported),
+            }
+            out.charge(chunk.len() - start);
+        }
+        chunk
+    }
+
+    /// Estimates the bytes of the patches that these changed keys need. A key is expected to need
+    /// as many as in the last round, and those by which it has grown or shrunk since. A key that
+    /// was not part of that round may need everything.
+    #[must_use]
+    pub fn expected_patch_bytes(
+        &self,
+        prefix: &[u8],
+        keys: &[(usize, Box<[u8]>)],
+        exported: &Exported,
+    ) -> usize {
+        let large = &exported.large;
+        let expected = keys.iter().filter_map(|(database, key)| {
+            let entry = self.keyspace.partition_entry(prefix, *database, key);
+            let entry = entry.filter(|entry| large.is_large(entry))?;
+            let (hash, bytes) = (key_hash(*database, key), entry.memory_bytes());
+            let known = large.base_of(hash, entry).zip(large.round_bytes.get(&hash));
+            Some(known.map_or(bytes, |(sent, last)| {
+                last + bytes.abs_diff(sent.memory_bytes)
+            }))
+        });
+        expected.sum()
+    }
+
+    /// Appends the next patch of a large key; true if it ends a pass.
+    fn put_patch(
+        &self,
+        (entry, database): (&Entry, usize),
+        out: &mut PatchWriter,
+        chunk: &mut Vec<u8>,
+        exported: &mut Exported,
+    ) -> bool {
+        let hash = key_hash(database, entry.key());
+        if exported.large.base_of(hash, entry).is_none() {
+            put_gone(database, entry.key(), chunk, exported);
+            exported.note(database, entry.key(), Some(0));
+        }
+        let large = &mut exported.large;
+        let sent = large.sent.entry(hash).or_insert_with(|| {
+            let bytes = large.above_bytes.unwrap_or_default();
+            let transfer = Transfer::new(entry, self.keyspace.seed(), bytes);
+            LargeKey {
+                transfer: transfer.expect("a large key can be patched"),
+                memory_bytes: 0,
+            }
+        });
+        sent.memory_bytes = entry.memory_bytes();
+        let (patch, is_last) = sent.transfer.next_patch(entry, out, &mut large.garbage);
+        let start = chunk.len();
+        put_key_item(PATCH, database, entry.key(), chunk);
+        put_bytes(chunk, &patch);
+        *large.round_bytes.entry(hash).or_default() += chunk.len() - start;
+        exported.digest = exported.digest.wrapping_add(xxh3_64(&chunk[start..]));
+        is_last
+    }
+}
