@@ -4,6 +4,7 @@
 //! Everything follows from a seed, which is printed when a test fails.
 
 mod chance;
+mod large_keys;
 mod world;
 
 use bailiwick_harness::seeds::seeds;

@@ -489,22 +489,32 @@ fn unsettled(state: &State) -> Vec<(Vec<u8>, bool)> {
         .collect()
 }
 
-fn begun(group: GroupId) -> State {
+pub fn begun(group: GroupId) -> State {
     let mut state = State::empty();
-    let _ = execute(&mut state, |entry| entry.genesis(2, 9, group));
+    let _ = execute(&mut state, Level::CURRENT, |entry| {
+        entry.genesis(2, 9, group)
+    });
     state
 }
 
-fn execute(state: &mut State, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> (Outcome, Vec<u8>) {
+fn execute(
+    state: &mut State,
+    level: Level,
+    fill: impl FnOnce(&mut ProposalWriter<'_>),
+) -> (Outcome, Vec<u8>) {
     let head = EntryHead {
-        level: Level::CURRENT,
+        level,
         time_ms: NOW_MS,
         seed: 5,
     };
     execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, fill)
 }
 
-fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
+pub fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
+    apply_at(state, Level::CURRENT, command)
+}
+
+pub fn apply_at(state: &mut State, level: Level, command: &[Vec<u8>]) -> Answer {
     let (mut bytes, mut ranges) = (Vec::new(), Vec::new());
     for arg in command {
         let start = bytes.len() as u32;
@@ -513,7 +523,7 @@ fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
         ranges.push(ArgRange { start, end });
     }
     let args = Args::new(&bytes, &ranges);
-    let (outcome, reply) = execute(state, |entry| entry.command(0, args));
+    let (outcome, reply) = execute(state, level, |entry| entry.command(0, args));
     match outcome {
         Ok(()) => internal_request::parse(&reply),
         Err(CommandError::NotServed(not_served)) => Err(Failure::NotServed(*not_served)),
@@ -522,7 +532,7 @@ fn apply(state: &mut State, command: &[Vec<u8>]) -> Answer {
 }
 
 /// The full content of a checkpoint.
-fn content(state: &State) -> Vec<u8> {
+pub fn content(state: &State) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut writer = FrozenState::of(state).into_writer();
     let mut sink = |block: &[u8]| {
