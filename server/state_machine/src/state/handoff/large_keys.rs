@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use bailiwick_keyspace::codec::put_bytes;
-use bailiwick_keyspace::{Entry, PatchWriter, Transfer};
+use bailiwick_keyspace::{Entry, PatchSender, PatchWriter};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Exported, key_hash, put_gone, put_whole};
@@ -25,7 +25,7 @@ pub(super) struct LargeKeys {
 }
 
 struct LargeKey {
-    transfer: Transfer,
+    sender: PatchSender,
     /// The value's size when the last patch was sent.
     memory_bytes: usize,
 }
@@ -46,18 +46,18 @@ impl LargeKeys {
             return false;
         }
         let sent = self.sent.remove(&key_hash(database, key));
-        sent.map(|it| it.transfer.end(&mut self.garbage)).is_some()
+        sent.map(|it| it.sender.end(&mut self.garbage)).is_some()
     }
 
     fn is_large(&self, entry: &Entry) -> bool {
         let is_above = |bytes| entry.memory_bytes() > bytes;
-        self.above_bytes.is_some_and(is_above) && Transfer::is_possible(entry)
+        self.above_bytes.is_some_and(is_above) && PatchSender::is_possible(entry)
     }
 
     /// What was sent of a key, unless it is better to start from nothing.
     fn base_of(&self, hash: u64, entry: &Entry) -> Option<&LargeKey> {
         self.sent.get(&hash).filter(|sent| {
-            sent.transfer.can_reach(entry) && entry.memory_bytes() >= sent.memory_bytes / 2
+            sent.sender.can_reach(entry) && entry.memory_bytes() >= sent.memory_bytes / 2
         })
     }
 }
@@ -159,14 +159,14 @@ impl State {
         let large = &mut exported.large;
         let sent = large.sent.entry(hash).or_insert_with(|| {
             let bytes = large.above_bytes.unwrap_or_default();
-            let transfer = Transfer::new(entry, self.keyspace.seed(), bytes);
+            let sender = PatchSender::new(entry, self.keyspace.seed(), bytes);
             LargeKey {
-                transfer: transfer.expect("a large key can be patched"),
+                sender: sender.expect("a large key can be patched"),
                 memory_bytes: 0,
             }
         });
         sent.memory_bytes = entry.memory_bytes();
-        let (patch, is_last) = sent.transfer.next_patch(entry, out, &mut large.garbage);
+        let (patch, is_last) = sent.sender.next_patch(entry, out, &mut large.garbage);
         let start = chunk.len();
         put_key_item(PATCH, database, entry.key(), chunk);
         put_bytes(chunk, &patch);

@@ -4,7 +4,7 @@
 //! patch = type u8 | 0, or 1 and the key's expiry i64 | step *
 //! ```
 //!
-//! The sender keeps a [`Transfer`], which knows what the receiver has. A *pass* sends the
+//! The sender keeps a [`PatchSender`], which knows what the receiver has. A *pass* sends the
 //! difference to the present value; the first one starts from nothing. Collections are compared
 //! with a clone, which shares all pieces that have not been written to since. Strings are in
 //! `string`, the receiver's side is in `receive`.
@@ -71,7 +71,7 @@ impl PatchType {
 }
 
 /// What the receiver has of one key.
-pub struct Transfer {
+pub struct PatchSender {
     patch_type: PatchType,
     sent: SentValue,
 }
@@ -86,7 +86,7 @@ enum SentValue {
     },
 }
 
-impl Transfer {
+impl PatchSender {
     /// Whether the entry's representation can be sent in patches.
     #[must_use]
     pub fn is_possible(entry: &Entry) -> bool {
@@ -94,7 +94,7 @@ impl Transfer {
     }
 
     /// Starts with a receiver that does not have the key; `None` unless
-    /// [`Transfer::is_possible`]. `seed` is that of the sender's keyspace.
+    /// [`PatchSender::is_possible`]. `seed` is that of the sender's keyspace.
     #[must_use]
     pub fn new(entry: &Entry, seed: u64, patch_bytes: usize) -> Option<Self> {
         let patch_type = PatchType::of(entry)?;
@@ -120,7 +120,7 @@ impl Transfer {
     /// `entry` is the present one. Versions that are no longer needed are added to `garbage`.
     ///
     /// # Panics
-    /// Unless [`Transfer::can_reach`] holds for the entry.
+    /// Unless [`PatchSender::can_reach`] holds for the entry.
     pub fn next_patch(
         &mut self,
         entry: &Entry,
@@ -147,7 +147,7 @@ impl Transfer {
         (patch, is_last)
     }
 
-    /// Ends the transfer, and adds the versions that it holds to `garbage`.
+    /// Gives the key up, and adds the versions that it holds to `garbage`.
     pub fn end(self, garbage: &mut Vec<Entry>) {
         if let SentValue::Elements { old, pass } = self.sent {
             garbage.push(old);
@@ -168,7 +168,7 @@ fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut Patch
         (Object::Hash(old), Object::Hash(new)) => new.diff(old, progress, out),
         (Object::SortedSet(old), Object::SortedSet(new)) => new.diff(old, progress, out),
         (Object::Stream(old), Object::Stream(new)) => new.diff(old, progress, out),
-        _ => unreachable!("a transfer keeps its type"),
+        _ => unreachable!("a sender keeps its type"),
     }
 }
 

@@ -125,7 +125,7 @@ fn edit_stream(stream: &mut Stream, dice: &mut Dice, name: &[u8]) {
 /// A sender and a receiver with another seed.
 struct Sides {
     entry: Entry,
-    transfer: Transfer,
+    sender: PatchSender,
     table: Table,
     dice: Dice,
     names: usize,
@@ -135,7 +135,7 @@ impl Sides {
     fn new(patch_type: PatchType, seed: u64, edits: usize) -> Self {
         let entry = patch_type.empty(b"k", SEED);
         let mut sides = Self {
-            transfer: Transfer::new(&entry, SEED, PATCH_BYTES).unwrap(),
+            sender: PatchSender::new(&entry, SEED, PATCH_BYTES).unwrap(),
             entry,
             table: Table::new(SEED + 1),
             dice: Dice(seed),
@@ -147,7 +147,7 @@ impl Sides {
 
     /// Replaces the value by one that shares nothing with it.
     fn replace(&mut self, edits: usize) {
-        self.entry = self.transfer.patch_type.empty(b"k", SEED);
+        self.entry = self.sender.patch_type.empty(b"k", SEED);
         self.edit(edits);
         while self
             .entry
@@ -168,7 +168,7 @@ impl Sides {
 
     fn next_patch(&mut self) -> (Vec<u8>, bool) {
         let mut out = PatchWriter::new(PATCH_BYTES);
-        (self.transfer).next_patch(&self.entry, &mut out, &mut Vec::new())
+        (self.sender).next_patch(&self.entry, &mut out, &mut Vec::new())
     }
 
     fn apply(&mut self, patch: &[u8]) -> Option<bool> {

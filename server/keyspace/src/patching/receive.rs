@@ -13,7 +13,7 @@ pub struct Patch<'a> {
 }
 
 impl<'a> Patch<'a> {
-    /// Decodes the output of [`Transfer::next_patch`](super::Transfer::next_patch); `None` if any
+    /// Decodes the output of [`PatchSender::next_patch`](super::PatchSender::next_patch); `None` if any
     /// part of it is malformed.
     #[must_use]
     pub fn decode(bytes: &'a [u8]) -> Option<Self> {
