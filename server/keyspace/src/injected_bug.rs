@@ -36,6 +36,10 @@ pub enum InjectedBug {
     AbortForgotten,
     /// Held requests are answered by the group that the prefix has left.
     HeldAnsweredByOld,
+    /// A range keeps serving the keys of a prefix that was carved out of it.
+    HoleNotCut,
+    /// A range arrives without knowing the prefixes below its own.
+    HolesNotCopied,
     /// A listing is accepted although the shares do not match.
     SharesNotCompared,
     /// A client that was served gets a time-out instead of its reply.

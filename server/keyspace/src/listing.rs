@@ -100,7 +100,7 @@ impl Keyspace {
     /// Returns all tables, including arriving ones, with prefix and database.
     pub fn all_tables(&self) -> impl Iterator<Item = (&[u8], usize, &Table)> {
         let staged = self.staged.iter().map(|(prefix, slot)| (&**prefix, slot));
-        self.index.iter().chain(staged).flat_map(|(prefix, &slot)| {
+        self.visible().chain(staged).flat_map(|(prefix, &slot)| {
             let tables = self.partitions[slot as usize].tables.iter().enumerate();
             tables.map(move |(database, table)| (prefix, database, table))
         })
@@ -194,10 +194,13 @@ impl Keyspace {
     fn tables_with(&self, database: usize, literal: &[u8]) -> Vec<&Table> {
         let above = self.index.longest(literal);
         let above = above.filter(|(prefix, _)| prefix.len() < literal.len());
-        let above = above.map(|(_, slot)| slot);
-        let below = self.index.under(literal).map(|(_, slot)| slot);
-        let partitions = above.into_iter().chain(below);
-        let partitions = partitions.map(|&slot| &self.partitions[slot as usize]);
+        let whole = above.into_iter().chain(self.index.under(literal));
+        let spread = self.ranges.prefixes();
+        let spread = spread.filter(|it| it.starts_with(literal) || literal.starts_with(it));
+        let ranges = spread.flat_map(|prefix| self.ranges.of(prefix));
+        let mut slots = Vec::from_iter(whole.map(|(_, slot)| *slot).chain(ranges.map(|it| it.1)));
+        self.add_unsorted_sources(&mut slots);
+        let partitions = slots.iter().map(|&slot| &self.partitions[slot as usize]);
         let tables = partitions.filter_map(|partition| partition.tables.get(database));
         tables.filter(|table| !table.is_empty()).collect()
     }

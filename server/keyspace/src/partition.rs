@@ -33,6 +33,8 @@ pub enum Visibility {
 pub(super) struct Partition {
     pub(super) visibility: Visibility,
     pub(super) tables: Vec<Table>,
+    /// The write counter when its keys last came from elsewhere, for WATCH; 0 if they never did.
+    pub(super) arrival: u32,
     /// Changes since an export started to track them. Not part of the state.
     tracked: Mutex<Option<Box<Tracked>>>,
 }
@@ -63,6 +65,7 @@ impl Partition {
         Self {
             visibility,
             tables: Vec::new(),
+            arrival: 0,
             tracked: Mutex::new(None),
         }
     }

@@ -11,6 +11,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_keyspace::Frozen;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::{self, Crc};
 use bailiwick_state_machine::authority::Place;
@@ -91,7 +92,10 @@ pub fn at_one_instant<R>(
 fn overlap(states: &[&State]) -> bool {
     let mut owned = states.iter().flat_map(|state| state.authority.unsettled());
     owned.any(|(prefix, _)| {
-        let holds = |state: &&&State| !matches!(state.authority.place(prefix), Place::Gone { .. });
+        let holds = |state: &&&State| match SlotRange::parse(prefix) {
+            Some(_) => (state.authority.domain(prefix)).is_some_and(|it| it.owned.is_some()),
+            None => !matches!(state.authority.place_of_prefix(prefix), Place::Gone { .. }),
+        };
         states.iter().filter(holds).count() > 1
     })
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bailiwick_cluster::group::{Eviction, Host, ROOT_GROUP};
+use bailiwick_cluster::planner::loads;
 use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
@@ -59,6 +60,7 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 out.bulk(&state.authority.placement().encode());
             }
         }
+        RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room(bytes) => {
             check_room(node, bytes)?;
             out.ok();

@@ -5,6 +5,7 @@ use std::time::Duration;
 use bailiwick_cluster::cluster_file::DEFAULT_GROUP;
 use bailiwick_cluster::routing::slots::slot_of;
 use bailiwick_frame::Encoder;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -30,6 +31,8 @@ struct Explained {
     hops: Option<u8>,
     slot: u16,
     is_open: bool,
+    /// The key's range, if its prefix is spread.
+    range: Option<SlotRange>,
 }
 
 /// `ROUTE EXPLAIN key`: a map. Where the ring is in use, it ends with the path of a look-up.
@@ -59,7 +62,7 @@ fn number(node: NodeId) -> i64 {
 
 /// Writes a map in which `more` fields follow.
 fn write(explained: Explained, more: usize, out: &mut Encoder<'_>) {
-    out.map(8 + more + usize::from(explained.is_open));
+    out.map(8 + more + usize::from(explained.is_open) + 2 * usize::from(explained.range.is_some()));
     out.bulk(b"prefix");
     out.bulk(&explained.prefix);
     out.bulk(b"group");
@@ -91,6 +94,10 @@ fn write(explained: Explained, more: usize, out: &mut Encoder<'_>) {
     if explained.is_open {
         open_info::text("kind", "open", out);
     }
+    if let Some(range) = explained.range {
+        open_info::text("kind", "spread", out);
+        open_info::text("slots", &super::prefix::spread::shown(range, range), out);
+    }
 }
 
 fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
@@ -101,7 +108,7 @@ fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
         return alone(slot, address);
     };
     let view = cluster_node.directory.view();
-    let (prefix, owner) = view.owner(key);
+    let (prefix, range, owner) = view.locate(key);
     if let Some((prefix, _)) = view.open().route(key) {
         let members = node.core.open_prefixes.owners(prefix, key);
         return Explained {
@@ -114,6 +121,7 @@ fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
             members,
             slot,
             is_open: true,
+            range: None,
         };
     }
     let group = topology.groups.get(&owner.group);
@@ -131,6 +139,7 @@ fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
         hops: leader.map(|leader| u8::from(leader != topology.me)),
         slot,
         is_open: false,
+        range,
     }
 }
 
@@ -146,6 +155,7 @@ fn alone(slot: u16, address: Option<String>) -> Explained {
         hops: Some(0),
         slot,
         is_open: false,
+        range: None,
     }
 }
 

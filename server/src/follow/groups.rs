@@ -129,7 +129,8 @@ impl GroupClient {
             .filter(|_| group != ROOT_GROUP);
         node.is_some_and(|node| {
             let view = node.directory.view();
-            view.group(group).is_some() && view.under(b"").all(|(_, owner)| owner.group != group)
+            view.group(group).is_some()
+                && view.owners_with(b"").all(|(_, owner)| owner.group != group)
         })
     }
 }

@@ -36,7 +36,10 @@ impl SlotCache {
         let tagged = view
             .under(b"{")
             .map(|(prefix, owner)| (prefix, owner.group));
-        let map = Arc::new(SlotMap::of(tagged));
+        let ranges = view
+            .ranges_of(b"")
+            .map(|(range, owner)| (range, owner.group));
+        let map = Arc::new(SlotMap::of(tagged).with_ranges(ranges));
         self.kept.store(Some(Arc::new((generation, map.clone()))));
         map
     }

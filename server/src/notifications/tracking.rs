@@ -34,6 +34,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::ArcSwap;
 use bailiwick_cluster::proposal::Target;
+use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::author::Author;
 use bailiwick_state_machine::commands::key_change::{ChangeKind, KeyChange};
@@ -311,7 +312,7 @@ impl Tracking {
                 ChangeKind::Cleared => self.tell_all(&mut table),
                 ChangeKind::HandedOut => {
                     let is_meant =
-                        |key: &[u8], of| of == Target::Group(group) && key.starts_with(&change.key);
+                        |key: &[u8], of| of == Target::Group(group) && covers(&change.key, key);
                     self.give_up(&mut table, is_meant);
                 }
                 _ => {

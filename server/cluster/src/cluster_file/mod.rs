@@ -14,6 +14,7 @@ mod peer_tls;
 mod port;
 mod rule;
 mod secret;
+mod spread_rule;
 mod toml;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ pub use peer_tls::{NodeCertificate, PeerTls};
 pub use port::Port;
 pub use rule::GroupRule;
 pub use secret::{Secret, SecretError, checked as check_secret};
+pub use spread_rule::SpreadRule;
 pub use toml::is_name;
 
 use crate::node_key::PublicKey;

@@ -22,6 +22,7 @@ pub mod keys;
 pub mod membership;
 mod open_prefixes;
 mod pending_records;
+pub mod range_traffic;
 pub mod record;
 mod store;
 #[cfg(test)]

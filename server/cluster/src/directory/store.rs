@@ -28,7 +28,7 @@ mod partial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use bailiwick_keyspace::PrefixMap;
+use bailiwick_keyspace::{PrefixMap, SlotRange};
 use bailiwick_replication::GroupId;
 
 use super::digest::DigestTree;
@@ -132,6 +132,8 @@ pub struct Store {
     groups: BTreeSet<GroupId>,
     /// The topics of open prefixes.
     opened: BTreeSet<Topic>,
+    /// The names of ranges among `prefixes`. Every node keeps these.
+    ranges: BTreeSet<Vec<u8>>,
     members_with_key: BTreeSet<DirectoryMember>,
     orphans: BTreeSet<Topic>,
     /// The lengths that prefixes have had, here or on other nodes.
@@ -155,6 +157,7 @@ impl Store {
             prefixes: PrefixMap::new(),
             groups: BTreeSet::new(),
             opened: BTreeSet::new(),
+            ranges: BTreeSet::new(),
             members_with_key: BTreeSet::new(),
             orphans: BTreeSet::new(),
             lengths: BTreeSet::new(),
@@ -225,7 +228,10 @@ impl Store {
                 self.opened.insert(topic.clone());
             }
             Record::Prefix(prefix) => {
-                self.lengths.insert(prefix.prefix.len());
+                match SlotRange::parse(&prefix.prefix) {
+                    Some(_) => self.ranges.insert(prefix.prefix.clone()),
+                    None => self.lengths.insert(prefix.prefix.len()),
+                };
                 self.prefixes
                     .insert(&prefix.prefix, (prefix.epoch, prefix.group));
             }

@@ -7,10 +7,11 @@
 
 use std::sync::Arc;
 
-use bailiwick_keyspace::PrefixMap;
+use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 use bailiwick_replication::GroupId;
 
 use super::open_prefixes::OpenPrefixes;
+use super::range_traffic::RangeTraffic;
 use super::record::GroupRecord;
 
 /// The group that owns the empty prefix.
@@ -30,6 +31,10 @@ pub struct Owner {
 #[derive(Clone, Debug)]
 pub struct View {
     owners: PrefixMap<Owner>,
+    /// Owners of the ranges of spread prefixes.
+    ranges: RangeMap<Owner>,
+    /// The same in all views of a node.
+    traffic: Arc<RangeTraffic>,
     /// Groups by the big-endian bytes of their number.
     groups: PrefixMap<Arc<GroupRecord>>,
     names: PrefixMap<GroupId>,
@@ -43,6 +48,8 @@ impl View {
     pub(super) fn new() -> Self {
         let mut view = Self {
             owners: PrefixMap::new(),
+            ranges: RangeMap::default(),
+            traffic: Arc::default(),
             groups: PrefixMap::new(),
             names: PrefixMap::new(),
             dropped: PrefixMap::new(),
@@ -59,9 +66,27 @@ impl View {
         view
     }
 
-    /// The longest prefix that matches a key, as a part of the key, and its owner.
+    /// The longest prefix that matches a key, as a part of the key, and the key's owner: that of
+    /// its range if the prefix is spread.
     #[inline]
     pub fn owner<'k>(&self, key: &'k [u8]) -> (&'k [u8], Owner) {
+        let (prefix, _, owner) = self.locate(key);
+        (prefix, owner)
+    }
+
+    /// Like [`View::owner`], with the key's range if it is in one.
+    #[inline]
+    pub fn locate<'k>(&self, key: &'k [u8]) -> (&'k [u8], Option<SlotRange>, Owner) {
+        let (prefix, home) = self.home(key);
+        match self.ranges.find(key, prefix.len(), |_| true) {
+            Some((prefix, range, owner)) => (prefix, Some(range), owner),
+            None => (prefix, None, home),
+        }
+    }
+
+    /// The longest prefix that matches a key, and its own owner, wherever its ranges are.
+    #[inline]
+    pub fn home<'k>(&self, key: &'k [u8]) -> (&'k [u8], Owner) {
         let (prefix, owner) = self
             .owners
             .longest(key)
@@ -69,13 +94,56 @@ impl View {
         (prefix, *owner)
     }
 
-    /// The owner of exactly this prefix; `None` if there is no such prefix.
+    /// The owner of exactly this prefix, or of the range of this name; `None` if there is none.
     pub fn owner_of_prefix(&self, prefix: &[u8]) -> Option<Owner> {
-        self.owners.get(prefix).copied()
+        match SlotRange::parse(prefix) {
+            Some((prefix, range)) => self.ranges.get(prefix, range),
+            None => self.owners.get(prefix).copied(),
+        }
+    }
+
+    /// The prefixes that have ranges, in byte order.
+    pub fn spread_prefixes(&self) -> impl Iterator<Item = &[u8]> {
+        self.ranges.prefixes()
+    }
+
+    /// The ranges of a prefix, in ascending order; none unless it is spread. Other methods that
+    /// list prefixes leave them out.
+    pub fn ranges_of(&self, prefix: &[u8]) -> impl Iterator<Item = (SlotRange, Owner)> + use<'_> {
+        self.ranges.of(prefix)
+    }
+
+    /// Whether a prefix has ranges.
+    pub fn is_spread(&self, prefix: &[u8]) -> bool {
+        self.ranges_of(prefix).next().is_some()
+    }
+
+    /// All that own keys with this head, each with a prefix; a group may come several times.
+    pub fn owners_with<'a>(&'a self, head: &'a [u8]) -> impl Iterator<Item = (&'a [u8], Owner)> {
+        let home = self.home(head);
+        let spread = self.spread_prefixes();
+        let spread = spread.filter(move |it| it.starts_with(head) || *it == home.0);
+        let ranges = spread.flat_map(|it| self.ranges_of(it).map(move |(_, owner)| (it, owner)));
+        std::iter::once(home).chain(self.under(head)).chain(ranges)
+    }
+
+    /// Whether the root group seems to have all keys.
+    #[inline]
+    pub fn is_undivided(&self) -> bool {
+        self.owners.len() == 1 && self.open.is_empty() && self.ranges.is_empty()
+    }
+
+    /// The samples of this node's requests for ranges.
+    #[inline]
+    pub fn traffic(&self) -> &RangeTraffic {
+        &self.traffic
     }
 
     /// The next shorter prefix and its owner; `None` for the empty prefix.
     pub fn parent_of<'k>(&self, prefix: &'k [u8]) -> Option<(&'k [u8], Owner)> {
+        if let Some((spread, _)) = SlotRange::parse(prefix) {
+            return Some(self.home(spread));
+        }
         self.owners
             .parent(prefix)
             .map(|(parent, owner)| (parent, *owner))
@@ -137,6 +205,9 @@ impl View {
 
     /// Sets the owner of a prefix, or removes the prefix.
     pub(super) fn set_owner(&mut self, prefix: &[u8], owner: Option<Owner>) {
+        if let Some((prefix, range)) = SlotRange::parse(prefix) {
+            return self.ranges.set(prefix, range, owner);
+        }
         match owner {
             Some(owner) => self.owners.insert(prefix, owner),
             None => self.owners.remove(prefix),

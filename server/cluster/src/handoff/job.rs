@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
@@ -10,7 +11,7 @@ use super::progress::{Progress, Sample};
 use super::source::{COMMITTED, Stage};
 use super::step::{Answer, End, Step};
 use super::turns::Lane;
-use super::{Handoffs, JobKind, Key, LeaderTask, Parent, Source, Yield, bootstrap};
+use super::{Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Source, Yield, bootstrap};
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::routing::internal_request::{self, Failure};
@@ -29,6 +30,18 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
         (JobKind::Bootstrap, Some(group)) => bootstrap::run(node, &group),
         (JobKind::Source, Some(group)) => hand_over(handoffs, node, &group, &key.prefix, progress),
         (JobKind::Parent, Some(group)) => look_after(handoffs, node, &group, &key.prefix),
+        (JobKind::Reshape, Some(group)) => reshape(
+            handoffs,
+            node,
+            &group,
+            Reshaper::new(key.group, &key.prefix),
+        ),
+        (JobKind::Sort, Some(group)) => reshape(
+            handoffs,
+            node,
+            &group,
+            Reshaper::sorter(key.group, SORT_STEP_KEYS),
+        ),
         (JobKind::Yield, Some(group)) => let_go(handoffs, node, &group, &key.prefix),
     }
 }
@@ -60,11 +73,18 @@ fn hand_over(
     let Some(host) = node.host() else {
         return End::Done;
     };
-    tracing::info!(
-        prefix = shown,
-        group = group.name(),
-        "handing a prefix over"
-    );
+    if !Source::is_ready(&group.state(), prefix) {
+        return End::Later;
+    }
+    // Ranges move by the hundred; whoever orders that logs it.
+    let is_told = SlotRange::parse(prefix).is_none();
+    if is_told {
+        tracing::info!(
+            prefix = shown,
+            group = group.name(),
+            "handing a prefix over"
+        );
+    }
     send_libraries_ahead(node, group, prefix);
     let mut source = Source::new(group.id(), host.me().node, prefix);
     // Requests without an answer yet.
@@ -107,7 +127,10 @@ fn hand_over(
     let (keys, bytes) = source.sent();
     let ms = progress.since.elapsed().as_millis();
     match &end {
-        End::Done => tracing::info!(prefix = shown, keys, bytes, ms, "a prefix was handed over"),
+        End::Done if is_told => {
+            tracing::info!(prefix = shown, keys, bytes, ms, "a prefix was handed over")
+        }
+        End::Done => tracing::debug!(prefix = shown, keys, bytes, ms, "a range was handed over"),
         End::Later => {}
         End::Failed(reason) => {
             tracing::warn!(
@@ -161,6 +184,28 @@ fn look_after(handoffs: &Handoffs, node: &NodeCore, group: &Group, prefix: &[u8]
             return end;
         }
     }
+}
+
+fn reshape(handoffs: &Handoffs, node: &NodeCore, group: &Group, mut reshaper: Reshaper) -> End {
+    let mut answer = None;
+    while may_go_on(handoffs, group) {
+        let step = reshaper.next(&group.state(), answer.take());
+        match step {
+            Step::Ask { group, command } => answer = Some(ask(node, group, &command)),
+            Step::Send { .. } | Step::Await => unreachable!("only a source sends"),
+            Step::End(end) => {
+                if let End::Failed(reason) = &end {
+                    tracing::warn!(
+                        group = group.name(),
+                        reason,
+                        "a prefix was not reshaped; trying again"
+                    );
+                }
+                return end;
+            }
+        }
+    }
+    End::Later
 }
 
 /// Releases a prefix that was reclaimed while the group could not be reached.

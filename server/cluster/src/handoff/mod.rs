@@ -7,7 +7,8 @@
 //! destination only answers. A driver keeps no essential state: the next leader continues from what
 //! the logs say. If one of the groups is lost for good, an operator can have the others go on
 //! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]). A group without prefixes can
-//! be dropped ([`drop_group`]).
+//! be dropped ([`drop_group`]). The ranges of a spread prefix move like prefixes; [`Reshaper`] takes
+//! the further steps that they need, and [`ranges`] has the orders about them.
 //!
 //! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
 //! once, because a job waits for remote groups. Jobs take turns by the groups that they need
@@ -26,7 +27,9 @@ mod job;
 pub mod order;
 mod parent;
 mod progress;
+pub mod ranges;
 mod reclaim;
+mod reshaper;
 mod source;
 mod step;
 mod supplies;
@@ -41,13 +44,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{Authority, Phase};
+use bailiwick_state_machine::authority::Phase;
+use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex};
 
 pub use dropping::{AskGroups, DropError, drop_group};
 pub use parent::Parent;
 pub use progress::{Progress, Sample};
 pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};
+pub use reshaper::Reshaper;
 pub use source::{Source, Stage};
 pub use step::{Answer, End, Step};
 pub use yielding::{Reclaimed, Yield, reclaimed};
@@ -117,6 +122,10 @@ enum JobKind {
     Source,
     /// Sees to it that a delegation changes hands.
     Parent,
+    /// Takes the steps of a reshape.
+    Reshape,
+    /// Brings keys into new partitions.
+    Sort,
     /// Releases a prefix that was reclaimed while the group was away.
     Yield,
     /// Gives a group the function libraries of the root group.
@@ -311,10 +320,12 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
         }
         let lost = lost(handoffs, node, group);
         let state = group.state();
-        for (duty, prefix) in duties(&state.authority) {
+        for (duty, prefix) in duties(&state) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,
                 LeaderTask::Parent => JobKind::Parent,
+                LeaderTask::Reshape => JobKind::Reshape,
+                LeaderTask::Sort => JobKind::Sort,
             };
             // Earlier decisions about it are void.
             if !lost.iter().any(|lost| prefix.starts_with(lost)) {
@@ -340,7 +351,7 @@ fn lost(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> Vec<Vec<u8>> {
     let lost = known.entry(group.id()).or_default();
     // Checking all prefixes takes long if there are many.
     if lost.seen != now {
-        let owner = |prefix: &[u8]| view.owner(prefix).1.group;
+        let owner = |prefix: &[u8]| view.home(prefix).1.group;
         lost.prefixes = cluster_node
             .directory
             .with_store(|store| reclaimed(&state.authority, |prefix| store.claim(prefix), owner));
@@ -359,12 +370,22 @@ pub enum LeaderTask {
     Source,
     /// See to it that it changes hands, as a [`Parent`].
     Parent,
+    /// Take the steps of its reshape, as a [`Reshaper`].
+    Reshape,
+    /// Sort keys into new partitions, as a [`Reshaper`]; the prefix is empty.
+    Sort,
 }
 
-/// All tasks for the leader of the group with this authority, in the order of the prefixes.
+/// All tasks for the leader of the group with this state.
 #[must_use]
-pub fn duties(authority: &Authority) -> Vec<(LeaderTask, Vec<u8>)> {
-    let mut duties = Vec::new();
+pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
+    let (authority, mut duties) = (&state.authority, Vec::new());
+    duties.extend((state.keyspace.is_sorting()).then(|| (LeaderTask::Sort, Vec::new())));
+    duties.extend(
+        authority
+            .reshapes()
+            .map(|(it, _)| (LeaderTask::Reshape, it.to_vec())),
+    );
     for (prefix, domain) in authority.unsettled() {
         let owned = domain.owned.map(|owned| owned.phase);
         if owned.is_some_and(|phase| phase != Phase::Serving) {

@@ -14,7 +14,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
-use super::step::Order;
+use super::step::{Answer, Order};
 use crate::cluster_file::{GROUP_MEMBERS_MAX, GroupRule};
 use crate::cluster_node::ClusterNode;
 use crate::directory::View;
@@ -58,7 +58,7 @@ pub fn decide(node: &NodeCore, prefix: &[u8], decision: Decision) -> Result<(), 
         true => Ok(()),
         false => check_reachable(node, prefix, decision),
     };
-    ask_owner(node, prefix, decision, &mut check)
+    ask_parent(node, prefix, decision, &mut check)
 }
 
 /// Refuses a decision that could not be carried out: OK means that it will be.
@@ -75,6 +75,18 @@ pub(crate) fn check_reachable(
     };
     let command = Order::new("_OWNS", prefix).into_command();
     let concerned = source.into_iter().chain(destination);
+    // The holders of ranges take part when a prefix comes or goes below theirs, or theirs goes.
+    let parent = view.parent_of(prefix).map(|(parent, _)| parent);
+    let spread = match decision {
+        Decision::Create(_) if source.is_none() => [parent, None],
+        Decision::Drop => [parent, Some(prefix)],
+        _ => [None, None],
+    };
+    let holders = spread
+        .into_iter()
+        .flatten()
+        .flat_map(|it| view.ranges_of(it));
+    let concerned = concerned.chain(holders.map(|(_, owner)| owner.group));
     for group in concerned.collect::<BTreeSet<_>>() {
         let answer = run(node, group, &command);
         if let Some(failure) = answer.as_ref().err().filter(|it| is_cordon(it)) {
@@ -101,7 +113,7 @@ pub fn log_decision(
     prefix: &[u8],
     decision: Decision,
 ) -> Result<(), CommandError> {
-    ask_owner(node, prefix, decision, &mut |_| Ok(()))
+    ask_parent(node, prefix, decision, &mut |_| Ok(()))
 }
 
 /// Refuses a pattern where a prefix is expected: `eu:*` would be the prefix of keys that begin with
@@ -208,12 +220,8 @@ pub fn name_after(prefix: &[u8]) -> String {
     shown.collect()
 }
 
-/// Logs a decision in the group that owns the parent prefix: the group named by the directory, or
-/// by a group that was asked wrongly. `check` is called with each group before it is asked.
-///
-/// # Errors
-/// The check or the group refuses, or no owner was found within a client's timeout.
-fn ask_owner(
+/// Logs a decision in the group that owns the parent prefix.
+fn ask_parent(
     node: &NodeCore,
     prefix: &[u8],
     decision: Decision,
@@ -224,7 +232,32 @@ fn ask_owner(
         Decision::Move(to) => Order::new("_MOVE", prefix).group(to),
         Decision::Drop => Order::new("_DROP", prefix),
     };
-    let command = command.into_command();
+    let (command, owner) = (command.into_command(), |view: &View| {
+        parent_owner(view, prefix)
+    });
+    ask_owner(node, &command, &owner, check)?;
+    let view = cluster_node(node)?.directory.snapshot();
+    let is_carved = view
+        .parent_of(prefix)
+        .is_some_and(|(it, _)| view.is_spread(it));
+    match decision {
+        // Asked again, it answers when all groups of the spread prefix know the new one.
+        Decision::Create(_) if is_carved => ask_owner(node, &command, &owner, check),
+        _ => Ok(()),
+    }
+}
+
+/// Logs a command in the group that `owner` finds in the directory, or that a group names which was
+/// asked wrongly. `check` is called with each group before it is asked.
+///
+/// # Errors
+/// The check or the group refuses, or no owner was found within a client's timeout.
+pub(super) fn ask_owner(
+    node: &NodeCore,
+    command: &[Vec<u8>],
+    owner: &dyn Fn(&View) -> GroupId,
+    check: &mut dyn FnMut(GroupId) -> Result<(), CommandError>,
+) -> Result<(), CommandError> {
     let cluster_node = cluster_node(node)?;
     let until = deadline(node);
     let mut hint = None;
@@ -234,11 +267,11 @@ fn ask_owner(
             Some(group) if hints < MAX_HINTS => group,
             _ => {
                 hints = 0;
-                parent_owner(&cluster_node.directory.view(), prefix)
+                owner(&cluster_node.directory.view())
             }
         };
         check(group)?;
-        let Err(failure) = run(node, group, &command) else {
+        let Err(failure) = run(node, group, command) else {
             return Ok(());
         };
         let Failure::NotServed(not_served) = &failure else {
@@ -285,6 +318,26 @@ pub fn cluster_node(node: &NodeCore) -> Result<&ClusterNode, CommandError> {
 pub fn run(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Result<Reply, Failure> {
     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
     internal_request::run(node, group, &args)
+}
+
+/// Asks groups at the same time, except for those that would only make the others wait.
+#[must_use]
+pub fn ask_groups(node: &NodeCore, groups: &[GroupId], command: &[Vec<u8>]) -> Vec<Answer> {
+    let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    let is_known = |group| {
+        let view = node.cluster_node().map(|it| it.directory.view());
+        view.is_some_and(|view| view.group(group).is_some())
+    };
+    let send = |&group: &GroupId| {
+        let is_lost = group != ROOT_GROUP && is_known(group) && node.seems_lost(group);
+        (!is_lost).then(|| internal_request::send(node, group, &words))
+    };
+    let lost = || Err(Failure::Refused("CLUSTERDOWN".to_owned()));
+    let sent: Vec<_> = groups.iter().map(send).collect();
+    let answers = sent.into_iter();
+    answers
+        .map(|sent| sent.map_or_else(lost, |sent| sent.wait()))
+        .collect()
 }
 
 /// The error for a client. Among themselves, groups refer to groups by number; clients get names.

@@ -25,6 +25,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{
     Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
@@ -128,20 +129,25 @@ impl<'a> Reclaim<'a> {
             return Err(refused("CLUSTERDOWN the owner of the parent prefix"));
         };
         let decided = decider.domains.get(prefix);
-        let Some(decided) = decided.and_then(|domain| domain.delegated) else {
+        let decided = decided.and_then(|domain| domain.delegated);
+        // Of the empty prefix, only ranges can be lost.
+        if decided.is_none() && !prefix.is_empty() {
             return Err(refused("NOPREFIX there is no such prefix"));
-        };
+        }
         let words = gather(claims, &living);
-        let word = &words[prefix];
-        let concerned = [
-            Some(decided.group),
-            decided.moving.map(|moving| moving.to),
-            word.holder.and_then(|(_, owned)| leads_to(owned)),
-        ];
-        let concerned: BTreeSet<GroupId> = concerned.into_iter().flatten().collect();
+        let own = Vec::from_iter(words.iter().filter(|(it, _)| prefix_of(it) == prefix));
+        let mut concerned = BTreeSet::new();
+        concerned.extend(decided.map(|decided| decided.group));
+        concerned.extend(decided.and_then(|it| Some(it.moving?.to)));
+        for (name, word) in &own {
+            concerned.extend(word.holder.and_then(|(_, owned)| leads_to(owned)));
+            if name.len() > prefix.len() {
+                concerned.extend(word.group.into_iter().chain(word.destination()));
+            }
+        }
         let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
         let silent = self.silent.difference(&lost).copied().collect();
-        let is_due = !lost.is_empty() || word.is_half_reclaimed();
+        let is_due = !lost.is_empty() || own.iter().any(|(_, word)| word.is_half_reclaimed());
         let mut survey = ReclaimSurvey {
             living: &living,
             words: &words,

@@ -144,6 +144,13 @@ impl Source {
         self
     }
 
+    /// Whether an attempt can begin: the prefix has its own keys, only those, and may leave.
+    #[must_use]
+    pub fn is_ready(state: &State, prefix: &[u8]) -> bool {
+        matches!(leaving(state, prefix), Some((_, Phase::Frozen { .. })))
+            || !state.keyspace.is_being_sorted(prefix) && !state.authority.is_reshaping(prefix)
+    }
+
     /// The current stage.
     #[must_use]
     pub fn stage(&self) -> Stage {
@@ -180,6 +187,7 @@ impl Source {
             return Step::End(End::Later);
         }
         match (self.stage, answer) {
+            (Stage::Looking, _) if !Self::is_ready(state, &self.prefix) => Step::End(End::Later),
             (Stage::Looking, _) => self.look(phase),
             (Stage::Copying, None) if self.sends_ahead() => self.copy(state),
             (Stage::Finishing, None) if self.sends_ahead() => self.finish(state, phase),

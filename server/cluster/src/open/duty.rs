@@ -36,7 +36,7 @@ impl OpenDuties {
             return;
         };
         for (_, known) in view.open().records() {
-            let group = node.group_replicas.get(view.owner(&known.prefix).1.group);
+            let group = node.group_replicas.get(view.home(&known.prefix).1.group);
             let Some(group) =
                 group.filter(|it| it.standing().leads() && !self.0.contains_key(&known.prefix))
             else {

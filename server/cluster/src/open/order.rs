@@ -14,6 +14,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use super::settings::{OpenOptions, OpenSettings};
 use crate::group::{ChangeRefusal, ROOT_GROUP};
 use crate::handoff::order::{self, Decision, cluster_node, deadline, explain};
+use crate::handoff::ranges;
 use crate::node_core::NodeCore;
 use crate::open_replicas::OpenService;
 use crate::routing::internal_request::Reply;
@@ -56,6 +57,7 @@ pub fn create(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome 
     }
     let home = order::parent_owner(&view, prefix);
     order::log_decision(node, prefix, Decision::Create(home))?;
+    ranges::await_whole(node, prefix, home)?;
     let outcome = begin_opening(node, prefix, &settings, AfterClosing::Drop);
     if outcome.is_err() {
         await_drop(node, prefix)?;
@@ -95,6 +97,8 @@ pub fn await_nodes(node: &NodeCore, service: &OpenService, prefix: &[u8]) {
 
 /// Makes a strong prefix open.
 pub fn open(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
+    let home = cluster_node(node)?.directory.view().home(prefix).1.group;
+    ranges::await_whole(node, prefix, home)?;
     begin_opening(
         node,
         prefix,
@@ -247,7 +251,7 @@ fn find(
     prefix: &[u8],
     stage: OpenStage,
 ) -> Result<(GroupId, OpenRecord), CommandError> {
-    let home = cluster_node(node)?.directory.view().owner(prefix).1.group;
+    let home = cluster_node(node)?.directory.view().home(prefix).1.group;
     if prefix.is_empty() {
         return Err(CommandError::text("ERR the empty prefix cannot be open"));
     }

@@ -37,7 +37,7 @@ pub(super) fn propose(layout: &mut Layout<'_>) {
     }
     for region in Vec::from_iter(layout.regions.keys().copied()) {
         // What it has would be moved back when it returns.
-        if layout.expects_return(region) {
+        if layout.expects_return(region) || layout.resizing.contains(region) {
             continue;
         }
         for _ in 0..MOVES_MAX {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_replication::NodeId;
+use bailiwick_replication::{GroupId, NodeId};
 
 use super::memory::PlannerMemory;
 use super::plan::{PlannerStep, ProposedStep, Subject, Unmet};
@@ -30,6 +30,8 @@ pub(super) struct NodeLoad {
     /// Its groups that are to be led in its region. If these are even, the leaders can be.
     pub(super) homes: usize,
     pub(super) leaders: usize,
+    /// Those of the groups that it leads which share a spread prefix.
+    pub(super) spread_leaders: usize,
 }
 
 /// Groups, loads, and what has been proposed so far.
@@ -41,6 +43,15 @@ pub(super) struct Layout<'a> {
     loads: BTreeMap<NodeId, NodeLoad>,
     pub(super) proposed: Vec<ProposedStep>,
     pub(super) unmet: Vec<Unmet>,
+    pub(super) notes: Vec<Unmet>,
+    /// The groups that have ranges of a prefix with a rule.
+    pub(super) spread_groups: BTreeSet<GroupId>,
+    /// The groups that may be dissolved soon, so that their members need not be moved.
+    pub(super) dissolving: BTreeSet<GroupId>,
+    /// The regions whose number of groups is about to change.
+    pub(super) resizing: BTreeSet<String>,
+    /// True if there may be steps as soon as the nodes have reported their loads.
+    pub(super) awaits_news: bool,
 }
 
 impl<'a> Layout<'a> {
@@ -54,6 +65,15 @@ impl<'a> Layout<'a> {
             loads: BTreeMap::new(),
             proposed: Vec::new(),
             unmet: Vec::new(),
+            notes: Vec::new(),
+            spread_groups: (state
+                .spreads
+                .iter()
+                .flat_map(|it| it.owners.iter().copied()))
+            .collect(),
+            dissolving: BTreeSet::new(),
+            resizing: BTreeSet::new(),
+            awaits_news: false,
         };
         for (id, node) in &state.nodes {
             layout.regions.entry(&node.region).or_default().push(*id);
@@ -233,6 +253,11 @@ impl<'a> Layout<'a> {
         self.unmet.push(Unmet { subject, reason });
     }
 
+    pub(super) fn note(&mut self, subject: &str, reason: String) {
+        let subject = subject.to_owned();
+        self.notes.push(Unmet { subject, reason });
+    }
+
     /// The subjects that have a proposed step.
     pub(super) fn subjects(&self) -> BTreeSet<Subject> {
         self.proposed.iter().map(|it| it.step.subject()).collect()
@@ -267,6 +292,9 @@ impl<'a> Layout<'a> {
             }
             if group.leader == Some(id) {
                 change(&mut load.leaders);
+                if self.spread_groups.contains(&group.id) {
+                    change(&mut load.spread_leaders);
+                }
             }
         }
     }

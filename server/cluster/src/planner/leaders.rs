@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bailiwick_replication::NodeId;
 
-use super::layout::{Layout, MemberHealth};
+use super::layout::{Layout, MemberHealth, NodeLoad};
 use super::plan::{PlannerStep, Subject};
 use super::state::GroupState;
 use crate::group::Change;
@@ -100,13 +100,22 @@ pub(super) fn bring_home(layout: &mut Layout<'_>, busy: &BTreeSet<Subject>) {
 /// The groups that each node could hand over, with the nodes that could take them.
 type Handovers = BTreeMap<NodeId, Vec<(usize, NodeId)>>;
 
-/// Proposes transfers until no node leads two groups more than one that it can reach.
+/// Proposes transfers until no node leads two groups more than one that it can reach. The
+/// groups of spread prefixes come first, since each of them has the same work.
 pub(super) fn even_out(layout: &mut Layout<'_>) {
+    even_out_among(layout, true, |load| load.spread_leaders);
+    even_out_among(layout, false, |load| load.leaders);
+}
+
+/// Evens out a part of the load with the groups that have ranges, or with the others.
+fn even_out_among(layout: &mut Layout<'_>, has_ranges: bool, part: fn(NodeLoad) -> usize) {
     let (state, memory, busy) = (layout.state, layout.memory, layout.subjects());
     let regions = layout.regions.keys().copied();
     let restless = BTreeSet::from_iter(regions.filter(|region| layout.expects_return(region)));
     let mut handovers = Handovers::new();
-    for (at, group) in layout.groups.iter().enumerate() {
+    let groups = layout.groups.iter().enumerate();
+    for (at, group) in groups.filter(|(_, it)| layout.spread_groups.contains(&it.id) == has_ranges)
+    {
         let leader = idle_leader(layout, &busy, at).filter(|_| memory.pinned(group.id).is_none());
         let (able, _) = eligible(layout, group);
         let is_calm = !able
@@ -120,14 +129,15 @@ pub(super) fn even_out(layout: &mut Layout<'_>) {
         }
     }
     for _ in 0..CHAINS_MAX {
-        let Some((donor, chain)) = find_chain(layout, &handovers) else {
+        let Some((donor, chain)) = find_chain(layout, &handovers, part) else {
             break;
         };
         let (_, receiver) = chain[0];
         let reason = format!(
-            "node {donor} leads {} groups, node {receiver} leads {}",
-            layout.load(donor).leaders,
-            layout.load(receiver).leaders
+            "node {donor} leads {} groups{}, node {receiver} leads {}",
+            part(layout.load(donor)),
+            if has_ranges { " with ranges" } else { "" },
+            part(layout.load(receiver))
         );
         let region = layout.region_of(donor);
         let waits_for = chain
@@ -149,10 +159,11 @@ pub(super) fn even_out(layout: &mut Layout<'_>) {
 fn find_chain(
     layout: &Layout<'_>,
     handovers: &Handovers,
+    part: fn(NodeLoad) -> usize,
 ) -> Option<(NodeId, Vec<(usize, NodeId)>)> {
     // What was searched in vain for one node has nothing for a node with fewer leaders.
     let mut reached_by: BTreeMap<NodeId, Option<(NodeId, usize)>> = BTreeMap::new();
-    for donor in layout.busiest(handovers.keys().copied(), |load| load.leaders) {
+    for donor in layout.busiest(handovers.keys().copied(), part) {
         if reached_by.contains_key(&donor) {
             continue;
         }
@@ -165,12 +176,12 @@ fn find_chain(
                 }
                 reached_by.insert(to, Some((from, at)));
                 queue.push_back(to);
-                if layout.load(to).leaders < layout.load(lightest).leaders {
+                if part(layout.load(to)) < part(layout.load(lightest)) {
                     lightest = to;
                 }
             }
         }
-        if layout.load(lightest).leaders + 2 <= layout.load(donor).leaders {
+        if part(layout.load(lightest)) + 2 <= part(layout.load(donor)) {
             let (mut chain, mut to) = (Vec::new(), lightest);
             while let Some((from, at)) = reached_by[&to] {
                 chain.push((at, to));

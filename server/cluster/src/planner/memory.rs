@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, NodeId};
 
-use super::plan::{PlannerStep, ProposedStep, Subject};
+use super::plan::{PlannerStep, ProposedStep, SpreadGroupChange, Subject};
 use super::state::{ClusterState, Presence};
 use crate::group::{Change, ChangeRefusal};
 
@@ -233,7 +233,7 @@ impl PlannerMemory {
                 // Another node may do better.
                 _ => (BackoffScope::Node(change.node()), true),
             },
-            (None, PlannerStep::OpenPrefix { .. }) => (kind, true),
+            (None, _) => (kind, true),
         };
         let backoff = self.backoffs.entry((subject, scope)).or_default();
         let pause_ms = match is_failure {
@@ -265,6 +265,17 @@ fn is_shown(step: &PlannerStep, state: &ClusterState) -> bool {
         } => {
             let found = state.open_prefixes.iter().find(|it| it.prefix == *prefix);
             found.is_none_or(|it| it.version > *version)
+        }
+        // It is done only when this node's directory shows it.
+        PlannerStep::Ranges { .. } => true,
+        PlannerStep::SpreadGroup { name, change, .. } => {
+            let found = state.groups.iter().find(|it| it.name == *name);
+            match change {
+                SpreadGroupChange::Create(rule) | SpreadGroupChange::Set(_, rule) => {
+                    found.is_some_and(|it| it.rule.as_ref() == Some(rule))
+                }
+                SpreadGroupChange::Drop => found.is_none(),
+            }
         }
     }
 }

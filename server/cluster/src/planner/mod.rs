@@ -2,7 +2,8 @@
 //!
 //! [`Planner`] has no I/O. In each turn it is given a [`ClusterState`], and returns the [`PlannerStep`]s to
 //! begin; they are the orders that operators have. It plans from scratch each time, in this order:
-//! members that a rule asks for (`repair`), open prefixes (`open_prefixes`), zones and numbers of
+//! groups for spread prefixes (`spread_groups`), members that a rule asks for (`repair`), open
+//! prefixes (`open_prefixes`), ranges of slots (`ranges`), zones and numbers of
 //! members (`balance`), leaders (`leaders`). [`PlannerService`] runs it on the root group's leader,
 //! with what `observe` finds. [`order`] has the operator's side: rules, draining, pausing.
 //!
@@ -20,16 +21,21 @@
 mod balance;
 mod layout;
 mod leaders;
+pub mod loads;
 mod memory;
 pub mod observe;
 mod open_prefixes;
 pub mod order;
 mod plan;
+mod ranges;
 mod repair;
 mod service;
+mod spread_groups;
 mod state;
+mod steps;
 #[cfg(test)]
 mod tests;
+mod weights;
 
 use std::collections::BTreeSet;
 
@@ -43,9 +49,13 @@ use layout::Layout;
 use memory::PlannerMemory;
 pub use memory::PlannerTiming;
 use plan::ProposedStep;
-pub use plan::{Plan, PlanState, PlannerStep, StepDescription, StepState, Subject, Unmet};
+pub use plan::{
+    Plan, PlanState, PlannerStep, SpreadGroupChange, StepDescription, StepState, Subject, Unmet,
+};
 pub use service::{PlannerCounters, PlannerService};
-pub use state::{ClusterState, GroupState, NodeState, OpenPrefixState, Presence};
+pub use state::{
+    ClusterState, GroupState, NodeState, OpenPrefixState, Presence, RangeLoad, SpreadState,
+};
 
 /// Maximum number of running steps that change members or move data.
 pub const COPIES_MAX: usize = 4;
@@ -85,12 +95,19 @@ impl Planner {
             self.memory.patient_until_ms = state.now_ms + state.replace_after_ms;
         }
         self.memory.update(state);
-        let (proposed, unmet) = self.propose(state, failed.is_some());
+        let Layout {
+            proposed,
+            unmet,
+            notes,
+            awaits_news,
+            ..
+        } = self.propose(state, failed.is_some());
         let running = self.memory.running.values();
         let steps = running.map(|it| it.proposed.shown(StepState::Running));
         self.plan = Plan {
             steps: steps.collect(),
             unmet,
+            notes,
             draining: draining(state),
             ..Plan::default()
         };
@@ -98,7 +115,7 @@ impl Planner {
         (self.plan.state, self.plan.reason) = match failed {
             _ if state.is_paused => (PlanState::Paused, "see CLUSTER PLAN RESUME".to_owned()),
             Some(nodes) => (PlanState::Halted, halt_reason(&nodes)),
-            None if self.plan.steps.is_empty() => (PlanState::Idle, String::new()),
+            None if self.plan.steps.is_empty() && !awaits_news => (PlanState::Idle, String::new()),
             None => (PlanState::Working, String::new()),
         };
         begun
@@ -109,10 +126,12 @@ impl Planner {
         self.memory.finish(subject, outcome, now_ms);
     }
 
-    fn propose(&self, state: &ClusterState, is_halted: bool) -> (Vec<ProposedStep>, Vec<Unmet>) {
+    fn propose<'a>(&'a self, state: &'a ClusterState, is_halted: bool) -> Layout<'a> {
         let mut members = Layout::new(state, &self.memory);
+        let of_regions = spread_groups::propose(&mut members);
         repair::propose(&mut members);
         open_prefixes::propose(&mut members);
+        ranges::propose(&mut members, &of_regions);
         let can_go = |it: &&ProposedStep| {
             let is_paused = self.memory.pause(state, &it.step).is_some();
             it.waits_for.is_none() && !is_paused && !is_halted
@@ -131,7 +150,7 @@ impl Planner {
         }
         members.proposed.append(&mut layout.proposed);
         members.unmet.append(&mut layout.unmet);
-        (members.proposed, members.unmet)
+        members
     }
 
     /// Begins the steps whose turn it is, and adds all to the plan.

@@ -1,12 +1,14 @@
 //! Puts together the [`ClusterState`] from what a node knows anyway: directory, gossip and roster.
 //! No group is asked, so quiet ones stay quiet.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_replication::NodeId;
+use bailiwick_keyspace::slot_range::RANGES;
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::{OpenStage, Placement};
 
-use super::state::{ClusterState, GroupState, NodeState, OpenPrefixState, Presence};
+use super::state::{ClusterState, GroupState, NodeState, OpenPrefixState, Presence, SpreadState};
+use crate::cluster_file::SpreadRule;
 use crate::cluster_node::ClusterNode;
 use crate::directory::View;
 use crate::directory::membership::{Liveness, MemberStatus};
@@ -74,7 +76,22 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
         nodes.entry(id).or_insert_with(|| unheard.clone());
     }
     mark_draining(&mut nodes, placement);
+    let own = groups
+        .iter()
+        .filter(|group| group.spread_region().is_some());
+    let mut unused_groups = BTreeSet::from_iter(own.map(|group| group.id));
+    let spreads = spreads(&view, placement);
+    // Ranges come first, since there may be very many prefixes.
+    let ranges = spreads.iter().flat_map(|it| it.owners.iter().copied());
+    for used in ranges.chain(view.owners_with(b"").map(|(_, owner)| owner.group)) {
+        if unused_groups.is_empty() {
+            break;
+        }
+        unused_groups.remove(&used);
+    }
     ClusterState {
+        spreads,
+        unused_groups,
         now_ms: boot_ns() / 1_000_000,
         replace_after_ms,
         is_paused: placement.is_paused,
@@ -133,6 +150,23 @@ pub fn groups(view: &View, placement: &Placement) -> Vec<GroupState> {
             .and_then(|text| text.parse().ok()),
     });
     groups.collect()
+}
+
+/// The spread prefixes that have a rule, without their loads.
+#[must_use]
+pub fn spreads(view: &View, placement: &Placement) -> Vec<SpreadState> {
+    let states = placement.spreads.iter().filter_map(|(prefix, order)| {
+        let owners = Vec::from_iter(view.ranges_of(prefix).map(|(_, owner)| owner.group));
+        let rule = order.rule.parse::<SpreadRule<u32>>().ok()?;
+        (owners.len() == RANGES).then(|| SpreadState {
+            prefix: prefix.clone(),
+            rule: rule.map(GroupId),
+            owners,
+            steered: order.steered.clone(),
+            loads: None,
+        })
+    });
+    states.collect()
 }
 
 fn open_prefixes(view: &View) -> Vec<OpenPrefixState> {

@@ -5,14 +5,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_frame::Protocol;
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Placement;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::{choose_members, observe};
-use crate::cluster_file::GroupRule;
+use crate::cluster_file::{GroupRule, SpreadRule};
 use crate::directory::ROOT_GROUP;
 use crate::handoff::order::{self, cluster_node, explain};
+use crate::handoff::ranges;
 use crate::node_core::NodeCore;
 use crate::remote::RemoteRequest;
 use crate::routing::internal_request::{self, Reply};
@@ -68,6 +70,66 @@ pub fn set_rule(node: &NodeCore, group: GroupId, rule: Option<&GroupRule>) -> Ou
     log(node, &["_RULE", &group.0.to_string(), &rule])
 }
 
+/// Spreads a prefix by a rule, or gathers it. The ranges move afterwards.
+///
+/// # Errors
+/// A group or the region does not exist, the prefix cannot be spread, or a group cannot be asked.
+pub fn set_spread(node: &NodeCore, prefix: &[u8], rule: Option<SpreadRule<String>>) -> Outcome {
+    let Some(rule) = rule else {
+        ranges::gather(node, prefix)?;
+        return forget_spread(node, prefix);
+    };
+    let rule = match rule {
+        SpreadRule::Region(region) => {
+            check_region(node, &region)?;
+            SpreadRule::Region(region)
+        }
+        SpreadRule::Groups(names) => {
+            let number = |name: &String| Ok(order::group_named(node, name.as_bytes())?.0);
+            SpreadRule::Groups(
+                names
+                    .iter()
+                    .map(number)
+                    .collect::<Result<_, CommandError>>()?,
+            )
+        }
+    };
+    ranges::spread(node, prefix)?;
+    log_bytes(node, &[b"_SPREADRULE", prefix, rule.to_string().as_bytes()])
+}
+
+/// Removes the rule of a prefix that is gathered or dropped.
+///
+/// # Errors
+/// The root group cannot be asked.
+pub fn forget_spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
+    log_bytes(node, &[b"_SPREADRULE", prefix, b""])
+}
+
+/// Moves ranges of a spread prefix to a group, where the planner leaves them.
+///
+/// # Errors
+/// A group cannot be asked, or refuses.
+pub fn steer(
+    node: &NodeCore,
+    prefix: &[u8],
+    (first, last): (SlotRange, SlotRange),
+    to: GroupId,
+) -> Outcome {
+    let numbers = [first.0, last.0].map(|it| it.to_string());
+    log_bytes(
+        node,
+        &[
+            b"_STEER",
+            prefix,
+            numbers[0].as_bytes(),
+            numbers[1].as_bytes(),
+        ],
+    )?;
+    let moved = Vec::from_iter((first.0..=last.0).map(SlotRange));
+    ranges::relocate(node, prefix, &moved, to)
+}
+
 /// Begins or ends the draining of a node.
 ///
 /// # Errors
@@ -89,20 +151,31 @@ fn flag(is_on: bool) -> &'static str {
 }
 
 fn log(node: &NodeCore, words: &[&str]) -> Outcome {
+    log_bytes(
+        node,
+        &Vec::from_iter(words.iter().map(|word| word.as_bytes())),
+    )
+}
+
+fn log_bytes(node: &NodeCore, words: &[&[u8]]) -> Outcome {
     cluster_node(node)?;
-    let words = Vec::from_iter(words.iter().map(|word| word.as_bytes()));
-    let logged = internal_request::run(node, ROOT_GROUP, &words);
+    let logged = internal_request::run(node, ROOT_GROUP, words);
     logged.map(drop).map_err(|failure| explain(node, &failure))
 }
 
 /// A region without any node is most likely misspelt. One with too few may be about to get more.
 fn check_regions(node: &NodeCore, rule: &GroupRule) -> Outcome {
+    rule.regions()
+        .try_for_each(|(region, _)| check_region(node, region))
+}
+
+fn check_region(node: &NodeCore, region: &str) -> Outcome {
     const NAMED_MAX: usize = 16;
     let cluster = cluster_node(node)?.host().cluster();
     let known = cluster.regions();
-    match rule.regions().find(|(region, _)| !known.contains(region)) {
-        None => Ok(()),
-        Some((region, _)) => Err(CommandError::composed(format!(
+    match known.contains(&region) {
+        true => Ok(()),
+        false => Err(CommandError::composed(format!(
             "ERR no node is in region '{region}'; the cluster has {}",
             Vec::from_iter(known.into_iter().take(NAMED_MAX)).join(", ")
         ))),

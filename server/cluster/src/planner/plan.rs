@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::ops::RangeInclusive;
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
 
+use crate::cluster_file::GroupRule;
 use crate::group::{Change, ChangeGuard};
 
 /// What a step changes. It has one step at a time.
@@ -12,6 +15,9 @@ use crate::group::{Change, ChangeGuard};
 pub enum Subject {
     Group(GroupId),
     OpenPrefix(Vec<u8>),
+    SpreadPrefix(Vec<u8>),
+    /// The planner's own groups in a region.
+    Region(String),
 }
 
 /// An order of the planner. It is void if its subject is no longer as the planner saw it.
@@ -31,6 +37,28 @@ pub enum PlannerStep {
         /// A node that is left out at once, with whatever it alone has.
         forgotten: Option<NodeId>,
     },
+    /// Moves neighbouring ranges of a spread prefix.
+    Ranges {
+        prefix: Vec<u8>,
+        ranges: RangeInclusive<u8>,
+        to: GroupId,
+        /// The name of that group.
+        name: String,
+    },
+    /// Changes one of the planner's own groups.
+    SpreadGroup {
+        region: String,
+        name: String,
+        change: SpreadGroupChange,
+    },
+}
+
+/// What is done with one of the planner's own groups.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SpreadGroupChange {
+    Create(GroupRule),
+    Set(GroupId, GroupRule),
+    Drop,
 }
 
 impl PlannerStep {
@@ -40,6 +68,8 @@ impl PlannerStep {
         match self {
             Self::Group { group, .. } => Subject::Group(*group),
             Self::OpenPrefix { prefix, .. } => Subject::OpenPrefix(prefix.clone()),
+            Self::Ranges { prefix, .. } => Subject::SpreadPrefix(prefix.clone()),
+            Self::SpreadGroup { region, .. } => Subject::Region(region.clone()),
         }
     }
 
@@ -48,7 +78,7 @@ impl PlannerStep {
     pub fn receiver(&self) -> Option<NodeId> {
         match self {
             Self::Group { change, .. } => change.joiner(),
-            Self::OpenPrefix { .. } => None,
+            Self::OpenPrefix { .. } | Self::Ranges { .. } | Self::SpreadGroup { .. } => None,
         }
     }
 
@@ -79,6 +109,20 @@ impl PlannerStep {
                 text.extend(forgotten.map(|node| format!(" FORGET {node}")));
                 text
             }
+            Self::Ranges {
+                ranges,
+                name: group,
+                ..
+            } => {
+                let (first, last) = (SlotRange(*ranges.start()), SlotRange(*ranges.end()));
+                let (first, last) = (first.first(), last.last());
+                format!("PREFIX MOVE {name} SLOTS {first}-{last} GROUP {group}")
+            }
+            Self::SpreadGroup { change, .. } => match change {
+                SpreadGroupChange::Create(rule) => format!("GROUP CREATE {name} {rule}"),
+                SpreadGroupChange::Set(_, rule) => format!("GROUP SET {name} {rule}"),
+                SpreadGroupChange::Drop => format!("GROUP DROP {name}"),
+            },
         }
     }
 }
@@ -134,7 +178,7 @@ impl StepState {
 /// A step, for people.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepDescription {
-    /// The name of its group or open prefix.
+    /// The name of its group or prefix.
     pub subject: String,
     pub command: String,
     pub state: StepState,
@@ -144,7 +188,7 @@ pub struct StepDescription {
 /// Something that is not as it should be, and that no step can mend now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmet {
-    /// The name of its group or open prefix.
+    /// The name of its group or prefix.
     pub subject: String,
     pub reason: String,
 }
@@ -158,6 +202,8 @@ pub struct Plan {
     /// The running steps, and the first of those that follow.
     pub steps: Vec<StepDescription>,
     pub unmet: Vec<Unmet>,
+    /// What no step would help against, though no rule is broken: hot and huge keys.
+    pub notes: Vec<Unmet>,
     /// The nodes that are drained, with the number of groups and open prefixes that they are in.
     pub draining: Vec<(NodeId, usize)>,
 }

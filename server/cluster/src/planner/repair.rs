@@ -29,6 +29,10 @@ pub(super) fn propose(layout: &mut Layout<'_>) {
             layout.note_unmet(&group.name, reason);
             continue;
         }
+        let is_up = |member| layout.health(member) == MemberHealth::Up;
+        if layout.dissolving.contains(&group.id) && group.members.iter().all(is_up) {
+            continue;
+        }
         let reasons = match &group.rule {
             Some(rule) => {
                 // Each step brings the group closer to its rule.
@@ -50,7 +54,7 @@ pub(super) fn propose(layout: &mut Layout<'_>) {
 }
 
 /// The number of members that may still fail; `None` if the group has no majority.
-fn spare_members(layout: &Layout<'_>, group: &GroupState) -> Option<usize> {
+pub(super) fn spare_members(layout: &Layout<'_>, group: &GroupState) -> Option<usize> {
     let members = group.members.iter();
     let up = members
         .filter(|it| layout.health(it) == MemberHealth::Up)

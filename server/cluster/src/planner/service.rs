@@ -6,26 +6,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::Protocol;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::authority::Placement;
 use parking_lot::{Condvar, Mutex};
 
+use super::loads::Loads;
+use super::steps::carry_out;
 use super::{
-    Plan, PlanState, Planner, PlannerStep, PlannerTiming, StepDescription, Subject, observe,
+    ClusterState, Plan, PlanState, Planner, PlannerStep, PlannerTiming, StepDescription, Subject,
+    observe,
 };
 use crate::directory::ROOT_GROUP;
 use crate::group::{ChangeRefusal, Group, clock};
 use crate::node_core::NodeCore;
-use crate::remote::RemoteRequest;
-use crate::routing::internal_request;
-use crate::{open, threads};
+use crate::threads;
 
 /// Time between two turns while there are steps, and while there are none.
 const BUSY_TICK: Duration = Duration::from_millis(200);
 const IDLE_TICK: Duration = Duration::from_secs(1);
 /// Minimum time between two turns, however often the plan is asked for.
 const REST: Duration = Duration::from_millis(20);
+/// Time between two collections of the loads of ranges, in milliseconds.
+const LOADS_EVERY_MS: u64 = 2_000;
 /// Maximum wait for a turn.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -45,6 +47,10 @@ struct PlannerInbox {
     plan: Option<Arc<Plan>>,
     finished: Vec<(Subject, Result<(), String>)>,
     counters: PlannerCounters,
+    loads: Loads,
+    /// Time at which they were last asked for.
+    loads_asked_ms: u64,
+    is_collecting: bool,
 }
 
 /// The planner's interface for other threads.
@@ -124,6 +130,7 @@ impl PlannerService {
             let plan = match root.filter(|root| root.standing().leads()) {
                 None if under_way == 0 => {
                     planner = None;
+                    self.shared.lock().loads = Loads::default();
                     None
                 }
                 None => None,
@@ -168,7 +175,8 @@ impl PlannerService {
             return self.last_plan();
         };
         let replace_after_ms = self.replace_after_ms.load(Ordering::Relaxed);
-        let state = observe::state(cluster_node, &placement, replace_after_ms);
+        let mut state = observe::state(cluster_node, &placement, replace_after_ms);
+        self.add_loads(node, &mut state);
         let was_halted = planner.plan().state == PlanState::Halted;
         for (step, shown) in planner.turn(&state) {
             *under_way += 1;
@@ -179,6 +187,30 @@ impl PlannerService {
             tracing::warn!(reason = plan.reason, "the planner halts");
         }
         Some(Arc::new(plan.clone()))
+    }
+
+    /// Adds the loads of ranges to a state, and has new ones collected when they are due.
+    fn add_loads(self: &Arc<Self>, node: &Arc<NodeCore>, state: &mut ClusterState) {
+        let mut shared = self.shared.lock();
+        for spread in &mut state.spreads {
+            spread.loads = shared.loads.of(&spread.prefix);
+        }
+        let is_due = state.now_ms >= shared.loads_asked_ms + LOADS_EVERY_MS
+            || state.spreads.iter().any(|it| it.loads.is_none());
+        if state.spreads.is_empty() || !is_due || shared.is_collecting {
+            return;
+        }
+        let up = state.nodes.iter().filter(|(_, it)| it.is_up());
+        let nodes = Vec::from_iter(up.map(|(id, _)| *id));
+        let prefixes = Vec::from_iter(state.spreads.iter().map(|it| it.prefix.clone()));
+        let (service, node, before) = (self.clone(), node.clone(), shared.loads.clone());
+        let collect = move || {
+            let loads = before.collect(&node, &nodes, &prefixes);
+            let mut shared = service.shared.lock();
+            (shared.loads, shared.is_collecting) = (loads, false);
+        };
+        shared.loads_asked_ms = state.now_ms;
+        shared.is_collecting = threads::spawn("planner-loads", collect).is_ok();
     }
 
     fn begin(self: &Arc<Self>, node: &Arc<NodeCore>, step: PlannerStep, shown: StepDescription) {
@@ -227,33 +259,4 @@ fn decided_placement(root: &Group) -> Option<Placement> {
         thread::sleep(REST);
     }
     Some(root.state_unless_held()?.authority.placement().clone())
-}
-
-fn carry_out(node: &NodeCore, step: &PlannerStep) -> Result<(), String> {
-    let error = match step {
-        PlannerStep::Group {
-            group,
-            change,
-            guard,
-        } => {
-            let request = RemoteRequest::Change(*group, *change, Some(*guard));
-            let reply = node.ask_member(*group, request, Protocol::Resp2);
-            let reply = reply.ok_or_else(|| ChangeRefusal::Unreached.to_string())?;
-            internal_request::parse(&reply)
-                .err()
-                .map(|it| it.to_string())
-        }
-        PlannerStep::OpenPrefix {
-            prefix,
-            version,
-            weights,
-            forgotten,
-        } => {
-            let done = open::order::rearrange(node, (prefix, *version), weights, *forgotten);
-            done.err().map(|error| error.to_string())
-        }
-    };
-    error.map_or(Ok(()), |error| {
-        Err(error.strip_prefix("ERR ").unwrap_or(&error).to_owned())
-    })
 }

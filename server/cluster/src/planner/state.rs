@@ -1,11 +1,17 @@
 //! [`ClusterState`]: what the planner is told about the cluster. Any of it may be out of date.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
 
-use crate::cluster_file::GroupRule;
+use crate::cluster_file::{GroupRule, SpreadRule};
+use crate::directory::range_traffic::RangeSamples;
 use crate::directory::record::DirectoryMember;
+
+/// The beginning of the names of the groups that the planner makes, such as `spread-eu-1`.
+pub(super) const SPREAD_GROUP: &str = "spread-";
 
 /// The cluster at one moment.
 ///
@@ -20,6 +26,31 @@ pub struct ClusterState {
     pub nodes: BTreeMap<NodeId, NodeState>,
     pub groups: Vec<GroupState>,
     pub open_prefixes: Vec<OpenPrefixState>,
+    pub spreads: Vec<SpreadState>,
+    /// Those of the planner's own groups that have neither a prefix nor a range.
+    pub unused_groups: BTreeSet<GroupId>,
+}
+
+/// A spread prefix that has a rule, and all its ranges.
+#[derive(Clone, Debug)]
+pub struct SpreadState {
+    pub prefix: Vec<u8>,
+    pub rule: SpreadRule<GroupId>,
+    /// The owner of each range.
+    pub owners: Vec<GroupId>,
+    /// The ranges that an operator has placed.
+    pub steered: BTreeSet<SlotRange>,
+    /// The load of each range; `None` until the nodes have reported.
+    pub loads: Option<Arc<[RangeLoad]>>,
+}
+
+/// The size of a range, and its recent requests.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct RangeLoad {
+    pub keys: u64,
+    pub bytes: u64,
+    /// Samples of requests; older ones count less.
+    pub samples: RangeSamples,
 }
 
 /// Whether a node is heard of, and for how long that has been so.
@@ -76,6 +107,13 @@ pub struct GroupState {
 impl GroupState {
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone {
         self.members.iter().map(|member| member.node)
+    }
+
+    /// The region for whose spread prefixes the planner has made it.
+    pub(super) fn spread_region(&self) -> Option<&str> {
+        let (region, number) = self.name.strip_prefix(SPREAD_GROUP)?.rsplit_once('-')?;
+        let rule = self.rule.as_ref()?;
+        (number.parse::<u32>().is_ok() && rule.count_in(region) > 0).then_some(region)
     }
 
     pub(super) fn has(&self, node: NodeId) -> bool {

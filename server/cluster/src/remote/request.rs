@@ -24,6 +24,8 @@ pub enum RemoteRequest {
     Placement,
     /// Whether a node has room for a group of this many bytes: OK, or an error.
     Room(u64),
+    /// A node's sizes and samples of ranges, for the planner.
+    RangeLoads,
 }
 
 impl RemoteRequest {
@@ -40,6 +42,7 @@ impl RemoteRequest {
             Self::Plan => (4, Vec::new()),
             Self::Placement => (5, Vec::new()),
             Self::Room(bytes) => (6, vec![bytes]),
+            Self::RangeLoads => (7, Vec::new()),
         };
         out.push(kind);
         numbers
@@ -69,6 +72,7 @@ impl RemoteRequest {
             [4] => Self::Plan,
             [5] => Self::Placement,
             [6] => Self::Room(reader.varint()?),
+            [7] => Self::RangeLoads,
             _ => return Err(DecodeError::Malformed(0)),
         })
     }
@@ -96,6 +100,7 @@ mod tests {
                 is_forced: true,
             },
             RemoteRequest::Plan,
+            RemoteRequest::RangeLoads,
             RemoteRequest::Placement,
             RemoteRequest::Room(1 << 40),
         ] {

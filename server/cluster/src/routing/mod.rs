@@ -90,24 +90,29 @@ impl Routes {
     pub fn target_of(&self, key: &[u8]) -> Target {
         match self.view.open().route(key).filter(|_| !self.groups_only) {
             Some((_, id)) => Target::Open(id),
-            None => Target::Group(self.group_of(key)),
+            None => {
+                let (prefix, range, owner) = self.view.locate(key);
+                if let Some(range) = range {
+                    self.view.traffic().note(prefix, range, key);
+                }
+                Target::Group(owner.group)
+            }
         }
     }
 
     /// The groups that own keys with this head: the owner of the head, and the owners of all
-    /// prefixes below it.
+    /// prefixes below it and of their ranges.
     #[must_use]
     pub fn groups_with(&self, head: &[u8]) -> BTreeSet<GroupId> {
-        let below = self.view.under(head).map(|(_, owner)| owner.group);
-        below.chain([self.view.owner(head).1.group]).collect()
+        let owners = self.view.owners_with(head);
+        owners.map(|(_, owner)| owner.group).collect()
     }
 
     /// A prefix of keys with this head that `group` owns, or that any group owns if `group` is
     /// `None`.
     #[must_use]
     pub fn prefix_with(&self, head: &[u8], group: Option<GroupId>) -> Option<Vec<u8>> {
-        let (prefix, owner) = self.view.owner(head);
-        let mut all = std::iter::once((prefix, owner)).chain(self.view.under(head));
+        let mut all = self.view.owners_with(head);
         let fits = |owner: GroupId| group.is_none_or(|group| group == owner);
         all.find(|(_, owner)| fits(owner.group))
             .map(|(prefix, _)| prefix.to_vec())
@@ -132,7 +137,7 @@ impl Routes {
     /// Whether the root group seems to have all keys. If it has not, it refuses a command that
     /// concerns them all.
     fn is_undivided(&self) -> bool {
-        self.view.prefix_count() == 1 && self.view.open().is_empty()
+        self.view.is_undivided()
     }
 
     /// Where a request with these keys runs.
@@ -256,8 +261,7 @@ impl NodeCore {
         let group_replicas = self.group_replicas.all();
         let root = group_replicas.get(&ROOT_GROUP);
         let has_all = |root: &Arc<Group>| root.standing().takes_part() && root.serves_all();
-        let is_trivial =
-            view.prefix_count() == 1 && view.open().is_empty() && root.is_some_and(has_all);
+        let is_trivial = view.is_undivided() && root.is_some_and(has_all);
         (!is_trivial).then(|| Routes::new(view))
     }
 }

@@ -148,8 +148,8 @@ fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
     match not_served {
         NotServed::Held { .. } | NotServed::Asks { .. } => false,
         NotServed::Gone { prefix, epoch, .. } => {
-            let (known, owner) = routes.view().owner(prefix);
-            known == prefix && owner.epoch > *epoch
+            let known = routes.view().owner_of_prefix(prefix);
+            known.is_some_and(|owner| owner.epoch > *epoch)
         }
     }
 }

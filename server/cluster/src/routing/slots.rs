@@ -2,8 +2,8 @@
 //!
 //! A cluster client knows 16,384 slots and nothing of prefixes. To such a client, a prefix written
 //! as a hash tag, `{eu}`, is exactly one slot: all keys that begin with `{eu}` have the slot of
-//! `eu`, so the slot belongs to the owner of the prefix. All other slots belong to the root group,
-//! which forwards requests for keys of other prefixes to their owners.
+//! `eu`, so the slot belongs to the owner of the prefix. All other slots go with the empty prefix:
+//! to the owners of its ranges if it is spread, else to the root group. These forward requests for keys of other prefixes to their owners.
 //!
 //! Two tags can have the same slot. If their owners differ, the slot belongs to the tag that comes
 //! first in byte order, and the other tag's keys take an extra hop; [`collision`] warns about this
@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 pub use bailiwick_keyspace::hash_slot::{SLOTS, slot_of};
 use bailiwick_keyspace::hash_slot::{crc16, tag_of};
+use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
 use bailiwick_replication::GroupId;
 
 /// The group that owns all slots without a tag.
@@ -42,8 +43,10 @@ pub fn collision<'p>(
 /// Mapping of slots to groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SlotMap {
-    /// Slots of tags, with their groups; all others belong to the root group.
+    /// Slots of tags, with their groups.
     tags: BTreeMap<u16, GroupId>,
+    /// Ranges of the empty prefix, with their groups; all other slots belong to the root group.
+    spread: BTreeMap<SlotRange, GroupId>,
 }
 
 impl SlotMap {
@@ -56,13 +59,28 @@ impl SlotMap {
                 tags.entry(slot).or_insert(group);
             }
         }
-        Self { tags }
+        Self {
+            tags,
+            spread: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the ranges of the empty prefix.
+    #[must_use]
+    pub fn with_ranges(self, ranges: impl Iterator<Item = (SlotRange, GroupId)>) -> Self {
+        let spread = ranges.collect();
+        Self { spread, ..self }
     }
 
     /// The group of a slot.
     #[must_use]
     pub fn group(&self, slot: u16) -> GroupId {
-        self.tags.get(&slot).copied().unwrap_or(ROOT)
+        let untagged = || self.spread.get(&SlotRange::of_slot(slot));
+        self.tags
+            .get(&slot)
+            .or_else(untagged)
+            .copied()
+            .unwrap_or(ROOT)
     }
 
     /// The groups that have slots, each with its ranges, both ends included, in ascending order.
@@ -76,16 +94,19 @@ impl SlotMap {
                 _ => own.push((first, last)),
             }
         };
-        let mut next = 0;
-        for (&slot, &group) in &self.tags {
-            if slot > next {
-                add(ROOT, next, slot - 1);
+        for range in SlotRange::all() {
+            let untagged = self.spread.get(&range).copied().unwrap_or(ROOT);
+            let mut next = range.first();
+            for (&slot, &group) in self.tags.range(range.first()..=range.last()) {
+                if slot > next {
+                    add(untagged, next, slot - 1);
+                }
+                add(group, slot, slot);
+                next = slot + 1;
             }
-            add(group, slot, slot);
-            next = slot + 1;
-        }
-        if next < SLOTS {
-            add(ROOT, next, SLOTS - 1);
+            if next <= range.last() {
+                add(untagged, next, range.last());
+            }
         }
         ranges
     }
@@ -93,8 +114,11 @@ impl SlotMap {
     /// Whether a group has a slot.
     #[must_use]
     pub fn has_slot(&self, group: GroupId) -> bool {
-        group == ROOT && self.tags.len() < usize::from(SLOTS)
-            || self.tags.values().any(|owner| *owner == group)
+        let has_untagged = |range: SlotRange| {
+            self.spread.get(&range).copied().unwrap_or(ROOT) == group
+                && self.tags.range(range.first()..=range.last()).count() < RANGE_SLOTS.into()
+        };
+        SlotRange::all().any(has_untagged) || self.tags.values().any(|owner| *owner == group)
     }
 }
 
@@ -180,8 +204,10 @@ mod tests {
         #[test]
         fn every_slot_belongs_to_one_group_in_one_range(
             tags in prop::collection::btree_map("\\{[a-z]{1,2}\\}", 0_u32..5, 0..40),
+            spread in prop::collection::btree_map(any::<u8>(), 0_u32..5, 0..256),
         ) {
             let map = SlotMap::of(tags.iter().map(|(p, g)| (p.as_bytes(), GroupId(*g))));
+            let map = map.with_ranges(spread.iter().map(|(r, g)| (SlotRange(*r), GroupId(*g))));
             let mut owners = vec![None; SLOTS.into()];
             for (group, ranges) in map.ranges() {
                 prop_assert!(ranges.windows(2).all(|pair| pair[0].1 + 1 < pair[1].0));

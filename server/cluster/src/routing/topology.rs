@@ -197,14 +197,16 @@ impl Topology {
 
     /// The groups whose keys this node lists to cluster clients. Such clients ask every master and
     /// add up the results. So a group is listed by the master of its slots; a group without slots
-    /// is listed by the master of the root group, where these clients look for its keys.
+    /// is listed by the master of the root group, or if that has none, of the first slot.
     #[must_use]
     pub fn share(&self) -> BTreeSet<GroupId> {
         let lists = |group: &GroupId| {
             let by = if self.slots.has_slot(*group) {
                 *group
-            } else {
+            } else if self.slots.has_slot(ROOT) {
                 ROOT
+            } else {
+                self.slots.group(0)
             };
             self.master_of(by) == Some(self.me)
         };

@@ -1,12 +1,13 @@
 //! All logical databases of a group.
 //!
 //! **Partitions.** The keys under each prefix that the group serves are stored in a [`Partition`]
-//! of their own; the longest prefix of a key decides. This is invisible to commands, which use a
+//! of their own, or in one for each range if the prefix is spread; the longest prefix of a key
+//! decides, and a range comes before its own prefix. This is invisible to commands, which use a
 //! database and a key. Whether a key may be used at all is decided by the group's authority, which
 //! every command checks first; a key without a partition is absent.
 //!
 //! The state behind WATCH is in `watch`; changes of tables and their totals are in `change`;
-//! partitions come and go in `partitions`.
+//! partitions come and go in `partitions`, and new ones get their keys in `sorting`.
 
 mod change;
 mod defrag;
@@ -15,33 +16,41 @@ mod field_expiries;
 mod partitions;
 mod patches;
 mod read_log;
+mod sorting;
 mod undo;
 mod watch;
 
 use std::collections::BTreeMap;
 
 pub use read_log::ReadLog;
+pub use sorting::SORT_STEP_KEYS;
 pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, Stamp, Table,
+    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, RangeMap, Stamp, Table,
     Thresholds, Visibility,
 };
+use crate::slot_range::covers;
 use change::Totals;
+use sorting::Sorting;
 use undo::Undo;
 
 /// The logical databases of a group.
 ///
-/// Invariants: `index` and `staged` together contain each slot of `partitions` that is not vacant
+/// Invariants: `index`, `range_names` and `staged` together contain each slot of `partitions` that is not vacant
 /// exactly once; `only` is the slot of the visible partition, if there is exactly one; `totals` and
 /// `memory_bytes` are sums over the tables.
 pub struct Keyspace {
     seed: u64,
     /// Thresholds at which values get a large representation.
     pub thresholds: Thresholds,
-    /// Slots of the visible partitions.
+    /// Slots of the visible partitions of whole prefixes.
     pub(super) index: PrefixMap<u32>,
+    /// Slots of the visible partitions of ranges, by name and for keys.
+    range_names: BTreeMap<Box<[u8]>, u32>,
+    pub(super) ranges: RangeMap<u32>,
+    sorting: Sorting,
     /// Slots of the staged partitions. They are kept apart, because an arriving partition may not
     /// fit the visible ones before it has arrived as a whole.
     pub(super) staged: BTreeMap<Box<[u8]>, u32>,
@@ -93,6 +102,9 @@ impl Keyspace {
             seed,
             thresholds: Thresholds::DEFAULT,
             index: PrefixMap::new(),
+            range_names: BTreeMap::new(),
+            ranges: RangeMap::default(),
+            sorting: Sorting::default(),
             staged: BTreeMap::new(),
             partitions: Vec::new(),
             vacant: Vec::new(),
@@ -384,9 +396,9 @@ impl Keyspace {
     pub fn check_invariants(&self) {
         let mut totals = vec![Totals::default(); self.databases()];
         let mut memory_bytes = 0;
-        let slots = self.index.len() + self.staged.len() + self.vacant.len();
+        let slots = self.visible().count() + self.staged.len() + self.vacant.len();
         assert_eq!(slots, self.partitions.len());
-        let visible = self.index.iter().map(|(prefix, slot)| (prefix, slot, true));
+        let visible = self.visible().map(|(prefix, slot)| (prefix, slot, true));
         let staged = self.staged.iter();
         let staged = staged.map(|(prefix, slot)| (&**prefix, slot, false));
         for (prefix, &slot, is_visible) in visible.chain(staged) {
@@ -399,10 +411,9 @@ impl Keyspace {
                 totals.len += table.len() * usize::from(partition.is_visible());
                 totals.expiring += table.expiring_len() * usize::from(partition.is_visible());
                 for entry in table.iter() {
-                    let nearest = self.index.longest(entry.key());
-                    let nearest = nearest.map(|(prefix, _)| prefix);
-                    assert!(!is_visible || nearest == Some(prefix), "{entry:?}");
-                    assert!(entry.key().starts_with(prefix), "{entry:?}");
+                    let found = self.find_slot(entry.key());
+                    assert!(!is_visible || found == Some(slot as usize), "{entry:?}");
+                    assert!(covers(prefix, entry.key()), "{entry:?}");
                 }
             }
         }
@@ -410,9 +421,15 @@ impl Keyspace {
         assert_eq!(self.memory_bytes, memory_bytes);
     }
 
+    /// Returns the partitions that are not arriving: prefixes, then ranges, each in byte order.
+    pub(super) fn visible(&self) -> impl Iterator<Item = (&[u8], &u32)> {
+        let ranges = self.range_names.iter().map(|(name, slot)| (&**name, slot));
+        self.index.iter().chain(ranges)
+    }
+
     /// Returns the slots of the partitions that are not arriving, by prefix.
     pub(super) fn visible_slots(&self) -> impl Iterator<Item = usize> {
-        self.index.iter().map(|(_, &slot)| slot as usize)
+        self.visible().map(|(_, &slot)| slot as usize)
     }
 
     /// Returns the slots of the partitions that may change, by prefix.
@@ -437,7 +454,12 @@ impl Keyspace {
     }
 
     fn find_slot(&self, key: &[u8]) -> Option<usize> {
-        let (_, &slot) = self.index.longest(key)?;
-        Some(slot as usize)
+        let whole = self.index.longest(key);
+        let min_len = whole.map_or(0, |(prefix, _)| prefix.len());
+        let slot = match self.ranges.find(key, min_len, |_| true) {
+            Some((.., slot)) => slot,
+            None => *whole?.1,
+        };
+        Some(self.sorting.holder(slot, || self.position_of(key)) as usize)
     }
 }

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use super::Keyspace;
 use crate::partition::Partition;
-use crate::{Changes, Entry, Expiry, Garbage, NewValue, Stamp, Table, Visibility};
+use crate::slot_range::prefix_of;
+use crate::{Changes, Entry, Expiry, Garbage, NewValue, SlotRange, Stamp, Table, Visibility};
 
 impl Keyspace {
     /// Adds an empty partition.
@@ -29,7 +30,8 @@ impl Keyspace {
         self.name(prefix, slot, visibility);
     }
 
-    /// Moves the keys with this prefix into a partition of their own.
+    /// Moves the keys with this prefix into a partition of their own, in one step, as logs below
+    /// level 7 do.
     pub fn split_partition(&mut self, prefix: &[u8]) {
         let (_, &parent) = self.index.longest(prefix).expect("a parent is served here");
         let parent = parent as usize;
@@ -55,10 +57,22 @@ impl Keyspace {
 
     /// Removes a partition by merging its keys into the one above it.
     pub fn merge_partition(&mut self, prefix: &[u8]) {
+        let above = self.above(prefix).expect("a parent is served here").0;
+        self.merge_partition_into(prefix, above);
+    }
+
+    /// Removes a partition by merging its keys into another one.
+    pub fn merge_partition_into(&mut self, prefix: &[u8], into: &[u8]) {
+        let parent = self.slot_of(into);
+        if self.is_unsorted(parent) {
+            self.finish_sorting_of(into);
+        }
         let partition = self.take_partition(prefix);
-        let (_, &parent) = self.index.longest(prefix).expect("a parent is served here");
+        if partition.arrival != self.partitions[parent].arrival {
+            self.note_arrival(into);
+        }
         let seed = self.seed;
-        self.update(parent as usize, |parent| {
+        self.update(parent, |parent| {
             parent.note_all();
             let missing = partition.tables.len().saturating_sub(parent.tables.len());
             parent.tables.extend((0..missing).map(|_| Table::new(seed)));
@@ -86,7 +100,7 @@ impl Keyspace {
     /// partition are outdated: a checkpoint, which does not name partitions, would mix them with
     /// the ones received.
     pub fn drop_old_copies(&mut self, prefix: &[u8]) {
-        let Some((_, &above)) = self.index.parent(prefix) else {
+        let Some((_, &above)) = self.above(prefix) else {
             return;
         };
         let above = above as usize;
@@ -100,24 +114,21 @@ impl Keyspace {
         self.garbage.extend(old.into_iter().map(Garbage::Table));
     }
 
-    /// Changes the visibility of a partition. Keys may have changed while the partition was
-    /// elsewhere, so when it becomes visible WATCH treats every absent key as changed.
+    /// Changes the visibility of a partition. If its keys were elsewhere, the caller has to tell
+    /// WATCH ([`Keyspace::note_arrival`]).
     pub fn show_partition(&mut self, prefix: &[u8], visibility: Visibility) {
+        self.finish_sorting_of(prefix);
         let slot = self.slot_of(prefix);
-        let was_visible = self.partitions[slot].is_visible();
         self.update(slot, |partition| partition.visibility = visibility);
         self.unname(prefix);
         self.name(prefix, slot as u32, visibility);
-        if !was_visible {
-            self.forget_absences();
-        }
     }
 
     /// Returns the partitions, by prefix.
     #[must_use]
     pub fn partitions(&self) -> BTreeMap<&[u8], Visibility> {
         let staged = self.staged.iter().map(|(prefix, slot)| (&**prefix, slot));
-        let partitions = self.index.iter().chain(staged);
+        let partitions = self.visible().chain(staged);
         partitions
             .map(|(prefix, &slot)| (prefix, self.partitions[slot as usize].visibility))
             .collect()
@@ -224,12 +235,21 @@ impl Keyspace {
         true
     }
 
-    fn slot_of(&self, prefix: &[u8]) -> usize {
+    /// The partition of the whole prefix that is next above a prefix or a range.
+    pub(super) fn above<'k>(&self, name: &'k [u8]) -> Option<(&'k [u8], &u32)> {
+        match prefix_of(name) {
+            prefix if prefix.len() < name.len() => self.index.longest(prefix),
+            prefix => self.index.parent(prefix),
+        }
+    }
+
+    pub(super) fn slot_of(&self, prefix: &[u8]) -> usize {
         self.find_partition(prefix)
             .expect("the authority and the keyspace have the same prefixes")
     }
 
     fn take_partition(&mut self, prefix: &[u8]) -> Partition {
+        self.finish_sorting_of(prefix);
         let slot = self.slot_of(prefix);
         let empty = Partition::new(Visibility::Staged);
         let partition = self.update(slot, |partition| std::mem::replace(partition, empty));
@@ -246,14 +266,18 @@ impl Keyspace {
         result
     }
 
-    fn find_partition(&self, prefix: &[u8]) -> Option<usize> {
+    pub(super) fn find_partition(&self, prefix: &[u8]) -> Option<usize> {
         let slot = self.index.get(prefix).or_else(|| self.staged.get(prefix));
+        let slot = slot.or_else(|| self.range_names.get(prefix));
         slot.map(|&slot| slot as usize)
     }
 
     fn name(&mut self, prefix: &[u8], slot: u32, visibility: Visibility) {
         if visibility == Visibility::Staged {
             self.staged.insert(prefix.into(), slot);
+        } else if let Some((spread, range)) = SlotRange::parse(prefix) {
+            self.range_names.insert(prefix.into(), slot);
+            self.ranges.set(spread, range, Some(slot));
         } else {
             self.index.insert(prefix, slot);
         }
@@ -263,12 +287,16 @@ impl Keyspace {
     fn unname(&mut self, prefix: &[u8]) {
         self.index.remove(prefix);
         self.staged.remove(prefix);
+        if let Some((spread, range)) = SlotRange::parse(prefix) {
+            self.range_names.remove(prefix);
+            self.ranges.set(spread, range, None);
+        }
         self.find_only();
     }
 
     fn find_only(&mut self) {
         let first = self.visible_slots().next();
-        self.only = first.filter(|_| self.index.len() == 1);
+        self.only = first.filter(|_| self.index.len() + self.range_names.len() == 1);
     }
 }
 

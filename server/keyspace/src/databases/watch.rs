@@ -4,6 +4,9 @@
 //! of [`CREATION_SLOTS`] slots. If the state of a key is the same twice, the key was not written in
 //! between. The converse does not hold for absent keys: creating another key of the slot looks like
 //! a change, which causes a needless retry once in several thousand creations.
+//!
+//! An absent key may also have been written while its partition was in another group, so its state
+//! includes when that last arrived.
 
 use super::Keyspace;
 use crate::{Stamp, Table};
@@ -30,7 +33,12 @@ impl Keyspace {
             Some(entry) => {
                 (1 + entry.expired_fields(now_ms) as u64) << 32 | u64::from(entry.version())
             }
-            None => u64::from(self.creations[self.creation_slot(database, key)]),
+            None => {
+                let arrival = self.slot(key).map_or(0, |it| self.partitions[it].arrival);
+                // The highest bit tells it from the state of an existing key.
+                let arrival = u64::from(arrival | u32::from(arrival != 0) << 31) << 32;
+                arrival | u64::from(self.creations[self.creation_slot(database, key)])
+            }
         })
     }
 
@@ -59,6 +67,12 @@ impl Keyspace {
             undo.note_absences(&self.creations);
         }
         self.creations.fill(version);
+    }
+
+    /// Makes WATCH treat the absent keys of one partition as changed.
+    pub fn note_arrival(&mut self, prefix: &[u8]) {
+        let slot = self.slot_of(prefix);
+        self.partitions[slot].arrival = self.stamp(0).version.max(1);
     }
 
     /// Must be called before two databases are swapped. Makes WATCH treat a key that exists in only

@@ -4,13 +4,14 @@ use super::super::entry::Entry;
 use super::Table;
 use crate::KeyHash;
 use crate::SharedSegment;
+use crate::slot_range::covers;
 
 impl Table {
-    /// Moves the keys that begin with `prefix` into a new table; `None` if there are none. Examines
+    /// Moves the keys of a prefix, or of a range by its name, into a new table; `None` if there are none. Examines
     /// all keys, segment by segment, but looks up none of those that it moves.
     #[must_use]
     pub fn extract(&mut self, prefix: &[u8]) -> Option<Self> {
-        let is_below = |entry: &Entry| entry.key().starts_with(prefix);
+        let is_below = |entry: &Entry| covers(prefix, entry.key());
         if !self.is_empty() && self.iter().all(is_below) {
             let all = Self::new(self.seed);
             return Some(std::mem::replace(self, all));
@@ -53,6 +54,11 @@ impl Table {
                 self.insert_new(self.hash(entry.key()), entry);
             }
         }
+    }
+
+    /// Adds an entry of another table as it is. Its key must not exist here.
+    pub(crate) fn adopt(&mut self, entry: Entry) {
+        self.insert_new(self.hash(entry.key()), entry);
     }
 
     /// Splits the segment of `hash`, doubling the directory first if needed.

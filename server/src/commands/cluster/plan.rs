@@ -63,7 +63,7 @@ pub(crate) fn write(plan: &Plan, out: &mut Encoder<'_>) {
             out.bulk(value.as_bytes());
         }
     };
-    out.map(5);
+    out.map(6);
     texts(
         out,
         &[("state", plan.state.name()), ("reason", &plan.reason)],
@@ -81,14 +81,16 @@ pub(crate) fn write(plan: &Plan, out: &mut Encoder<'_>) {
             &[("state", step.state.name()), ("reason", &step.reason)],
         );
     }
-    out.bulk(b"unmet");
-    out.array(plan.unmet.len());
-    for unmet in &plan.unmet {
-        out.map(2);
-        texts(
-            out,
-            &[("subject", &unmet.subject), ("reason", &unmet.reason)],
-        );
+    for (name, list) in [("unmet", &plan.unmet), ("notes", &plan.notes)] {
+        out.bulk(name.as_bytes());
+        out.array(list.len());
+        for unmet in list {
+            out.map(2);
+            texts(
+                out,
+                &[("subject", &unmet.subject), ("reason", &unmet.reason)],
+            );
+        }
     }
     out.bulk(b"draining");
     out.array(plan.draining.len());

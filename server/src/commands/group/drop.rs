@@ -7,10 +7,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::handoff::{self, Answer, DropError, order};
-use bailiwick_cluster::routing::internal_request::{self, Failure};
-use bailiwick_replication::GroupId;
+use bailiwick_cluster::handoff::{self, DropError, order};
+use bailiwick_keyspace::SlotRange;
 use bailiwick_state_machine::authority::{GroupUse, ROOT_NAME, UseKind};
 use bailiwick_state_machine::commands::CommandError;
 
@@ -36,7 +34,10 @@ pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
             true => ROOT_NAME.as_bytes(),
             false => &name,
         };
-        let dropped = handoff::drop_group(&mut |groups, command| ask(core, groups, command), name);
+        let dropped = handoff::drop_group(
+            &mut |groups, command| order::ask_groups(core, groups, command),
+            name,
+        );
         let id = dropped.map_err(|error| explain(core, &shown, &error))?;
         // So the next command on this node does not see the group any more.
         let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();
@@ -49,30 +50,17 @@ pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// Asks groups at the same time, except for those that would only make the others wait.
-fn ask(node: &NodeCore, groups: &[GroupId], command: &[Vec<u8>]) -> Vec<Answer> {
-    let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-    let is_known = |group| {
-        let view = node.cluster_node().map(|it| it.directory.view());
-        view.is_some_and(|view| view.group(group).is_some())
-    };
-    let send = |&group: &GroupId| {
-        let is_lost = group != ROOT_GROUP && is_known(group) && node.seems_lost(group);
-        (!is_lost).then(|| internal_request::send(node, group, &words))
-    };
-    let lost = || Err(Failure::Refused("CLUSTERDOWN".to_owned()));
-    let sent: Vec<_> = groups.iter().map(send).collect();
-    let answers = sent.into_iter();
-    answers
-        .map(|sent| sent.map_or_else(lost, |sent| sent.wait()))
-        .collect()
-}
-
 fn explain(node: &NodeCore, name: &str, error: &DropError) -> CommandError {
     CommandError::composed(match error {
         DropError::Unknown => format!("ERR unknown group '{name}'; see GROUP LIST"),
         DropError::Root => "ERR the root group cannot be dropped".to_owned(),
         DropError::InUse(GroupUse { kind, prefix, .. }) => {
+            if let Some((prefix, _)) = SlotRange::parse(prefix) {
+                return CommandError::composed(format!(
+                    "ERR group '{name}' has or gets slots of prefix '{}'; first spread that without it",
+                    prefix.escape_ascii()
+                ));
+            }
             let prefix = prefix.escape_ascii();
             let (first, wait) = ("first PREFIX MOVE or PREFIX DROP it", "see PREFIX INFO");
             match kind {

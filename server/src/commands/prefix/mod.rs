@@ -7,6 +7,7 @@
 pub(super) mod open_info;
 pub(super) mod reclaim;
 mod report;
+pub(super) mod spread;
 
 use std::fmt;
 
@@ -14,10 +15,11 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::handoff::order::{self, Decision};
 use bailiwick_cluster::open::{self, OpenOptions, OpenSettings};
+use bailiwick_cluster::planner;
 use bailiwick_cluster::routing::slots;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::AfterClosing;
+use bailiwick_state_machine::authority::{AfterClosing, Placement};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::group::node_id;
@@ -57,7 +59,7 @@ impl fmt::Display for NewOwner {
     }
 }
 
-/// `PREFIX CREATE prefix <GROUP group | NODES node-id... | OPEN options> [AS group] [LITERAL]`.
+/// `PREFIX CREATE prefix <GROUP group | NODES node-id... | OPEN options | SPREAD rule> [AS group] [LITERAL]`.
 pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (words, is_literal) = without_literal(context.args.from(3));
     let prefix = context.args.arg(2).to_vec();
@@ -66,6 +68,9 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     if is_option(context.args, 3, "open") {
         return order_open(context, &words[1..], open::order::create);
+    }
+    if is_option(context.args, 3, "spread") {
+        return spread::set(context, &words[1..]);
     }
     let target = target(&words)?;
     tell(context, &target.to_string());
@@ -90,6 +95,13 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// `PREFIX SET prefix options`.
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words: Vec<&[u8]> = context.args.from(3).iter().collect();
+    if is_option(context.args, 3, "spread") {
+        // It creates a prefix that does not exist.
+        if !is_prefix(context.node, context.args.arg(2)) {
+            order::refuse_pattern(context.args.arg(2))?;
+        }
+        return spread::set(context, &words[1..]);
+    }
     order_open(context, &words, open::order::set)
 }
 
@@ -121,6 +133,11 @@ fn is_prefix(node: &Node, prefix: &[u8]) -> bool {
     })
 }
 
+fn is_spread(node: &Node, prefix: &[u8]) -> bool {
+    let cluster_node = node.core.cluster_node();
+    cluster_node.is_some_and(|it| it.directory.view().is_spread(prefix))
+}
+
 /// Returns a warning if the prefix is a hash tag whose slot already belongs to another group.
 fn shared_slot(node: &Node, prefix: &[u8], to: GroupId) -> Option<String> {
     let view = node.core.cluster_node()?.directory.view();
@@ -138,11 +155,14 @@ fn shared_slot(node: &Node, prefix: &[u8], to: GroupId) -> Option<String> {
     Some(report)
 }
 
-/// `PREFIX MOVE prefix <GROUP group [CONFLICTS rule] | OPEN options>`.
+/// `PREFIX MOVE prefix <GROUP group [CONFLICTS rule] | OPEN options | SLOTS slots GROUP group>`.
 pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words: Vec<&[u8]> = context.args.from(3).iter().collect();
     if is_option(context.args, 3, "open") {
         return order_open(context, &words[1..], open::order::open);
+    }
+    if is_option(context.args, 3, "slots") {
+        return spread::steer(context, &words[1..]);
     }
     let (words, rule) = words.split_at(words.len().min(2));
     let keeps_newest = OpenOptions::parse_rule(rule)?;
@@ -158,7 +178,15 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
             true => close(&node, &prefix, AfterClosing::Move(to), keeps_newest)?,
             false => order::decide(&node.core, &prefix, Decision::Move(to))?,
         }
-        out.ok();
+        let has_rule = |it: Placement| it.spreads.contains_key(&prefix);
+        match is_spread(&node, &prefix)
+            && planner::order::placement(&node.core).is_some_and(has_rule)
+        {
+            true => {
+                out.simple("OK, but the prefix is spread: its keys follow only after SPREAD NO")
+            }
+            false => out.ok(),
+        }
         Ok(())
     })
 }
@@ -170,9 +198,14 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
     tell(context, "");
     let node = context.node.clone();
     context.blocking(move |out| {
+        let was_spread = is_spread(&node, &prefix);
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Drop, keeps_newest)?,
             false => order::decide(&node.core, &prefix, Decision::Drop)?,
+        }
+        if was_spread {
+            // A rule that stays is without effect.
+            let _ = planner::order::forget_spread(&node.core, &prefix);
         }
         out.ok();
         Ok(())
@@ -274,13 +307,15 @@ pub(super) fn under(node: &Node, prefix: &[u8]) -> Vec<Row> {
     rows.collect()
 }
 
-/// Writes a row as a map, which says if the prefix is open.
+/// Writes a row as a map, which says if the prefix is open or spread.
 fn write_map(node: &Node, row: &Row, out: &mut Encoder<'_>) {
     let is_open = open_info::record(node, &row.prefix).is_some_and(|it| it.stage.is_open());
-    out.map(3 + usize::from(is_open));
+    let kind = is_open.then_some("open");
+    let kind = kind.or_else(|| is_spread(node, &row.prefix).then_some("spread"));
+    out.map(3 + usize::from(kind.is_some()));
     write_row(node, row, out);
-    if is_open {
-        open_info::text("kind", "open", out);
+    if let Some(kind) = kind {
+        open_info::text("kind", kind, out);
     }
 }
 

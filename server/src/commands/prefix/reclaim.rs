@@ -13,6 +13,7 @@ use bailiwick_cluster::directory::record::Record;
 use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
 use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
 use bailiwick_cluster::routing::internal_request::Failure;
+use bailiwick_keyspace::slot_range::{SlotRange, quoted, runs};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -88,14 +89,14 @@ fn plan(
     prefix: &[u8],
     reclaim: &mut Reclaim<'_>,
 ) -> Result<ReclaimPlan, CommandError> {
-    if prefix.is_empty() {
+    let directory = &order::cluster_node(&node.core)?.directory;
+    let view = directory.snapshot();
+    if prefix.is_empty() && !view.is_spread(prefix) {
         return Err(CommandError::text(
             "ERR the empty prefix stays with the root group; if most of its members are lost, see \
              GROUP RECOVER",
         ));
     }
-    let directory = &order::cluster_node(&node.core)?.directory;
-    let view = directory.snapshot();
     let parent = order::parent_owner(&view, prefix);
     let shown = prefix.escape_ascii();
     let plan = reclaim.plan(prefix, parent, &claims(directory, &view, prefix));
@@ -111,7 +112,7 @@ fn plan(
     if !plan.takeovers.is_empty() {
         return Ok(plan);
     }
-    let owner = view.owner(prefix).1.group;
+    let owner = view.home(prefix).1.group;
     let mut below = view.under(prefix);
     let lost = below.find(|(_, owner)| plan.silent.contains(&owner.group));
     let advice = lost.map_or_else(
@@ -156,9 +157,8 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
         true => "An order to reclaim the prefix was interrupted".to_owned(),
         false => format!("Cannot be reached: {lost}"),
     }];
-    for takeover in &plan.takeovers {
+    for (shown, takeover) in in_runs(&plan.takeovers) {
         let heir = node.core.group_name(takeover.heir);
-        let shown = takeover.prefix.escape_ascii();
         lines.push(match takeover.keys {
             Keys::Lost => {
                 let copies: BTreeSet<GroupId> = takeover.copies.keys().copied().collect();
@@ -167,19 +167,23 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
                     false => format!(", with what may have been copied to {}", names(node, &copies)),
                 };
                 format!(
-                    "Prefix '{shown}' would go to group '{heir}', empty. All its keys are lost{copies}"
+                    "Prefix {shown} would go to group '{heir}', empty. All its keys are lost{copies}"
                 )
             }
             Keys::Served => {
-                format!("Prefix '{shown}' would stay with group '{heir}', with all its keys")
+                format!("Prefix {shown} would stay with group '{heir}', with all its keys")
             }
             Keys::Frozen => format!(
-                "Prefix '{shown}' would stay with group '{heir}', with the keys as they were when it \
+                "Prefix {shown} would stay with group '{heir}', with the keys as they were when it \
                  was to be handed over. What was written since is lost"
             ),
         });
     }
-    for (below, group) in &plan.stay {
+    for (below, group) in plan
+        .stay
+        .iter()
+        .filter(|it| SlotRange::parse(&it.0).is_none())
+    {
         let (below, group) = (below.escape_ascii(), node.core.group_name(*group));
         lines.push(format!("Prefix '{below}' stays with group '{group}'"));
     }
@@ -199,9 +203,41 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
     }
     lines.push(format!(
         "Nothing was done. The order is: PREFIX RECLAIM {} FORCE",
-        prefix.escape_ascii()
+        if prefix.is_empty() {
+            "\"\"".to_owned()
+        } else {
+            prefix.escape_ascii().to_string()
+        }
     ));
     lines
+}
+
+/// Names the takeovers; those of neighbouring ranges that fare alike become one.
+fn in_runs(takeovers: &[Takeover]) -> Vec<(String, &Takeover)> {
+    let (mut named, mut spread) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
+    for takeover in takeovers {
+        match SlotRange::parse(&takeover.prefix) {
+            Some((prefix, range)) => spread
+                .entry(prefix)
+                .or_default()
+                .extend([(range, takeover)]),
+            None => named.push((quoted(&takeover.prefix), takeover)),
+        }
+    }
+    for (prefix, ranges) in spread {
+        for (first, last, _) in runs(
+            ranges
+                .iter()
+                .map(|(range, it)| (*range, (it.heir, it.keys))),
+        ) {
+            let slots = super::spread::shown(first, last);
+            named.push((
+                format!("{} (slots {slots})", quoted(prefix)),
+                ranges[&first],
+            ));
+        }
+    }
+    named
 }
 
 /// Formats groups as `group 'us', group 'ap'`.

@@ -12,6 +12,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{Phase, Status};
 use bailiwick_state_machine::commands::CommandError;
 
+use super::spread::SpreadReport;
 use super::{Row, only_row, open_info, under, write_row};
 use crate::node::Node;
 
@@ -31,6 +32,7 @@ pub(crate) struct Report {
     /// Keys and bytes in the group that serves it; `None` if that group cannot be asked.
     size: Option<(u64, u64)>,
     handoff: Option<Handoff>,
+    spread: Option<SpreadReport>,
 }
 
 /// A move under way.
@@ -72,6 +74,7 @@ impl Report {
             },
             None => only_row(),
         };
+        let spread = SpreadReport::of(node, prefix, row.group);
         let served = status(node, row.group, prefix).ok();
         let size = served.and_then(|status| status.owned.map(|_| (status.keys, status.bytes)));
         let mut report = Self {
@@ -80,8 +83,13 @@ impl Report {
             children,
             size,
             handoff: None,
+            spread,
         };
         report.add_handoff(node, &decided, served);
+        if let Some(spread) = &report.spread {
+            let sizes = report.size.zip(spread.size());
+            report.size = sizes.map(|(own, ranges)| (own.0 + ranges.0, own.1 + ranges.1));
+        }
         Ok(report)
     }
 
@@ -98,6 +106,7 @@ impl Report {
             children: Vec::new(),
             size: Some((size.0 as u64, size.1 as u64)),
             handoff: None,
+            spread: None,
         })
     }
 
@@ -147,7 +156,7 @@ impl Report {
 pub(crate) fn write(node: &Node, report: &Report, out: &mut Encoder<'_>) {
     let opened = open_info::record(node, &report.row.prefix);
     let failed = opened.filter(|it| !it.failure.is_empty() && it.epoch() == report.row.epoch);
-    out.map(9 + usize::from(failed.is_some()));
+    out.map(9 + usize::from(failed.is_some()) + 4 * usize::from(report.spread.is_some()));
     write_row(node, &report.row, out);
     out.bulk(b"parent");
     match &report.parent {
@@ -170,6 +179,9 @@ pub(crate) fn write(node: &Node, report: &Report, out: &mut Encoder<'_>) {
     match &report.handoff {
         Some(handoff) => write_handoff(node, handoff, out),
         None => out.null(),
+    }
+    if let Some(spread) = &report.spread {
+        spread.write(node, out);
     }
     if let Some(failed) = failed {
         open_info::text("failed-move", &failed.failure, out);
@@ -198,7 +210,7 @@ fn write_handoff(node: &Node, handoff: &Handoff, out: &mut Encoder<'_>) {
     }
 }
 
-fn number(number: Option<u64>, out: &mut Encoder<'_>) {
+pub(super) fn number(number: Option<u64>, out: &mut Encoder<'_>) {
     match number {
         Some(number) => out.integer(number as i64),
         None => out.null(),

@@ -5,6 +5,7 @@
 //!             | (OPENED u8 | open record)*, since level 6
 //!             | [PLACEMENT u8 | placement], since level 7
 //!             | (CORDON u8 | group | stamp)*, since level 7
+//!             | (HOLES u8 | prefix | holes)* | (RESHAPE u8 | prefix | reshape)*, since level 7
 //! domain      = prefix | parts u8 | [owned] | [arriving] | [delegated]
 //! owned       = epoch | phase u8 | [to] | [attempt]
 //! arriving    = epoch | from | attempt | staged u8 | [next chunk | count | digest u64]
@@ -12,7 +13,9 @@
 //! departed    = prefix | epoch | group
 //! retired     = prefix | epoch
 //! group       = id | name | configuration | members | members, each a count and node | disk u64
-//! delegations = count | (prefix | delegated)* | retired
+//! delegations = count | (prefix | delegated)* | retired | [gathers u8 | holes], since level 7
+//! holes       = count | prefix*
+//! reshape     = 0 gather, 1 dissolve, 2 fold, 3 carve, or 4 + the group for which it is carved
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; prefixes and names are preceded by
@@ -23,7 +26,7 @@ use bailiwick_replication::GroupId;
 
 use super::{
     Arriving, Authority, Delegated, Departed, Domain, GroupRecord, MAX_PREFIX_BYTES, Moving,
-    OpenRecord, Owned, Phase, Placement, Staged,
+    OpenRecord, Owned, Phase, Placement, Reshape, Staged,
 };
 use crate::configuration::{put_member_list, take_member_list};
 
@@ -36,6 +39,10 @@ const OPENED: u8 = 0xff;
 const PLACEMENT: u8 = 0xfe;
 /// First byte of the record of a cordon.
 const CORDON: u8 = 0xfd;
+/// First byte of the holes of a spread prefix.
+const HOLES: u8 = 0xfc;
+/// First byte of the record of a reshape.
+const RESHAPE: u8 = 0xfb;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -45,6 +52,10 @@ pub struct Delegations {
     pub live: Vec<(Box<[u8]>, Delegated)>,
     /// Last epochs of dropped delegations, by prefix.
     pub retired: Vec<(Box<[u8]>, u64)>,
+    /// Of a prefix: true if its ranges are returning to it.
+    pub gathers: bool,
+    /// Of a range: the prefixes directly below its prefix, in byte order.
+    pub holes: Vec<Box<[u8]>>,
 }
 
 impl Delegations {
@@ -62,6 +73,10 @@ impl Delegations {
             put_bytes(&mut out, prefix);
             put_varint(&mut out, *epoch);
         }
+        if self.gathers || !self.holes.is_empty() {
+            out.push(self.gathers.into());
+            put_holes(&mut out, &self.holes);
+        }
         out
     }
 
@@ -77,6 +92,10 @@ impl Delegations {
         for _ in 0..reader.length()? {
             let prefix = take_prefix(&mut reader)?.into();
             delegations.retired.push((prefix, reader.varint()?));
+        }
+        if !reader.is_done() {
+            delegations.gathers = reader.array()? != [0];
+            delegations.holes = take_holes(&mut reader)?;
         }
         if reader.is_done() {
             Ok(delegations)
@@ -132,6 +151,16 @@ impl Authority {
             put_group(out, id);
             put_varint(out, stamp);
         }
+        for prefix in self.holes.keys() {
+            out.push(HOLES);
+            put_bytes(out, prefix);
+            put_holes(out, &self.holes_of(prefix));
+        }
+        for (prefix, reshape) in self.reshapes() {
+            out.push(RESHAPE);
+            put_bytes(out, prefix);
+            put_reshape(out, reshape);
+        }
     }
 
     /// Reads the output of [`Authority::put_all`].
@@ -182,8 +211,51 @@ impl Authority {
             reader.range(1)?;
             authority.set_cordon(take_group(reader)?, reader.varint()?);
         }
+        while reader.bytes().get(reader.at()) == Some(&HOLES) {
+            reader.range(1)?;
+            let prefix = take_prefix(reader)?;
+            authority.set_holes(prefix, take_holes(reader)?);
+        }
+        while reader.bytes().get(reader.at()) == Some(&RESHAPE) {
+            reader.range(1)?;
+            let prefix = take_prefix(reader)?;
+            authority.set_reshape(prefix, Some(take_reshape(reader)?));
+        }
         Ok(authority)
     }
+}
+
+fn put_holes(out: &mut Vec<u8>, holes: &[Box<[u8]>]) {
+    put_varint(out, holes.len() as u64);
+    holes.iter().for_each(|hole| put_bytes(out, hole));
+}
+
+fn take_holes(reader: &mut Reader<'_>) -> Result<Vec<Box<[u8]>>, DecodeError> {
+    let count = reader.length()?;
+    (0..count)
+        .map(|_| Ok(take_prefix(reader)?.into()))
+        .collect()
+}
+
+pub(super) fn put_reshape(out: &mut Vec<u8>, reshape: Reshape) {
+    let number = match reshape {
+        Reshape::Gather => 0,
+        Reshape::Dissolve => 1,
+        Reshape::Fold => 2,
+        Reshape::Carve(to) => to.map_or(3, |to| 4 + u64::from(to.0)),
+    };
+    put_varint(out, number);
+}
+
+fn take_reshape(reader: &mut Reader<'_>) -> Result<Reshape, DecodeError> {
+    let malformed = DecodeError::Malformed(reader.at());
+    Ok(match reader.varint()? {
+        0 => Reshape::Gather,
+        1 => Reshape::Dissolve,
+        2 => Reshape::Fold,
+        3 => Reshape::Carve(None),
+        to => Reshape::Carve(Some(GroupId(u32::try_from(to - 4).map_err(|_| malformed)?))),
+    })
 }
 
 pub(super) fn put_departed(out: &mut Vec<u8>, departed: &Departed) {

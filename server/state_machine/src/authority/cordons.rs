@@ -11,7 +11,7 @@
 
 use bailiwick_replication::GroupId;
 
-use super::{AfterClosing, Authority, Delegations, OpenStage, Phase, Refusal};
+use super::{AfterClosing, Authority, Delegations, OpenStage, Phase, Refusal, Reshape};
 
 /// What a group has to do with a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +104,13 @@ impl Authority {
             AfterClosing::Move(to) => Some((to, UseKind::Receives, &record.prefix[..])),
             AfterClosing::Stay | AfterClosing::Drop => None,
         });
-        let mut uses = of_domains.chain(of_open);
+        let of_carved = self
+            .reshapes()
+            .filter_map(|(prefix, reshape)| match reshape {
+                Reshape::Carve(to) => Some((to?, UseKind::Receives, prefix)),
+                Reshape::Gather | Reshape::Dissolve | Reshape::Fold => None,
+            });
+        let mut uses = of_domains.chain(of_open).chain(of_carved);
         let (group, kind, prefix) = uses.find(|(group, ..)| groups.contains(group))?;
         Some(GroupUse {
             group,

@@ -4,10 +4,11 @@
 //! was presumed dead cannot finish a copy that another driver has restarted, and once an attempt is
 //! aborted, it is certain that it will never be served here.
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 
-use super::{Arriving, Authority, Delegations, Effect, Owned, Phase, Refusal, Staged};
+use super::{Arriving, Authority, Delegations, Effect, Owned, Phase, Refusal, Reshape, Staged};
 
 impl Authority {
     /// Begins an attempt to copy a prefix from the group `from`.
@@ -103,6 +104,7 @@ impl Authority {
             return Err(Refusal::Invalid("a delegation is not below its prefix"));
         }
         self.refuse_uses(&delegations)?;
+        self.refuse_leftovers(prefix, &delegations)?;
         let mut domain = self.domain_or_empty(prefix);
         domain.arriving = None;
         let served_at = if injected_bug::is_on(InjectedBug::EpochNotRaised) {
@@ -115,6 +117,14 @@ impl Authority {
             phase: Phase::Serving,
         });
         self.put(prefix, domain);
+        if let Some((spread, _)) = SlotRange::parse(prefix)
+            && !injected_bug::is_on(InjectedBug::HolesNotCopied)
+        {
+            self.set_holes(spread, delegations.holes.clone());
+        }
+        if delegations.gathers {
+            self.set_reshape(prefix, Some(Reshape::Gather));
+        }
         self.take_delegations(delegations);
         Ok(Effect::Admit)
     }

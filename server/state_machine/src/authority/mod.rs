@@ -25,6 +25,8 @@
 //! destination has confirmed the abort. There is one exception, for groups that are lost for good,
 //! with an invariant of its own (`reclaim`).
 //!
+//! **Ranges** of a spread prefix are domains, too, under names of their own (`spread`).
+//!
 //! Not done here: storing keys and values (`keyspace`), telling other nodes (`directory`), driving
 //! moves.
 
@@ -42,8 +44,10 @@ mod placement;
 mod reclaim;
 mod records;
 mod refusal;
+mod reshape;
 mod share;
 mod source;
+mod spread;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -53,7 +57,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{GroupId, LogIndex};
 
-use bailiwick_keyspace::PrefixMap;
+use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
@@ -62,10 +66,12 @@ pub use holdings::Holdings;
 pub use not_served::NotServed;
 pub use open::{AfterClosing, OPEN_RECORD_MAX_BYTES, OpenRecord, OpenStage};
 pub use place::Place;
-pub use placement::Placement;
+pub use placement::{Placement, SpreadOrder};
 pub use reclaim::{LEAP, is_reclaimed};
 pub use refusal::Refusal;
+pub use reshape::{HeldRange, Repartition, Reshape, ReshapeStep};
 pub use share::{Head, Share, served_hash};
+use spread::RangeRole;
 pub use status::Status;
 
 /// The longest prefix that can be delegated, in bytes.
@@ -81,7 +87,7 @@ pub const ROOT_NAME: &str = "root";
 ///
 /// Invariants: no domain is empty; a prefix is not both owned and arriving; a delegated prefix has
 /// an owned domain above it with no other domain in between, and is not retired; `frozen`,
-/// `unsettled` and `fence` follow from `domains`. Once a prefix was served here at an epoch, that
+/// `unsettled`, `ranges` and `fence` follow from `domains`. Once a prefix was served here at an epoch, that
 /// epoch or a later one stays on record, as owned, delegated, departed or retired: a source that is
 /// still frozen for that epoch is never told that the move was not committed.
 #[derive(Clone, Debug)]
@@ -95,6 +101,11 @@ pub struct Authority {
     retired: BTreeMap<Box<[u8]>, u64>,
     /// Prefixes that were opened while this group owned them.
     opened: BTreeMap<Box<[u8]>, OpenRecord>,
+    /// For each prefix of which the group serves ranges, the prefixes directly below it, if any.
+    holes: BTreeMap<Box<[u8]>, PrefixMap<()>>,
+    reshapes: BTreeMap<Box<[u8]>, Reshape>,
+    /// The ranges among `domains` and `departed`, for keys.
+    ranges: RangeMap<RangeRole>,
     /// All groups of the cluster. Kept only by the root group.
     groups: BTreeMap<GroupId, GroupRecord>,
     placement: Placement,
@@ -310,6 +321,14 @@ impl Authority {
                 unsettled.insert(prefix.into());
             }
         }
+        for prefix in self.spread_prefixes() {
+            let count = self.ranges_of(prefix).count();
+            let is_whole = count == 0 || count == bailiwick_keyspace::slot_range::RANGES;
+            assert!(is_whole || self.reshapes.contains_key(prefix));
+        }
+        for prefix in self.holes.keys() {
+            assert!(self.held_ranges(prefix).next().is_some());
+        }
         assert_eq!(self.frozen, frozen);
         assert_eq!(self.unsettled, unsettled);
         assert_eq!(self.fence, self.present_fence());
@@ -322,6 +341,9 @@ impl Authority {
             departed: PrefixMap::new(),
             retired: BTreeMap::new(),
             opened: BTreeMap::new(),
+            holes: BTreeMap::new(),
+            reshapes: BTreeMap::new(),
+            ranges: RangeMap::default(),
             groups: BTreeMap::new(),
             placement: Placement::default(),
             cordons: BTreeMap::new(),
@@ -345,6 +367,7 @@ impl Authority {
             (Some((prefix, domain)), None) => domain.owned.map(|owned| (prefix, owned)),
             _ => None,
         };
+        let only = only.filter(|(name, _)| SlotRange::parse(name).is_none());
         match only.filter(|(prefix, _)| self.open_stage(prefix) == OpenStage::Closed) {
             Some((prefix, owned)) if !owned.is_frozen() && prefix.is_empty() => Fence::All,
             Some((prefix, owned)) if !owned.is_frozen() => Fence::One(prefix.into()),

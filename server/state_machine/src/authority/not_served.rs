@@ -3,6 +3,7 @@
 use std::fmt;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 
 use super::Place;
@@ -123,12 +124,12 @@ const ASKS: u8 = 2;
 
 impl fmt::Display for NotServed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = self.prefix().escape_ascii();
+        let prefix = quoted(self.prefix());
         match self {
-            Self::Held { .. } => write!(f, "TRYAGAIN Prefix '{prefix}' is being moved; try again"),
+            Self::Held { .. } => write!(f, "TRYAGAIN Prefix {prefix} is being moved; try again"),
             Self::Gone { .. } => write!(
                 f,
-                "TRYAGAIN Prefix '{prefix}' has gone to another group, which was not found in time; \
+                "TRYAGAIN Prefix {prefix} has gone to another group, which was not found in time; \
                  try again"
             ),
             Self::Asks { .. } => f.write_str(

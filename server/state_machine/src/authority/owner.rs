@@ -4,10 +4,12 @@
 //! and the other group is refused. Nothing is decided while the parent prefix is frozen, because
 //! the decisions so far are being copied to its next owner.
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
 
 use super::{
-    Authority, Delegated, Effect, MAX_PREFIX_BYTES, Moving, NotServed, Owned, Phase, Place, Refusal,
+    Authority, Delegated, Effect, MAX_PREFIX_BYTES, Moving, NotServed, Owned, Phase, Place,
+    Refusal, Reshape,
 };
 
 impl Authority {
@@ -17,10 +19,16 @@ impl Authority {
         if prefix.is_empty() || prefix.len() > MAX_PREFIX_BYTES {
             return Err(Refusal::Invalid("a prefix has 1 to 512 bytes"));
         }
+        if SlotRange::parse(prefix).is_some() {
+            return Err(Refusal::Invalid(
+                "this prefix is the name of a range of slots",
+            ));
+        }
         let mut domain = self.domain_or_empty(prefix);
         if let Some(delegated) = domain.delegated {
             let winner = delegated.moving.map_or(delegated.group, |moving| moving.to);
-            let is_dropped = delegated.moving.is_some_and(|moving| moving.drops);
+            let is_dropped = delegated.moving.is_some_and(|moving| moving.drops)
+                || self.reshapes.get(prefix) == Some(&Reshape::Dissolve);
             return if winner == to && !is_dropped {
                 Ok(Effect::None)
             } else {
@@ -32,13 +40,16 @@ impl Authority {
         }
         self.refuse_below_open(prefix)?;
         self.refuse_cordoned(to)?;
-        let place = self.place(prefix);
+        let place = self.place_of_prefix(prefix);
         if place != Place::Here {
             return Err(
                 NotServed::of(place).map_or(Refusal::NoPrefix(prefix.to_vec()), Refusal::NotServed)
             );
         }
-        let epoch = self.retired.get(prefix).copied().unwrap_or(0) + 1;
+        if self.has_spread_parent(prefix) {
+            return self.begin_carve(prefix, Some(to)).map(|()| Effect::None);
+        }
+        let epoch = self.first_epoch(prefix);
         self.set_retired(prefix, None);
         let moving = (to != self.group).then_some(Moving {
             to,
@@ -63,6 +74,7 @@ impl Authority {
     pub fn relocate(&mut self, prefix: &[u8], to: GroupId) -> Result<Effect, Refusal> {
         self.refuse_open(prefix)?;
         let delegated = self.changeable_delegation(prefix)?;
+        self.refuse_reshaped(prefix)?;
         if delegated.moving.is_none() && delegated.group == to {
             return Ok(Effect::None);
         }
@@ -75,13 +87,15 @@ impl Authority {
     /// they are here.
     pub fn drop_prefix(&mut self, prefix: &[u8]) -> Result<Effect, Refusal> {
         self.refuse_open(prefix)?;
+        if SlotRange::parse(prefix).is_some() {
+            return Err(Refusal::NoPrefix(prefix.to_vec()));
+        }
         if self.retired.contains_key(prefix) {
             return Ok(Effect::None);
         }
         let delegated = self.changeable_delegation(prefix)?;
         if delegated.moving.is_none() && delegated.group == self.group {
-            self.retire(prefix, delegated.epoch);
-            return Ok(Effect::Merge);
+            return Ok(self.end(prefix, delegated.epoch));
         }
         self.begin_move(prefix, delegated, self.group, true)?;
         Ok(Effect::None)
@@ -107,8 +121,7 @@ impl Authority {
             return Err(Refusal::Phase(prefix.to_vec(), text));
         }
         if moving.drops && group == self.group {
-            self.retire(prefix, epoch);
-            return Ok(Effect::Merge);
+            return Ok(self.end(prefix, epoch));
         }
         // The parent prefix has changed hands while the prefix was moving back: it moves on to the
         // new owner.
@@ -139,7 +152,7 @@ impl Authority {
         }
     }
 
-    fn begin_move(
+    pub(super) fn begin_move(
         &mut self,
         prefix: &[u8],
         delegated: Delegated,
@@ -154,6 +167,17 @@ impl Authority {
             };
         }
         self.refuse_cordoned(to)?;
+        self.decide_move(prefix, delegated, to, drops);
+        Ok(())
+    }
+
+    pub(super) fn decide_move(
+        &mut self,
+        prefix: &[u8],
+        delegated: Delegated,
+        to: GroupId,
+        drops: bool,
+    ) {
         let mut domain = self.domain_or_empty(prefix);
         domain.delegated = Some(Delegated {
             moving: Some(Moving {
@@ -170,12 +194,24 @@ impl Authority {
             });
         }
         self.put(prefix, domain);
-        Ok(())
+    }
+
+    /// Ends a dropped prefix or range that is here, or begins to if ranges are in the way.
+    fn end(&mut self, prefix: &[u8], epoch: u64) -> Effect {
+        let is_range = SlotRange::parse(prefix).is_some();
+        if !is_range && (self.is_spread(prefix) || self.has_spread_parent(prefix)) {
+            self.set_delegated(prefix, epoch, self.group);
+            self.set_reshape(prefix, Some(Reshape::Dissolve));
+            return Effect::None;
+        }
+        self.set_reshape(prefix, None);
+        self.retire(prefix, epoch);
+        Effect::Merge
     }
 
     /// Ends the delegation of a prefix whose keys are here. The retired prefix gets an epoch of its
     /// own, so that the record of its end is newer than that of its last owner.
-    fn retire(&mut self, prefix: &[u8], epoch: u64) {
+    pub(super) fn retire(&mut self, prefix: &[u8], epoch: u64) {
         let mut domain = self.domain_or_empty(prefix);
         domain.owned = None;
         domain.delegated = None;

@@ -1,5 +1,6 @@
 //! [`Place`]: whether a group serves a key, and which of its prefixes decides that.
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 
@@ -55,7 +56,26 @@ impl Authority {
         if self.is_served_by_mistake(key) {
             return Place::Here;
         }
-        if let Some((prefix, domain)) = self.governing(key) {
+        let whole = self.governing_prefix(key);
+        if self.ranges.is_empty() {
+            return self.place_under(key, whole);
+        }
+        let in_range = self.place_in_range(key, whole.map_or(b"", |(prefix, _)| prefix));
+        in_range.unwrap_or_else(|| match self.place_under(key, whole) {
+            gone @ Place::Gone { prefix, .. } => self.range_hint(key, prefix).unwrap_or(gone),
+            place => place,
+        })
+    }
+
+    /// Returns whether the group owns the longest prefix that `head` begins with, wherever the
+    /// ranges of that prefix are.
+    #[must_use]
+    pub fn place_of_prefix<'a>(&'a self, head: &'a [u8]) -> Place<'a> {
+        self.place_under(head, self.governing_prefix(head))
+    }
+
+    fn place_under<'a>(&'a self, key: &'a [u8], whole: Option<(&'a [u8], &Domain)>) -> Place<'a> {
+        if let Some((prefix, domain)) = whole {
             match domain.owned.map(|owned| owned.phase) {
                 Some(Phase::Serving | Phase::Leaving { .. }) => {
                     return match self.open_stage(prefix) {
@@ -124,6 +144,18 @@ impl Authority {
             found = self.domains.parent(prefix);
         }
         found
+    }
+
+    /// Like [`Authority::governing`] for a key, which may begin with the name of a range by chance.
+    #[inline]
+    pub(super) fn governing_prefix<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &Domain)> {
+        let mut found = self.governing(key)?;
+        while !self.ranges.is_empty()
+            && let Some((prefix, _)) = SlotRange::parse(found.0)
+        {
+            found = self.governing(prefix)?;
+        }
+        Some(found)
     }
 
     /// Returns the next shorter prefix that decides about a prefix.

@@ -10,10 +10,12 @@
 //! never leap, which distinguishes the two: *a group lets go of a prefix without its destination's
 //! confirmation only after a leap*.
 
+use bailiwick_keyspace::slot_range::{RANGES, SlotRange};
 use bailiwick_replication::GroupId;
 
 use super::{
     Authority, Delegated, Delegations, Domain, Effect, Moving, NotServed, Owned, Phase, Refusal,
+    Reshape,
 };
 
 /// Amount by which the epoch rises when a prefix is taken from a lost group: far more than that
@@ -150,7 +152,12 @@ impl Authority {
         }
         let before = domain.owned.replace(serving);
         domain.arriving = None;
+        let spread = SlotRange::parse(prefix).map(|(spread, _)| spread);
+        let first_range = spread.filter(|it| self.held_ranges(it).next().is_none());
         self.put(prefix, domain);
+        if let Some(spread) = first_range {
+            self.set_holes(spread, self.children_of(spread));
+        }
         match before {
             Some(owned) if !owned.is_frozen() => Ok(Effect::None),
             // The destination may have begun and have decided about parts of the prefix.
@@ -174,5 +181,9 @@ impl Authority {
             nearest.map_or(own, |(_, delegated)| delegated.group)
         });
         self.take_delegations(below.clone());
+        // The lost group may have been gathering these.
+        if (1..RANGES).contains(&self.ranges_of(prefix).count()) {
+            self.set_reshape(prefix, Some(Reshape::Gather));
+        }
     }
 }

@@ -3,12 +3,13 @@
 //! The digest is the sum of the hashes of all records, so it is cheap to maintain and replicas with
 //! many prefixes can be compared often.
 
+use bailiwick_keyspace::PrefixMap;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_replication::GroupId;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::codec::{put_departed, put_domain, put_group_record};
-use super::{Authority, Departed, Domain, GroupRecord, OpenRecord, Placement};
+use super::codec::{put_departed, put_domain, put_group_record, put_reshape};
+use super::{Authority, Delegated, Departed, Domain, GroupRecord, OpenRecord, Placement, Reshape};
 
 impl Authority {
     /// Returns the digest of all records; equal on all replicas at the same log entry.
@@ -41,6 +42,7 @@ impl Authority {
         };
         let after = Some(domain).filter(|domain| !domain.is_empty());
         self.rehash(prefix, before, after, put_domain);
+        self.index_range(prefix);
         self.fence = self.present_fence();
     }
 
@@ -53,6 +55,46 @@ impl Authority {
         self.rehash(prefix, before, departed, |out, departed| {
             out.push(DEPARTED);
             put_departed(out, departed);
+        });
+        self.index_range(prefix);
+    }
+
+    /// Records that a group serves a prefix which this one has delegated, and that it stays there.
+    pub(super) fn set_delegated(&mut self, prefix: &[u8], epoch: u64, group: GroupId) -> Delegated {
+        let delegated = Delegated {
+            epoch,
+            group,
+            moving: None,
+        };
+        let mut domain = self.domain_or_empty(prefix);
+        domain.delegated = Some(delegated);
+        self.put(prefix, domain);
+        delegated
+    }
+
+    /// Replaces the holes in the ranges of a prefix.
+    pub(super) fn set_holes(&mut self, prefix: &[u8], holes: Vec<Box<[u8]>>) {
+        let holes = PrefixMap::from_iter(holes.into_iter().map(|hole| (hole.into_vec(), ())));
+        let after = Some(holes).filter(|holes| !holes.is_empty());
+        let before = match after.clone() {
+            Some(holes) => self.holes.insert(prefix.into(), holes),
+            None => self.holes.remove(prefix),
+        };
+        self.rehash(prefix, before, after, |out, holes| {
+            out.push(HOLES);
+            holes.iter().for_each(|(hole, ())| put_bytes(out, hole));
+        });
+    }
+
+    /// Replaces what is being done with a spread prefix.
+    pub(super) fn set_reshape(&mut self, prefix: &[u8], reshape: Option<Reshape>) {
+        let before = match reshape {
+            Some(reshape) => self.reshapes.insert(prefix.into(), reshape),
+            None => self.reshapes.remove(prefix),
+        };
+        self.rehash(prefix, before, reshape, |out, reshape| {
+            out.push(RESHAPE);
+            put_reshape(out, *reshape);
         });
     }
 
@@ -142,6 +184,8 @@ const DEPARTED: u8 = 0x10;
 const RETIRED: u8 = 0x11;
 const GROUP: u8 = 0x12;
 const FOUNDED: u8 = 0x13;
+const HOLES: u8 = 0x14;
+const RESHAPE: u8 = 0x15;
 const CORDON: u8 = 0x17;
 const OPENED: u8 = 0x18;
 const PLACEMENT: u8 = 0x1e;

@@ -1,5 +1,6 @@
 //! Reasons for refusing a change of authority. A refused change has no effect.
 
+use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 
 use super::NotServed;
@@ -9,31 +10,31 @@ use super::NotServed;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The prefix exists already.
-    #[error("EXISTS Prefix '{}' belongs to group {}", .0.escape_ascii(), .1)]
+    #[error("EXISTS Prefix {} belongs to group {}", quoted(.0), .1)]
     Exists(Vec<u8>, GroupId),
     /// The parent prefix, or the prefix itself, is not served here, or is frozen.
     #[error("{0}")]
     NotServed(NotServed),
     /// This group did not create the prefix.
-    #[error("NOPREFIX Prefix '{}' was not created by this group", .0.escape_ascii())]
+    #[error("NOPREFIX Prefix {} was not created by this group", quoted(.0))]
     NoPrefix(Vec<u8>),
     /// Another move is under way.
-    #[error("MOVING Prefix '{}' is being moved to group {}", .0.escape_ascii(), .1)]
+    #[error("MOVING Prefix {} is being moved to group {}", quoted(.0), .1)]
     Moving(Vec<u8>, GroupId),
     /// The command belongs to another move.
-    #[error("EPOCH Prefix '{}' is at epoch {} here", .0.escape_ascii(), .1)]
+    #[error("EPOCH Prefix {} is at epoch {} here", quoted(.0), .1)]
     Epoch(Vec<u8>, u64),
     /// The step does not follow from the current phase.
-    #[error("PHASE Prefix '{}' {}", .0.escape_ascii(), .1)]
+    #[error("PHASE Prefix {} {}", quoted(.0), .1)]
     Phase(Vec<u8>, &'static str),
     /// A later attempt has begun, or this one was aborted or never begun.
-    #[error("ATTEMPT Prefix '{}' is at attempt {} here", .0.escape_ascii(), .1)]
+    #[error("ATTEMPT Prefix {} is at attempt {} here", quoted(.0), .1)]
     Attempt(Vec<u8>, u64),
     /// Chunks are missing before this one.
-    #[error("CHUNK Prefix '{}' waits for chunk {}", .0.escape_ascii(), .1)]
+    #[error("CHUNK Prefix {} waits for chunk {}", quoted(.0), .1)]
     Chunk(Vec<u8>, u64),
     /// The received data differs from what was sent.
-    #[error("DIGEST Prefix '{}' has {count} keys of digest {digest} here", .prefix.escape_ascii())]
+    #[error("DIGEST Prefix {} has {count} keys of digest {digest} here", quoted(.prefix))]
     Digest {
         prefix: Vec<u8>,
         /// Number of keys received.
@@ -42,10 +43,10 @@ pub enum Refusal {
         digest: u64,
     },
     /// The prefix was committed, so it can neither be aborted nor arrive again.
-    #[error("COMMITTED Prefix '{}' has arrived here at epoch {}", .0.escape_ascii(), .1)]
+    #[error("COMMITTED Prefix {} has arrived here at epoch {}", quoted(.0), .1)]
     Committed(Vec<u8>, u64),
     /// The step does not follow the present record of an open prefix.
-    #[error("TRYAGAIN Prefix '{}' was changed meanwhile; see PREFIX INFO, and try again", .0.escape_ascii())]
+    #[error("TRYAGAIN Prefix {} was changed meanwhile; see PREFIX INFO, and try again", quoted(.0))]
     Changed(Vec<u8>),
     /// The name of a group is taken.
     #[error("EXISTS Group '{}' is group {} and has other members", .0.escape_ascii(), .1)]

@@ -9,15 +9,16 @@
 //!
 //! A listing covers the keys with a certain beginning, its *head*. The group that serves the head
 //! itself is stated explicitly ([`Head`]); everything below are prefixes that begin with the head
-//! and are longer.
+//! and are longer, and the ranges of the head's own prefix.
 //!
 //! Not done here: comparing the shares of several groups (`routing::listing`).
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::GroupId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::{Authority, Place};
+use super::{Authority, Domain, Place};
 
 /// Whether a group serves the head of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl Share {
             claims: Vec::new(),
             frozen: None,
         };
-        match authority.place(head) {
+        match authority.place_of_prefix(head) {
             Place::Here => {}
             Place::Held { prefix } => {
                 share.head = Head::Held;
@@ -67,24 +68,41 @@ impl Share {
             }
             Place::Gone { group, .. } => share.head = Head::Gone { group },
         }
-        let below = authority.domains.under(head);
-        for (prefix, domain) in below.filter(|(prefix, _)| prefix.len() > head.len()) {
-            match domain.owned {
-                // The asking node adds it when it has listed the open keys.
-                Some(_) if authority.open_stage(prefix).is_open() => {}
-                Some(_) if authority.is_frozen(prefix, domain) => {
-                    share.frozen.get_or_insert_with(|| prefix.to_vec());
-                }
-                Some(owned) => {
-                    share.served = share.served.wrapping_add(served_hash(prefix, owned.epoch));
-                }
-                None => {}
+        for (name, domain) in authority.domains.under(head) {
+            if name.len() > head.len() && prefix_of(name).starts_with(head) {
+                share.add(authority, name, domain);
             }
-            if let Some(delegated) = domain.delegated {
-                share.claim(delegated.group, served_hash(prefix, delegated.epoch));
+        }
+        let home = authority.governing_prefix(head).map(|(prefix, _)| prefix);
+        for spread in authority.ranges.above(head) {
+            let (serves, claims) = (
+                authority.hole_of(spread, head).is_none(),
+                home == Some(spread),
+            );
+            for (range, _) in authority.ranges.of(spread).filter(|_| spread != head) {
+                let name = range.name(spread);
+                let mut domain = authority.domain_or_empty(&name);
+                domain.owned = domain.owned.filter(|_| serves);
+                domain.delegated = domain.delegated.filter(|_| claims);
+                share.add(authority, &name, &domain);
             }
         }
         share
+    }
+
+    fn add(&mut self, authority: &Authority, prefix: &[u8], domain: &Domain) {
+        match domain.owned {
+            // The asking node adds it when it has listed the open keys.
+            Some(_) if authority.open_stage(prefix).is_open() => {}
+            Some(_) if authority.is_frozen(prefix, domain) => {
+                self.frozen.get_or_insert_with(|| prefix.to_vec());
+            }
+            Some(owned) => self.served = self.served.wrapping_add(served_hash(prefix, owned.epoch)),
+            None => {}
+        }
+        if let Some(delegated) = domain.delegated {
+            self.claim(delegated.group, served_hash(prefix, delegated.epoch));
+        }
     }
 
     fn claim(&mut self, group: GroupId, hash: u64) {

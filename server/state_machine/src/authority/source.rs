@@ -1,8 +1,11 @@
 //! The source's part in moving a prefix: it keeps serving, freezes, and departs.
 
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
 
-use super::{Authority, Delegations, Departed, Domain, Effect, NotServed, Owned, Phase, Refusal};
+use super::{
+    Authority, Delegations, Departed, Domain, Effect, NotServed, Owned, Phase, Refusal, Reshape,
+};
 
 impl Authority {
     /// Begins a move that the owner of the parent prefix has decided. The prefix is still served as
@@ -35,6 +38,10 @@ impl Authority {
         let (domain, owned) = self.leaving(prefix, epoch)?;
         match owned.phase {
             Phase::Serving => Err(Refusal::Phase(prefix.to_vec(), "is not about to leave")),
+            // A prefix that was reclaimed is given up without an attempt, whatever was begun.
+            Phase::Leaving { .. } if attempt > 0 && self.is_reshaping(prefix) => Err(
+                Refusal::Phase(prefix.to_vec(), "has prefixes that come or go"),
+            ),
             Phase::Leaving { to } => {
                 self.set_phase(prefix, domain, Phase::Frozen { to, attempt });
                 Ok(Effect::Freeze)
@@ -80,6 +87,7 @@ impl Authority {
             }
             _ => return Err(Refusal::Phase(prefix.to_vec(), "is not frozen")),
         }
+        self.forget_reshapes(prefix);
         self.release_delegations(prefix, |_| to);
         domain.owned = None;
         self.put(prefix, domain);
@@ -128,6 +136,8 @@ impl Authority {
             retired: retired
                 .map(|(below, &epoch)| (below.clone(), epoch))
                 .collect(),
+            gathers: self.reshapes.get(prefix) == Some(&Reshape::Gather),
+            holes: SlotRange::parse(prefix).map_or_else(Vec::new, |(it, _)| self.holes_of(it)),
         }
     }
 

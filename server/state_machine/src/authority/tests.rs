@@ -373,6 +373,7 @@ fn below(prefix: &[u8], epoch: u64, group: GroupId) -> Delegations {
     Delegations {
         live: vec![(prefix.into(), delegated)],
         retired: Vec::new(),
+        ..Delegations::default()
     }
 }
 

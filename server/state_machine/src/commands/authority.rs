@@ -22,12 +22,13 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_keyspace::{Layout, Visibility};
+use bailiwick_keyspace::{Keyspace, Layout, Visibility};
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{GroupId, Level, NodeId};
 
 use super::flags::{INTERNAL, WRITE};
 use super::key_change::ChangeKind;
+use super::spread::{self, drop_staged};
 use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
 use crate::authority::{Delegations, Effect, Refusal};
 use crate::record::{Patches, import_chunk};
@@ -300,45 +301,50 @@ pub(super) fn carry_out(
         ctx.note(0, args.arg(1), ChangeKind::HandedOut);
     }
     let (keyspace, prefix) = (&mut *ctx.keyspace, args.arg(1));
+    let is_gentle = ctx.level >= Level::V7;
+    // Keys that are absent here may have existed in another group.
+    let admit = |keyspace: &mut Keyspace| {
+        keyspace.show_partition(prefix, Visibility::Served);
+        match is_gentle {
+            true => keyspace.note_arrival(prefix),
+            false => keyspace.forget_absences(),
+        }
+    };
     match effect {
         Effect::None => {}
+        Effect::Split if is_gentle => {
+            let source = keyspace.partition_above(prefix).unwrap_or_default();
+            spread::split(ctx, &[(prefix.to_vec(), source.to_vec())]);
+        }
         Effect::Split => {
-            // Left over from an unfinished attempt to move the prefix here.
-            if keyspace.has_partition(prefix) {
-                keyspace.drop_partition(prefix);
-            }
+            drop_staged(keyspace, prefix);
             keyspace.split_partition(prefix);
         }
         Effect::Merge => keyspace.merge_partition(prefix),
         Effect::Stage => {
-            if keyspace.has_partition(prefix) {
-                keyspace.drop_partition(prefix);
-            }
+            drop_staged(keyspace, prefix);
             keyspace.add_partition(prefix, Visibility::Staged);
         }
         Effect::Unstage => keyspace.drop_partition(prefix),
         Effect::Admit => {
             keyspace.drop_old_copies(prefix);
-            keyspace.show_partition(prefix, Visibility::Served);
+            admit(keyspace);
         }
         Effect::Found => {
-            if keyspace.has_partition(prefix) {
-                keyspace.drop_partition(prefix);
-            }
+            drop_staged(keyspace, prefix);
             keyspace.add_partition(prefix, Visibility::Staged);
-            keyspace.show_partition(prefix, Visibility::Served);
+            admit(keyspace);
         }
         Effect::Thaw => keyspace.show_partition(prefix, Visibility::Served),
         Effect::Freeze => keyspace.show_partition(prefix, Visibility::Frozen),
-        Effect::Vacate => {
+        Effect::Vacate | Effect::Release => {
             keyspace.drop_partition(prefix);
-            keyspace.add_partition(prefix, Visibility::Staged);
-            keyspace.forget_absences();
-        }
-        Effect::Release => {
-            keyspace.drop_partition(prefix);
-            // From now on, keys that are absent here may exist in another group.
-            keyspace.forget_absences();
+            if effect == Effect::Vacate {
+                keyspace.add_partition(prefix, Visibility::Staged);
+            }
+            if !is_gentle {
+                keyspace.forget_absences();
+            }
         }
     }
     if effect != Effect::None {

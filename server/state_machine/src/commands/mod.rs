@@ -91,6 +91,7 @@ mod set_random;
 mod share;
 mod sort;
 mod sorted_set;
+mod spread;
 mod stream;
 mod string;
 mod string_multi;

@@ -68,6 +68,7 @@ fn change(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let next = next
         .filter(|next| next.prefix == args.arg(1))
         .ok_or(MALFORMED)?;
+    ctx.keyspace.finish_sorting_of(&next.prefix);
     let has_keys = ctx.keyspace.partition_len(&next.prefix) > 0;
     let effect = ctx.authority.change_open(next, has_keys)?;
     carry_out(ctx, args, effect, out)

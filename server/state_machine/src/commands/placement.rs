@@ -1,6 +1,7 @@
 //! The internal commands with which the root group notes what operators want of the planner.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::NodeId;
 
 use super::authority::{group_at, number, parse_members};
@@ -12,13 +13,17 @@ pub(super) static COMMANDS: &[Command] = &[
     row("_ruledgroup", -4, ruled_group),
     // group rule [NX] -> OK. An empty rule is none; with NX, an existing one stays.
     row("_rule", -3, rule),
+    // prefix rule -> OK. An empty rule is none.
+    row("_spreadrule", 3, spread_rule),
+    // prefix first last -> OK. The ranges with these numbers stay where they are put.
+    row("_steer", 4, steer),
     // node 0|1 -> OK.
     row("_nodedrain", 3, drain),
     // 0|1 -> OK.
     row("_planpause", 2, pause),
 ];
 
-const fn row(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
+pub(super) const fn row(name: &'static str, arity: Arity, handler: WriteHandler) -> Command {
     Command {
         name,
         arity,
@@ -47,6 +52,20 @@ fn rule(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
     if args.len() == 3 || !ctx.authority.placement().rules.contains_key(&group) {
         ctx.authority.set_rule(group, &rule)?;
     }
+    out.ok();
+    Ok(())
+}
+
+fn spread_rule(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let rule = String::from_utf8_lossy(args.arg(2));
+    ctx.authority.set_spread_rule(args.arg(1), &rule);
+    out.ok();
+    Ok(())
+}
+
+fn steer(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let ranges = number::<u8>(args, 2)?..=number(args, 3)?;
+    ctx.authority.steer(args.arg(1), ranges.map(SlotRange));
     out.ok();
     Ok(())
 }

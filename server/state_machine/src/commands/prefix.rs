@@ -34,7 +34,8 @@ static SUBCOMMANDS: &[Command] = &[
         flags: CHANGES_GROUP,
         complexity: "O(N) where N is the number of keys with the prefix",
         summary: "Hands out a prefix to a group, to a new group of these nodes, or makes it open.",
-        syntax: "prefix <GROUP group | NODES node-id [node-id ...] | OPEN> [AS group] \
+        syntax: "prefix <GROUP group | NODES node-id [node-id ...] | OPEN | \
+                 SPREAD <GROUPS group [group ...] | REGION region>> [AS group] \
                  [NODES node-id [node-id ...] | REGIONS region [region ...]] \
                  [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule] [LITERAL]",
@@ -83,8 +84,8 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -4,
         flags: CHANGES_GROUP,
         complexity: "O(N) where N is the number of keys with the prefix",
-        summary: "Moves a prefix with its keys to another group, or makes it open or strong.",
-        syntax: "prefix <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
+        summary: "Moves a prefix or some of its slots to another group, or makes it open or strong.",
+        syntax: "prefix [SLOTS slots] <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
                  [region ...]] [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule]",
         handler: Handler::Node(NodeCommand::PrefixMove),
@@ -114,10 +115,11 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -5,
         flags: CHANGES_GROUP,
         complexity: "O(N) where N is the number of keys that get other nodes",
-        summary: "Changes the nodes, copies, quorums or rule for conflicts of an open prefix.",
+        summary: "Spreads a prefix over groups, or changes the settings of an open prefix.",
         syntax: "prefix <NODES node-id [node-id ...] | REGIONS region [region ...] | \
                  FORGET node-id [node-id ...] | COPIES copies | READ quorum | WRITE quorum | \
-                 CONFLICTS rule> [option [option ...]]",
+                 CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO>> \
+                 [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),
         ..SUB
     },

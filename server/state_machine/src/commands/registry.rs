@@ -86,6 +86,7 @@ static TABLES: &[&[Command]] = &[
     super::thresholds::COMMANDS,
     super::nodes::COMMANDS,
     super::placement::COMMANDS,
+    super::spread::COMMANDS,
     super::cluster_tables::COMMANDS,
     super::levels::COMMANDS,
     super::block::COMMANDS,

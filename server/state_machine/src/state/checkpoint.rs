@@ -7,7 +7,7 @@
 //!         | [LAST_ENTRY u8 | mark of the last entry u64] | [THRESHOLDS u8 | threshold i64 *]
 //!         | [UPSTREAM u8 | upstream]
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
-//!         | [NODES u8 | numbers of nodes] | record* | staged*
+//!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting] | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -62,6 +62,10 @@ pub use writer::ContentWriter;
 /// of the state's level, which every member of the group can read.
 pub const CONTENT_VERSION: u32 = Level::CURRENT.0 as u32;
 
+/// First byte of the item that says which partitions have arrived, or wait for their keys. No record
+/// begins with it.
+const PARTITIONS: u8 = 0x70;
+
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
 /// The last version without authority: everything belongs to the root group.
@@ -94,6 +98,7 @@ pub struct FrozenState {
     users: ClusterTable,
     settings: ClusterTable,
     nodes: NodeNumbers,
+    partitions: Vec<u8>,
     tables: FrozenKeyspace,
 }
 
@@ -124,6 +129,7 @@ impl FrozenState {
             users: state.users.clone(),
             settings: state.settings.clone(),
             nodes: state.nodes.clone(),
+            partitions: state.keyspace.encode_partitions(),
             tables: state.keyspace.freeze(),
         }
     }
@@ -199,6 +205,10 @@ impl FrozenState {
         if !self.nodes.is_empty() {
             out.push(NODES);
             put_bytes(&mut out, &self.nodes.encode());
+        }
+        if !self.partitions.is_empty() {
+            out.push(PARTITIONS);
+            put_bytes(&mut out, &self.partitions);
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
@@ -522,6 +532,11 @@ fn read_record(
         let [_] = take(rest)?;
         keyspace.thresholds = take_thresholds(rest)?;
         return Ok(());
+    }
+    if rest.first() == Some(&PARTITIONS) {
+        let [_] = take(rest)?;
+        let restored = keyspace.restore_partitions(take_bytes(rest)?);
+        return restored.map_err(|_| Stop::Malformed);
     }
     if rest.first() == Some(&NODES) {
         let [_] = take(rest)?;

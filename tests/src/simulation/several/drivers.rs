@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bailiwick_cluster::handoff::{Answer, End, LeaderTask, Parent, Source, Step, duties};
+use bailiwick_cluster::handoff::{Answer, End, LeaderTask, Parent, Reshaper, Source, Step, duties};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::simulation::replica::Running;
@@ -26,6 +26,8 @@ const TURN_NS: u64 = 2 * SECOND;
 
 /// Size of a chunk; small, so that there are several.
 const CHUNK_BYTES: usize = 600;
+/// Number of keys in a step of sorting, for the same reason.
+const SORT_KEYS: usize = 40;
 
 /// A job: its group, its duty, and its prefix.
 pub(super) type Key = (GroupId, LeaderTask, Vec<u8>);
@@ -75,6 +77,7 @@ struct Driver {
 enum Job {
     Source(Box<Source>),
     Parent { parent: Parent, leaves: bool },
+    Reshaper(Reshaper),
 }
 
 impl Drivers {
@@ -123,6 +126,7 @@ impl Drivers {
             let stage = match &driver.job {
                 Job::Source(source) => source.stage().name(),
                 Job::Parent { .. } => "looking",
+                Job::Reshaper(_) => "asking",
             };
             text += &format!(" [{duty:?} of '{prefix}' in {group}: {stage}]");
         }
@@ -137,7 +141,7 @@ impl Drivers {
             if !group_replica.shared.standing().leads() {
                 continue;
             }
-            for (duty, prefix) in duties(&group_replica.shared.state().authority) {
+            for (duty, prefix) in duties(&group_replica.shared.state()) {
                 let key = (group, duty, prefix);
                 let rests = self.resting.get(&key).is_some_and(|rest| rest.0 > look.now);
                 if rests || self.running.contains_key(&key) {
@@ -152,6 +156,8 @@ impl Drivers {
                         parent: Parent::new(group, &key.2, false),
                         leaves: false,
                     },
+                    LeaderTask::Reshape => Job::Reshaper(Reshaper::new(group, &key.2)),
+                    LeaderTask::Sort => Job::Reshaper(Reshaper::sorter(group, SORT_KEYS)),
                 };
                 let driver = Driver {
                     job,
@@ -188,6 +194,7 @@ impl Drivers {
                 }
                 false
             }
+            Job::Reshaper(_) => false,
         };
         let failures = self.resting.remove(&key).map_or(0, |rest| rest.1);
         match end {
@@ -220,6 +227,7 @@ impl Driver {
                 match &mut self.job {
                     Job::Source(source) => source.next(&state, answer.take()),
                     Job::Parent { parent, .. } => parent.next(&state, answer.take()),
+                    Job::Reshaper(reshaper) => reshaper.next(&state, answer.take()),
                 }
             };
             match step {

@@ -238,6 +238,7 @@ impl World {
             nodes,
             groups,
             open_prefixes: Vec::new(),
+            ..ClusterState::default()
         })
     }
 

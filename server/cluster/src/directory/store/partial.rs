@@ -19,7 +19,7 @@ const TAGGED: &[u8] = b"{";
 /// A set of records that two nodes should both have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Those that every node keeps: keys, groups, open prefixes, and prefixes with a hash tag.
+    /// Those that every node keeps: keys, groups, open prefixes, ranges, and prefixes with a hash tag.
     Common,
     /// The prefixes at these positions of the ring.
     Held(Interval),
@@ -55,7 +55,13 @@ impl Store {
                 _ => None,
             });
             let open = owners.chain(self.opened.iter().cloned());
-            return keys.chain(groups).chain(tagged).chain(open).collect();
+            let ranges = self.ranges.iter().cloned().map(Topic::Prefix);
+            return keys
+                .chain(groups)
+                .chain(tagged)
+                .chain(ranges)
+                .chain(open)
+                .collect();
         };
         let first = (
             interval.after.wrapping_add(1),
@@ -127,8 +133,9 @@ impl Store {
             if groups.contains(&parent) || owner.is_some_and(|owner| groups.contains(&owner)) {
                 holdings.own.insert(prefix.to_vec());
             }
-            let is_common =
-                prefix.starts_with(TAGGED) || self.opened.contains(&Topic::Open(prefix.to_vec()));
+            let is_common = prefix.starts_with(TAGGED)
+                || self.ranges.contains(prefix)
+                || self.opened.contains(&Topic::Open(prefix.to_vec()));
             if holdings.own.contains(prefix) || is_common || is_kept(prefix) {
                 for parent in self.above(prefix) {
                     holdings.spare.remove(parent);

@@ -483,7 +483,7 @@ fn key(prefix: &[u8], number: usize) -> Vec<u8> {
 
 /// The unfinished work of a group: prefixes, and whether they leave it.
 fn unsettled(state: &State) -> Vec<(Vec<u8>, bool)> {
-    let duties = duties(&state.authority).into_iter();
+    let duties = duties(state).into_iter();
     duties
         .map(|(duty, prefix)| (prefix, duty == LeaderTask::Source))
         .collect()
