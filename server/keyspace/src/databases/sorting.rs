@@ -170,7 +170,7 @@ impl Keyspace {
         while !reader.is_done() {
             let slot = self.find_partition(reader.string()?).ok_or(malformed)?;
             self.partitions[slot].arrival = u32::from_le_bytes(reader.array()?);
-            if let [kind @ 1..] = reader.array()? {
+            if let [kind @ (1 | 2)] = reader.array()? {
                 let source = self.find_partition(reader.string()?).ok_or(malformed)? as u32;
                 // In a circle, the search for a key would never end.
                 if self.sorting.holder(source, || POSITION_END) == slot as u32 {
