@@ -71,6 +71,25 @@ fn the_checkers_find_bugs_of_the_planner() {
 }
 
 #[test]
+fn prefixes_that_are_spread_and_gathered_under_faults_break_no_promise() {
+    let total = run(Scenario::Spread(GROUPS), seeds(16, 300));
+    let steps = [total.range_commits, total.carves, total.folds, total.sorts];
+    assert!(
+        !steps.contains(&0) && total.complete_listings > 0,
+        "{total}"
+    );
+}
+
+#[test]
+fn the_checkers_find_bugs_of_spreading() {
+    find(
+        Scenario::Spread(GROUPS),
+        &InjectedBug::OF_SPREADING,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
     let runs = [(); 2].map(|()| run(Scenario::Groups(GROUPS), 5..6).to_string());
     assert_eq!(runs[0], runs[1]);

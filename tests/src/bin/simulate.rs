@@ -35,6 +35,9 @@ struct Arguments {
     /// Give groups rules, and let the planner keep them; with two groups at least
     #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open"])]
     planner: bool,
+    /// Spread prefixes, move their ranges, and gather them again; with two groups at least
+    #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner"])]
+    spread: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -72,6 +75,7 @@ impl Arguments {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
             Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
+            Self { spread: true, .. } => Scenario::Spread(self.groups.max(2)),
             Self { joined: true, .. } => Scenario::Joined(self.groups.max(2)),
             Self {
                 mixed_levels: true, ..

@@ -95,6 +95,12 @@ impl InjectedBug {
         ("guard-not-checked", Self::Server(Rule::GuardNotChecked)),
     ];
 
+    /// Bugs that clusters with spread prefixes show soon, with their names.
+    pub const OF_SPREADING: [(&str, Self); 2] = [
+        ("hole-not-cut", Self::Server(Rule::HoleNotCut)),
+        ("holes-not-copied", Self::Server(Rule::HolesNotCopied)),
+    ];
+
     /// Bugs that a node alone shows soon, with their names.
     pub const OF_NODE_ALONE: [(&str, Self); 1] = [(
         "refused-entry-applied",
@@ -123,6 +129,7 @@ impl InjectedBug {
             .into_iter()
             .chain(Self::OF_NODE_ALONE)
             .chain(Self::OF_PLANNER)
+            .chain(Self::OF_SPREADING)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);
         all.find(|(known, _)| *known == name).map(|(_, bug)| bug)

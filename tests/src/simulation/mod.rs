@@ -108,6 +108,8 @@ pub enum Scenario {
     Joined(u32),
     /// A cluster of several groups with rules, which the planner keeps.
     Planned(u32),
+    /// A cluster of several groups, over which prefixes are spread.
+    Spread(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -115,7 +117,7 @@ pub enum Scenario {
 /// # Errors
 /// An invariant is broken.
 pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Summary, Violation> {
-    use several::plan::{draw, draw_joined, draw_planned};
+    use several::plan::{draw, draw_joined, draw_planned, draw_spread};
     let one_group = |rng: &mut Rng| one_group::plan::draw(rng, bug);
     injected_bug::inject(bug);
     let result = match scenario {
@@ -130,6 +132,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         }
         Scenario::Planned(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_planned(rng, groups))
+        }
+        Scenario::Spread(groups) => {
+            Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }
         Scenario::Joined(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))

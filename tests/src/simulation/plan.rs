@@ -21,6 +21,8 @@ pub(super) struct Plan {
     pub(super) joins: bool,
     /// Number of regions, over which the planner spreads the groups; 0 if there is no planner.
     pub(super) regions: u64,
+    /// True if operators also spread prefixes, and move their ranges.
+    pub(super) spreads: bool,
     pub(super) clients: u64,
     /// Number of additional clients that only push elements and wait for them.
     pub(super) waiting_clients: u64,

@@ -76,6 +76,11 @@ summary! {
     heartbeats: "shared heartbeats",
     /// Calls for a quiet group to wake, because a member was missed.
     alarms: "alarms",
+    /// Steps that were asked for: to commit a range, to carve or fold a prefix, to sort keys.
+    range_commits: "commits of ranges",
+    carves: "carves",
+    folds: "folds",
+    sorts: "steps of sorting",
     /// Orders of operators that were accepted.
     orders: "orders",
     /// Prefixes that left a group.

@@ -72,10 +72,10 @@ fn resize(layout: &mut Layout<'_>, region: &str, nodes: &[NodeId]) -> Option<Vec
     if own.len() != nodes.len() && !nodes.is_empty() || is_busy {
         layout.resizing.insert(region.to_owned());
     }
-    if let Some(drained) = layout
+    let drained = layout
         .nodes_in(region)
-        .find(|id| memory.is_newly_drained(state, *id))
-    {
+        .find(|id| memory.is_newly_drained(state, *id));
+    if let Some(drained) = drained {
         layout.dissolving.extend(own.iter().map(|it| it.id));
         if let Some(group) = surplus.last() {
             let reason = format!("node {drained} is drained");

@@ -1,6 +1,8 @@
 //! The planner against a model in which every step succeeds at once. The simulator runs it against
 //! real members under faults.
 
+mod spreading;
+
 use std::collections::BTreeMap;
 
 use super::*;
@@ -93,7 +95,8 @@ impl Model {
                 change,
                 guard,
             } => {
-                let (group, nodes) = (&mut self.state.groups[group.0 as usize], &self.state.nodes);
+                let group = self.state.groups.iter_mut().find(|it| it.id == *group);
+                let (group, nodes) = (group.unwrap(), &self.state.nodes);
                 assert_eq!(guard.configuration, group.configuration);
                 if let Change::Transfer(node) = change {
                     group.leader = Some(*node);
@@ -124,6 +127,7 @@ impl Model {
                 let open = &mut self.state.open_prefixes[0];
                 (open.weights, open.version) = (weights.clone(), open.version + 1);
             }
+            PlannerStep::Ranges { .. } | PlannerStep::SpreadGroup { .. } => self.respread(step),
         }
         self.planner
             .finish(step.subject(), Ok(()), self.state.now_ms);
@@ -134,7 +138,9 @@ impl Model {
         let mut commands = Vec::new();
         loop {
             let steps = self.turn();
-            if steps.is_empty() {
+            let is_newly_drained =
+                |id: &NodeId| self.planner.memory.is_newly_drained(&self.state, *id);
+            if steps.is_empty() && !self.state.nodes.keys().any(is_newly_drained) {
                 return commands;
             }
             assert!(commands.len() < 1000, "no end: {:?}", &commands[980..]);

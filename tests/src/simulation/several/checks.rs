@@ -112,7 +112,9 @@ impl World {
             self.counts.lost += 1;
             return self.check_history();
         }
-        self.run_until(RECOVERY_NS, Self::is_settled);
+        // A prefix that is gathered has hundreds of ranges to move.
+        let factor = if self.plan.spreads { 10 } else { 1 };
+        self.run_until(factor * RECOVERY_NS, Self::is_settled);
         self.demand("prefixes do not come to rest", Self::is_settled);
         for home in HOMES {
             let servers = self.servers_of(home);
@@ -143,7 +145,9 @@ impl World {
     /// Whether no prefix is moving.
     fn is_settled(&self) -> bool {
         let mut all = self.case.truth.values();
-        all.all(|truth| truth.authority.unsettled().next().is_none())
+        all.all(|DecidedState { authority, .. }| {
+            authority.unsettled().next().is_none() && authority.reshapes().next().is_none()
+        })
     }
 
     /// The first error in a node's directory, if there is one.
@@ -171,6 +175,15 @@ impl World {
                     let id = node.id;
                     return Some(format!(
                         "node {id} takes {known:?} for the owner of '{prefix}', which is {owner:?}"
+                    ));
+                }
+            }
+            for home in HOMES {
+                let known = view.owner(home.as_bytes()).1.group;
+                if self.servers_of(home) != [known] {
+                    return Some(format!(
+                        "node {} sends keys of '{home}' to {known}",
+                        node.id
                     ));
                 }
             }

@@ -116,7 +116,13 @@ impl World {
         }
     }
 
-    fn order_prefix(&mut self, node: u64, group: GroupId, command: Vec<Vec<u8>>, hints: u32) {
+    pub(super) fn order_prefix(
+        &mut self,
+        node: u64,
+        group: GroupId,
+        command: Vec<Vec<u8>>,
+        hints: u32,
+    ) {
         let ticket = self.next_ticket();
         let sent = command.clone();
         let purpose = Purpose::Order { command, hints };
@@ -141,6 +147,7 @@ impl World {
         let requests = process.services.drivers.advance(look);
         self.counts.handoffs += process.services.drivers.done - done;
         for request in requests {
+            self.count_spreading(&request.command);
             if request
                 .command
                 .first()
@@ -169,6 +176,9 @@ impl World {
         if self.applicant().is_some() || self.found_groups(node) {
             return;
         }
+        if self.plan.spreads && self.rng.u32(..3) > 0 {
+            return self.order_spreading(node);
+        }
         let prefix = PREFIXES[self.rng.usize(..PREFIXES.len())].as_bytes();
         let to = self.rng.usize(..self.plan.groups.len()) as u32;
         let words = match self.rng.u32(..6) {
@@ -184,7 +194,11 @@ impl World {
         let Some(process) = &self.nodes[&node].running else {
             return;
         };
-        let owner = parent_owner(&process.services.cluster_node.directory().view(), prefix);
+        let view = process.services.cluster_node.directory().snapshot();
+        let owner = parent_owner(&view, prefix);
+        if self.is_too_much_work(&view, &command) {
+            return;
+        }
         self.tell(|| {
             let words = command.iter().map(|word| word.escape_ascii().to_string());
             format!("node {node}: {}", words.collect::<Vec<_>>().join(" "))

@@ -75,7 +75,11 @@ impl World {
             _ => Question::Keys,
         };
         let home = HOMES[self.rng.usize(..HOMES.len())];
-        let head = if question == Question::Keys { home } else { "" };
+        let head = match question {
+            Question::Keys if self.rng.bool() => home,
+            Question::Keys => &home[..home.find('{').unwrap_or(0)],
+            _ => "",
+        };
         let head = head.to_owned();
         let begins = |key: &&Vec<u8>| key.starts_with(head.as_bytes());
         let promised = self.case.stays.iter().filter(begins).cloned().collect();

@@ -5,7 +5,8 @@
 //! forwards requests to other groups, a proxy server that serves them (`cluster_node`), and the
 //! drivers that move prefixes (`drivers`). Operators create, move and drop nested prefixes, and
 //! change the members of groups (`internal_requests`, `faults`); clients ask any node for any key
-//! (`clients`, `listings`). In some runs the planner changes members and leaders, too (`planner`).
+//! (`clients`, `listings`). In some runs the planner changes members and leaders, too (`planner`), or
+//! prefixes are spread (`spreading`).
 //!
 //! The invariants beside those of every group (`checks`):
 //!
@@ -44,6 +45,7 @@ mod planner_end;
 mod queues;
 mod residency;
 mod services;
+mod spreading;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

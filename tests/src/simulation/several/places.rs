@@ -1,14 +1,14 @@
 //! The keys of the clients, and the prefixes that operators move under them.
 //!
 //! A *home* is a prefix of keys. All keys of a home begin with the same prefixes of [`PREFIXES`],
-//! so they always belong to one group together, whatever operators do.
+//! and have the same hash tag, so they always belong to one group together, whatever operators do.
 
 use crate::simulation::mixed;
 
 /// Prefixes that operators create, move and drop; some are nested.
 pub(super) const PREFIXES: [&str; 4] = ["a", "a:", "a:b:", "b:"];
-/// Prefixes of keys.
-pub(super) const HOMES: [&str; 5] = ["", "a", "a:", "a:b:", "b:"];
+/// Prefixes of keys. Nested ones share a slot, so a range has to know what is below its prefix.
+pub(super) const HOMES: [&str; 5] = ["{x}", "a{x}", "a:{y}", "a:b:{x}", "b:{y}"];
 /// Registers in each home.
 const NAMES: [&str; 9] = [
     "text:0",

@@ -29,6 +29,14 @@ pub(in crate::simulation) fn draw_planned(rng: &mut Rng, groups: u32) -> Plan {
     plan
 }
 
+/// Draws a plan in which prefixes are spread.
+pub(in crate::simulation) fn draw_spread(rng: &mut Rng, groups: u32) -> Plan {
+    let mut plan = draw(rng, groups);
+    plan.spreads = true;
+    plan.operate_ns = plan.operate_ns.min(150 * MS);
+    plan
+}
+
 /// Draws the plan of a seed for this many groups.
 pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
     let nodes = rng.u64(3..=MAX_NODES);
