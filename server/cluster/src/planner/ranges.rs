@@ -174,15 +174,21 @@ mod tests {
     use bailiwick_keyspace::slot_range::{RANGES, runs};
 
     use super::*;
+    use crate::directory::range_traffic::RangeSamples;
     use crate::planner::state::RangeLoad;
 
     fn even_loads() -> Vec<RangeLoad> {
         let mut rng = fastrand::Rng::with_seed(1);
         let load = |_| {
-            let mut load = RangeLoad::default();
-            load.keys = rng.u64(3900..4100);
-            (load.bytes, load.samples.count) = (load.keys * 100, rng.u64(5..15));
-            load
+            let (keys, count) = (rng.u64(3900..4100), rng.u64(5..15));
+            RangeLoad {
+                keys,
+                bytes: keys * 100,
+                samples: RangeSamples {
+                    count,
+                    ..RangeSamples::default()
+                },
+            }
         };
         (0..RANGES).map(load).collect()
     }
