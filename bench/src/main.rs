@@ -58,6 +58,7 @@ mod round_trips;
 mod rounds;
 mod sampling;
 mod saves;
+mod scale;
 mod schedule;
 mod servers;
 mod single;
@@ -124,6 +125,9 @@ enum Command {
     /// Open prefixes: a cut, the cost of a write, a node that joins
     #[command(subcommand)]
     Open(open::OpenCommand),
+    /// Spread prefixes: nodes that come and go, more groups, more shards
+    #[command(subcommand)]
+    Scale(scale::ScaleCommand),
     /// What clients of one region notice when other regions are far, cut off or down
     Regions(regions::RegionsArgs),
     /// How many round trips a write takes in a group across three regions
@@ -197,6 +201,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Migration(args) => migration::run(args),
         Command::Move(args) => moving::run(args),
         Command::Open(command) => open::run(command),
+        Command::Scale(command) => scale::run(command),
         Command::Regions(args) => regions::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
         Command::Idle(args) => idle::run(args),

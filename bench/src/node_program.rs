@@ -31,10 +31,15 @@ pub(crate) struct NodeProgram {
 impl NodeProgram {
     /// The same program as a node that joins the one at this address.
     pub(crate) fn joining(&self, seed: std::net::SocketAddr) -> Self {
+        self.with("--join", &seed.to_string())
+    }
+
+    /// The same program with one more flag.
+    pub(crate) fn with(&self, flag: &str, value: &str) -> Self {
         let mut program = self.clone();
         program
             .bailiwick_arg
-            .extend(["--join".to_owned(), seed.to_string()]);
+            .extend([flag, value].map(str::to_owned));
         program
     }
 

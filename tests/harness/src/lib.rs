@@ -3,7 +3,8 @@
 //!
 //! [`server`] starts Bailiwick and Redis, [`cluster`] several nodes, with a network between them
 //! ([`relay`]) and disks ([`disk`], [`slow_disk`]) that can be made to fail, and [`regions`] clusters
-//! of several regions. [`client`] speaks the protocol, and [`lines`] does so in lines of text.
+//! of several regions. [`client`] speaks the protocol, [`lines`] does so in lines of text, and
+//! [`slots`] as a cluster client.
 //! [`cores`] limits the tests that compute, [`seeds`] chooses the seeds of random tests, and
 //! [`mutation`] fuzzes parsers.
 //!
@@ -26,5 +27,6 @@ pub mod regions;
 pub mod relay;
 pub mod seeds;
 pub mod server;
+pub mod slots;
 pub mod slow_disk;
 mod tap;
