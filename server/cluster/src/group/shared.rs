@@ -266,7 +266,9 @@ impl Shared {
         let state = self.state_unless_held()?;
         let is_complete =
             state.applied.0 >= decided || injected_bug::is_on(InjectedBug::LeaseWithoutDecided);
-        let holds = is_complete && (until == u64::MAX || clock() < until);
+        // Before its first entry a group has nothing to read.
+        let has_begun = state.keyspace.databases() > 0;
+        let holds = is_complete && has_begun && (until == u64::MAX || clock() < until);
         holds.then_some(state)
     }
 }

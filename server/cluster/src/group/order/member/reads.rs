@@ -58,7 +58,7 @@ impl Member {
         }
         let is_leased =
             self.shared.linearizable(|| now).is_some() && self.replica.lease_until() > now;
-        if is_leased && self.has_begun() {
+        if is_leased {
             self.run_reads(proposals, now);
             return;
         }
