@@ -109,7 +109,11 @@ pub struct Directory {
     view: ArcSwap<View>,
     is_informed: AtomicBool,
     writer: Mutex<Writer>,
+    check_signature: SignatureCheck,
 }
+
+/// Whether a record was signed with a key.
+pub type SignatureCheck = fn(&SignedRecord, &PublicKey) -> bool;
 
 struct Writer {
     store: Store,
@@ -157,6 +161,16 @@ impl Directory {
             view: ArcSwap::from_pointee(view),
             is_informed: AtomicBool::new(false),
             writer: Mutex::new(writer),
+            check_signature: SignedRecord::is_signed_by,
+        }
+    }
+
+    /// Replaces the check of signatures. For simulations, in which all nodes check the same ones.
+    #[must_use]
+    pub fn checking_with(self, check_signature: SignatureCheck) -> Self {
+        Self {
+            check_signature,
+            ..self
         }
     }
 
@@ -193,7 +207,11 @@ impl Directory {
             .iter()
             .zip(keys)
             .map(|(record, key)| {
-                key.filter(|key| record.as_ref().is_ok_and(|r| r.is_signed_by(key)))
+                key.filter(|key| {
+                    record
+                        .as_ref()
+                        .is_ok_and(|it| (self.check_signature)(it, key))
+                })
             })
             .collect();
         self.change(|writer| {

@@ -2,14 +2,18 @@
 //!
 //! These are the real parts, which run in turns of their own (`cluster_node`, `drivers`).
 
+use std::cell::RefCell;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use bailiwick_cluster::directory::keys::KeyPins;
+use bailiwick_cluster::directory::record::SignedRecord;
 use bailiwick_cluster::directory::record::{DirectoryMember, GroupRecord};
 use bailiwick_cluster::directory::{Directory, ROOT_GROUP};
 use bailiwick_cluster::group::GroupHooks;
 use bailiwick_cluster::group::wakeups::Wakeups;
 use bailiwick_cluster::node_key::NodeKey;
+use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::routing::Routes;
 use bailiwick_replication::NodeId;
 
@@ -34,7 +38,8 @@ pub(in crate::simulation) struct ClusterServices {
 
 impl Services for ClusterServices {
     fn new(node: &Node<Self>, plan: &Plan, now: u64) -> Self {
-        let directory = Arc::new(Directory::new(anchor(plan), KeyPins::new()));
+        let directory =
+            Arc::new(Directory::new(anchor(plan), KeyPins::new()).checking_with(is_signed_by));
         let key = Arc::new(node_key(node.disk));
         let (me, clock) = (node.member_id(), node.clocks.clock(now));
         let wakeups = Arc::<Wakeups>::default();
@@ -90,4 +95,19 @@ fn anchor(plan: &Plan) -> GroupRecord {
         hash_seed: 0,
         databases: 0,
     }
+}
+
+/// Checks each signature once for all nodes of a thread; a spread prefix has hundreds.
+fn is_signed_by(record: &SignedRecord, key: &PublicKey) -> bool {
+    const KEPT_MAX: usize = 1 << 16;
+    thread_local! {
+        static CHECKED: RefCell<HashMap<Vec<u8>, bool>> = RefCell::default();
+    }
+    CHECKED.with_borrow_mut(|checked| {
+        if checked.len() == KEPT_MAX {
+            checked.clear();
+        }
+        let entry = checked.entry([&record.bytes()[..], key.bytes()].concat());
+        *entry.or_insert_with(|| record.is_signed_by(key))
+    })
 }
