@@ -277,3 +277,6 @@ pub(super) fn held(prefix: &[u8]) -> Refusal {
     let prefix = prefix.to_vec();
     Refusal::NotServed(NotServed::Held { prefix })
 }
+
+#[cfg(test)]
+mod tests;

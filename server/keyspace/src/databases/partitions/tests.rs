@@ -81,6 +81,7 @@ fn travel(keyspace: &mut Keyspace, prefix: &[u8]) {
     assert!(!keyspace.unstage(prefix, 1, &extra));
     assert_eq!(keyspace.partition_len(prefix), keys.len());
     keyspace.show_partition(prefix, Visibility::Served);
+    keyspace.note_arrival(prefix);
 }
 
 fn apply(keyspace: &mut Keyspace, model: &mut Model, step: &Step) {
