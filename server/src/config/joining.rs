@@ -37,6 +37,8 @@ pub struct JoinSettings {
     pub ca_cert_file: String,
     pub cert_file: String,
     pub key_file: String,
+    /// Number of groups over which a node that runs alone spreads its keys.
+    pub shards: usize,
     /// True if the data directory had entered a cluster before this start.
     pub has_joined: bool,
 }
@@ -45,7 +47,7 @@ impl JoinSettings {
     /// Whether the node is to be part of a cluster from its start on.
     #[must_use]
     pub fn is_on(&self) -> bool {
-        self.has_joined || !self.found.is_empty() || !self.join.is_empty()
+        self.has_joined || !self.found.is_empty() || !self.join.is_empty() || self.shards > 1
     }
 
     /// Whether other nodes need a secret or a certificate.
@@ -76,13 +78,15 @@ impl JoinSettings {
 }
 
 impl Settings {
-    /// Notes in the data directory what the next start needs.
+    /// Notes in the data directory what the next start needs. A node whose cluster `is_private` to
+    /// its shards listens only where each start says, like any that runs alone.
     ///
     /// # Errors
     /// The file cannot be written.
-    pub fn note_joined(&self, data: &DataDir) -> Result<(), Error> {
+    pub fn note_joined(&self, data: &DataDir, is_private: bool) -> Result<(), Error> {
         let (mut text, mut zone) = (String::new(), String::new());
         let listeners = LISTENERS.iter().filter_map(|name| Some(find(name)?.0));
+        let listeners = listeners.filter(|_| !is_private);
         for row in listeners.chain(JOINING).filter(|row| row.name != "found") {
             let mut value = row.value(self);
             if let (true, Ok(path)) = (row.name.ends_with("-file"), path::absolute(&value)) {
@@ -115,6 +119,12 @@ pub(super) fn check(settings: &Settings, has_cluster_file: bool) -> Result<(), C
             "--{} is for nodes without a cluster file; leave it out, or --cluster and --node",
             row.name
         )));
+    }
+    let JoinSettings { found, join, .. } = &settings.joining;
+    if settings.joining.shards > 1 && (has_cluster_file || !found.is_empty() || !join.is_empty()) {
+        let text = "shards is for a node that runs alone, without --cluster, --found and --join; in \
+                    a cluster, see PREFIX SET with SPREAD";
+        return Err(ConfigError::Usage(text.to_owned()));
     }
     if !settings.joining.found.is_empty() && !settings.joining.join.is_empty() {
         let text = "--found and --join: the first node founds the cluster, all others join it";

@@ -34,6 +34,8 @@ pub(super) fn settle(
         "with --found, each restart would begin a second cluster of the same name; found it on a \
          node with a disk, or use a cluster file"
             .to_owned()
+    } else if settings.joining.shards > 1 {
+        "shards need a data directory; leave one of the two out".to_owned()
     } else if entry.is_some_and(|entry| entry.key.is_some()) {
         "the node has a new key at each start; remove its key from the cluster's file, and give the \
          cluster a secret or certificates"

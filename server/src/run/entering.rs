@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::gate::gate_of;
 use super::membership::Applicant;
 use super::own_entry::{FIRST_NODE, Surroundings};
-use super::start_member;
+use super::{shards, start_member};
 use crate::config::Storage;
 use crate::node::{ClusterEntrance, Node, Shutdown};
 
@@ -39,11 +39,17 @@ pub(super) struct Entrance {
 }
 
 impl Entrance {
-    /// Follows `--found` or `--join`. Waits for seeds that do not answer, since machines start in
-    /// any order.
+    /// Follows `--found`, `--join` or `--shards`. Waits for seeds that do not answer, since machines
+    /// start in any order.
     pub(super) fn follow_flags(&self, node: &Arc<Node>) -> Result<(), JoinError> {
         let settings = node.settings.load_full();
         let seeds = settings.joining.seeds();
+        if settings.joining.shards > 1 {
+            shards::check_level(&node.core)?;
+            let applicant = applicant_with(node, Vec::new(), true)?;
+            let (_turn, key) = (self.take_turn()?, applicant.key.public());
+            return self.found_as(node, applicant, Some(&shards::cluster_name(key)));
+        }
         if seeds.is_empty() {
             return self.found(node, Some(&settings.joining.found), None);
         }
@@ -107,7 +113,7 @@ impl Entrance {
         membership.host.gate = gate_of(node);
         let saved = membership.roster.save(group.data());
         saved
-            .and_then(|()| settings.note_joined(group.data()))
+            .and_then(|()| settings.note_joined(group.data(), membership.is_for_shards()))
             .map_err(JoinError::refused)?;
         let listener = membership.listener.take().expect("an applicant listens");
         let host = Host::around(group, membership.host.clone(), key, listener);
@@ -203,11 +209,20 @@ fn only_group(node: &Node) -> Result<&Arc<Group>, JoinError> {
 }
 
 fn applicant(node: &Arc<Node>, others: Vec<Address>) -> Result<Applicant, JoinError> {
+    applicant_with(node, others, false)
+}
+
+fn applicant_with(
+    node: &Arc<Node>,
+    others: Vec<Address>,
+    is_private: bool,
+) -> Result<Applicant, JoinError> {
     let surroundings = Surroundings {
         settings: &node.settings.load_full(),
         listening: node.all_addresses(),
         others,
         before: None,
+        is_private,
     };
     let mut applicant = Applicant::new(&surroundings, only_group(node)?.data())?;
     applicant.security.gate = gate_of(node);

@@ -14,8 +14,8 @@ use bailiwick_cluster::node_key::NodeKey;
 use bailiwick_replication::DataDir;
 use bailiwick_replication::link::LinkSecurity;
 
-use super::host_config;
 use super::own_entry::{FIRST_NODE, Surroundings};
+use super::{host_config, shards};
 use crate::config::{Settings, Store};
 use crate::node::{Addresses, Node, Shutdown};
 use crate::random::random_bytes;
@@ -90,12 +90,16 @@ impl Membership {
         let (before, others): (Vec<_>, Vec<_>) = rows
             .map(|row| &row.entry)
             .partition(|it| it.id == own.node_id);
+        let own_and_name = before.first().zip(saved.as_ref().ok());
+        let has_shards = own_and_name.is_some_and(|(own, it)| shards::has_founded(own, &it.name));
+        let is_private = has_shards && others.is_empty();
         let others = others.iter().map(|entry| entry.peer.clone());
         let surroundings = Surroundings {
             settings,
             listening,
             others: others.chain(settings.joining.seeds()).collect(),
             before: before.first().copied(),
+            is_private,
         };
         let applicant = Applicant::new(&surroundings, data)?;
         let roster = saved.or_else(|error| {
@@ -117,7 +121,14 @@ impl Membership {
                 "the roster is that of another cluster than the data directory",
             ));
         }
-        if let Err(error) = settings.note_joined(data) {
+        if settings.joining.shards > 1 && !membership.is_for_shards() {
+            return Err(JoinError::Refused(format!(
+                "shards is for a node that runs alone, but this data directory belongs to the \
+                 cluster '{}'; leave it out, and see PREFIX SET with SPREAD",
+                membership.roster.name
+            )));
+        }
+        if let Err(error) = settings.note_joined(data, is_private) {
             tracing::warn!(%error, "the next start needs the same flags as this one");
         }
         Ok(membership)
@@ -146,6 +157,12 @@ impl Membership {
             roster,
             listener,
         })
+    }
+
+    /// Whether this node has founded the cluster because of the setting `shards`.
+    pub(super) fn is_for_shards(&self) -> bool {
+        let own = self.given.node(self.host.node);
+        own.is_some_and(|own| shards::has_founded(own, &self.given.name))
     }
 
     /// Starts to keep the node's list of nodes up to date.

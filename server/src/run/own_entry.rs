@@ -16,6 +16,11 @@ use crate::node::Addresses;
 pub(super) const FIRST_NODE: NodeId = NodeId(1);
 /// Distance of the peer port from the port for clients, as of the bus in Redis Cluster.
 const PEER_PORT_OFFSET: u16 = 10_000;
+/// Any free port that only this machine can reach.
+const ANY_LOCAL_PORT: [SocketAddr; 2] = [
+    SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
+    SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), 0),
+];
 
 /// What a node knows when it chooses its addresses.
 pub(super) struct Surroundings<'a> {
@@ -25,6 +30,8 @@ pub(super) struct Surroundings<'a> {
     pub(super) others: Vec<Address>,
     /// Its entry before a restart.
     pub(super) before: Option<&'a NodeEntry>,
+    /// True if the cluster is only there for the node's shards, so that nobody has to reach it.
+    pub(super) is_private: bool,
 }
 
 impl Surroundings<'_> {
@@ -43,6 +50,7 @@ impl Surroundings<'_> {
             })?;
         let listener = match given.peer() {
             Some(peer) => peer.listen(),
+            None if self.is_private => TcpListener::bind(ANY_LOCAL_PORT.as_slice()),
             None => TcpListener::bind(self.default_peers(client).as_slice()),
         };
         let listener = listener.map_err(|error| {

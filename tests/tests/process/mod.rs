@@ -2,6 +2,7 @@
 
 mod memory;
 mod redis_conf;
+mod shards;
 mod storage_memory;
 
 use std::fs;

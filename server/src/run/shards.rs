@@ -1,0 +1,239 @@
+//! The setting `shards`: a node that runs alone founds a cluster of itself, and spreads the empty
+//! prefix over that many groups, each of which applies on a core of its own.
+//!
+//! The cluster's name says that it was founded for this, so no other file has to agree with it. Each
+//! start compares the groups and the rule with the setting, so a crash leaves nothing half done.
+//!
+//! **Invariant: only such a cluster is changed, only while it has one node, and only if the empty
+//! prefix has no rule or one that this module could have set.**
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::NodeCore;
+use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::cluster_file::{NodeEntry, SpreadRule};
+use bailiwick_cluster::directory::View;
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::handoff::ranges::RangeReport;
+use bailiwick_cluster::handoff::{self, DropError, order};
+use bailiwick_cluster::joining::JoinError;
+use bailiwick_cluster::node_key::PublicKey;
+use bailiwick_cluster::{planner, threads};
+use bailiwick_keyspace::SlotRange;
+use bailiwick_keyspace::slot_range::RANGES;
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::authority::{Placement, SpreadOrder};
+use bailiwick_state_machine::commands::CommandError;
+
+use super::own_entry::FIRST_NODE;
+use crate::node::Node;
+
+/// Maximum time for which an empty node keeps clients out while its slots are divided.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Interval between two looks while clients wait, and afterwards.
+const LOOK_SOON: Duration = Duration::from_millis(20);
+const LOOK_LATER: Duration = Duration::from_millis(250);
+
+/// The name of the cluster that the node with this key founds for its shards.
+pub(super) fn cluster_name(key: PublicKey) -> String {
+    format!("shards-{}", &key.to_string()[..8])
+}
+
+/// Whether this node has founded the cluster of this name for its shards.
+pub(super) fn has_founded(own: &NodeEntry, cluster: &str) -> bool {
+    own.key.is_some_and(|key| cluster_name(key) == cluster)
+}
+
+/// Refuses data that an older version may still have to read.
+pub(super) fn check_level(core: &NodeCore) -> Result<(), JoinError> {
+    match core.lasting_level() < Level::V7 {
+        true => Err(JoinError::refused(
+            "shards: the upgrade of this data directory is not finished; start with shards 1, run \
+             CLUSTER UPGRADE FINISH, and start again",
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Brings the groups in line with the setting, in a thread that ends when they are. Calls `open`
+/// once, when clients need not wait for that any longer.
+pub(super) fn arrange(
+    node: &Arc<Node>,
+    open: impl FnOnce() + Send + 'static,
+) -> std::io::Result<()> {
+    let (wanted, node) = (node.settings.load().joining.shards, Arc::downgrade(node));
+    threads::spawn("shards".to_owned(), move || run(&node, wanted, open)).map(drop)
+}
+
+/// How far the groups are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ShardProgress {
+    /// Slots are on their way.
+    Moving,
+    /// Nothing is left that the planner would not do by itself.
+    Done,
+}
+
+fn run(node: &Weak<Node>, wanted: usize, open: impl FnOnce()) {
+    let (mut open, until, mut is_told) = (Some(open), Instant::now() + PATIENCE, false);
+    while let Some(node) = node.upgrade() {
+        if node.attention.has(Condition::Closing) {
+            return;
+        }
+        let (progress, is_late) = (step(&node.core, wanted), Instant::now() >= until);
+        if let Err(error) = &progress
+            && is_late
+            && !std::mem::replace(&mut is_told, true)
+        {
+            tracing::warn!(%error, "the shards are not as the setting says; the node keeps trying");
+        }
+        // Keys move while they are used, which may take long.
+        let is_done = progress == Ok(ShardProgress::Done);
+        if let Some(open) = open.take_if(|_| is_done || is_late || has_keys(&node.core)) {
+            open();
+        }
+        if is_done {
+            return;
+        }
+        drop(node);
+        thread::sleep(if open.is_some() {
+            LOOK_SOON
+        } else {
+            LOOK_LATER
+        });
+    }
+}
+
+fn has_keys(core: &NodeCore) -> bool {
+    let groups = core.group_replicas.all();
+    let mut groups = groups.values();
+    groups.any(|group| group.glance().is_some_and(|it| !it.keyspace.is_empty()))
+}
+
+/// Does what can be done now.
+fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
+    let leave = |reason: &str| {
+        if wanted > 1 {
+            tracing::warn!(reason, "the setting shards has no effect");
+        }
+        Ok(ShardProgress::Done)
+    };
+    let cluster_node = order::cluster_node(core)?;
+    if cluster_node.host().cluster().nodes.len() > 1 {
+        return leave("other nodes have joined this one; see PREFIX SET with SPREAD");
+    }
+    // This waits for the root group, so that its rules are not those of an old checkpoint.
+    let home = RangeReport::ask(core, ROOT_GROUP, b"").map_err(|it| order::explain(core, &it))?;
+    let placement = planner::order::placement(core).ok_or(CommandError::Loading)?;
+    let view = cluster_node.directory.snapshot();
+    let is_known = |id: &GroupId| view.group(*id).is_some() || view.is_dropped(*id);
+    if !core.group_replicas.all().keys().all(is_known) {
+        return Err(CommandError::Loading);
+    }
+    let shards = view
+        .groups()
+        .filter_map(|it| Some((number_of(&it.name)?, it.id)));
+    let shards = BTreeMap::from_iter(shards);
+    let rule = placement.spreads.get(&b""[..]);
+    let present = match rule.map(groups_of) {
+        None => 1,
+        Some(groups) if is_first_of(&shards, &groups) => groups.len(),
+        Some(_) => return leave("the empty prefix is spread by a rule of the operator"),
+    };
+    // A crash may have come between the ranges and their rule.
+    let is_stray = rule.is_none() && !home.delegated.is_empty() && home.reshaping.is_none();
+    if present != wanted || is_stray {
+        set_rule(core, wanted)?;
+        tracing::info!(
+            before = present,
+            shards = wanted,
+            "the slots are divided anew"
+        );
+        return Ok(ShardProgress::Moving);
+    }
+    let kept = if wanted > 1 { wanted } else { 0 };
+    let is_steered = rule.is_some_and(|rule| !rule.steered.is_empty());
+    let staying = Vec::from_iter(shards.range(..=kept).map(|(_, id)| *id));
+    let mut is_done =
+        wanted == 1 || is_steered || placement.is_paused || are_divided(&view, &staying);
+    for (number, id) in shards.range(kept + 1..) {
+        is_done &= drop_shard(core, &view, &placement, *number, *id);
+    }
+    Ok(match is_done {
+        true => ShardProgress::Done,
+        false => ShardProgress::Moving,
+    })
+}
+
+fn name_of(number: usize) -> String {
+    format!("shard-{number}")
+}
+
+fn number_of(name: &str) -> Option<usize> {
+    let number = name.strip_prefix("shard-")?.parse().ok();
+    number.filter(|number| *number > 0 && name_of(*number) == name)
+}
+
+/// The groups that a rule names.
+fn groups_of(order: &SpreadOrder) -> Vec<GroupId> {
+    match order.rule.parse::<SpreadRule<u32>>() {
+        Ok(SpreadRule::Groups(groups)) => groups.into_iter().map(GroupId).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether the groups are `shard-1`, `shard-2` and so on.
+fn is_first_of(shards: &BTreeMap<usize, GroupId>, groups: &[GroupId]) -> bool {
+    let mut numbered = groups.iter().zip(1..);
+    groups.len() > 1 && numbered.all(|(id, number)| shards.get(&number) == Some(id))
+}
+
+fn set_rule(core: &NodeCore, wanted: usize) -> Result<(), CommandError> {
+    if wanted == 1 {
+        return planner::order::set_spread(core, b"", None);
+    }
+    let names = Vec::from_iter((1..=wanted).map(name_of));
+    for name in &names {
+        if order::group_named(core, name.as_bytes()).is_err() {
+            order::create_group(core, name, &[FIRST_NODE], None)?;
+        }
+    }
+    planner::order::set_spread(core, b"", Some(SpreadRule::Groups(names)))
+}
+
+/// Whether these groups have all ranges, and each has some.
+fn are_divided(view: &View, groups: &[GroupId]) -> bool {
+    let count = |id: &GroupId| view.ranges_of(b"").filter(|it| it.1.group == *id).count();
+    groups.iter().all(|id| count(id) > 0) && groups.iter().map(count).sum::<usize>() == RANGES
+}
+
+/// Drops a group that is too many. Returns false if that has to be tried again.
+fn drop_shard(
+    core: &NodeCore,
+    view: &View,
+    placement: &Placement,
+    number: usize,
+    id: GroupId,
+) -> bool {
+    if view.ranges_of(b"").any(|(_, owner)| owner.group == id) {
+        return false;
+    }
+    let (name, mut rules) = (name_of(number), placement.spreads.values());
+    if !rules.any(|rule| groups_of(rule).contains(&id)) {
+        let dropped = handoff::drop_group(
+            &mut |groups, command| order::ask_groups(core, groups, command),
+            name.as_bytes(),
+        );
+        let is_own = |name: &[u8]| SlotRange::parse(name).is_some_and(|it| it.0.is_empty());
+        match dropped {
+            Ok(_) | Err(DropError::Unknown) => return true,
+            Err(DropError::InUse(used)) if !is_own(&used.prefix) => {}
+            Err(_) => return false,
+        }
+    }
+    tracing::info!(group = name, "a former shard stays, since a prefix uses it");
+    true
+}

@@ -1,0 +1,73 @@
+//! A node that runs alone and divides its keys among several groups.
+
+use bailiwick_harness::client::Value;
+use bailiwick_harness::server::{Launch, Server, directory, wait_until};
+
+use super::run;
+
+const KEYS: usize = 100;
+
+/// The groups, and those that have slots of the empty prefix.
+fn groups(server: &Server) -> (Vec<String>, Vec<String>) {
+    let status: serde_json::Value = serde_json::from_str(&run(server, "CLUSTER STATUS")).unwrap();
+    let names = |list: &serde_json::Value, field: &str| {
+        let entries = list.as_array().into_iter().flatten();
+        let mut names = Vec::from_iter(entries.map(|it| it[field].as_str().unwrap().to_owned()));
+        names.sort();
+        names.dedup();
+        names
+    };
+    let ranges = &status["prefixes"][0]["spread"]["ranges"];
+    (names(&status["groups"], "name"), names(ranges, "group"))
+}
+
+fn assert_has_all_keys(server: &Server) {
+    let mut client = server.connect().unwrap();
+    for key in (0..KEYS).map(|it| it.to_string()) {
+        assert_eq!(client.call(["GET", &key]).unwrap().text(), key);
+    }
+    assert_eq!(client.run("DBSIZE").unwrap(), Value::Integer(KEYS as i64));
+}
+
+#[test]
+fn the_keys_follow_the_number_of_shards_from_start_to_start() {
+    let holder = directory().unwrap();
+    let launch =
+        |shards: &str| Launch::bailiwick_in(&holder).args(["--fsync", "never", "--shards", shards]);
+    let mut server = launch("1").start().unwrap();
+    let mut client = server.connect().unwrap();
+    for key in (0..KEYS).map(|it| it.to_string()) {
+        client.call(["SET", &key, &key]).unwrap();
+    }
+    server.kill().unwrap();
+    // This one ends while its slots move.
+    launch("3").start().unwrap().kill().unwrap();
+    for shards in [&["shard-1", "shard-2"][..], &[]] {
+        server = launch(&shards.len().max(1).to_string()).start().unwrap();
+        assert_has_all_keys(&server);
+        wait_until("the groups are as the setting says", || {
+            let (all, holders) = groups(&server);
+            all[1..] == *shards && holders == shards
+        })
+        .unwrap();
+        assert_has_all_keys(&server);
+        assert!(run(&server, "INFO server").contains("redis_mode:standalone"));
+        server.kill().unwrap();
+    }
+}
+
+#[test]
+fn shards_are_refused_where_they_cannot_work() {
+    let holder = directory().unwrap();
+    let refusal = |more: &[&str]| {
+        let launch = Launch::bailiwick_in(&holder).args(["--shards", "2"]);
+        let mut server = launch.args(more).spawn().unwrap();
+        assert_eq!(server.wait_for_end().unwrap(), 2);
+        server.output()
+    };
+    assert!(refusal(&["--storage", "memory"]).contains("shards need a data directory"));
+    assert!(refusal(&["--found", "shop"]).contains("for a node that runs alone"));
+    let founder = Launch::bailiwick_in(&holder).args(["--found", "shop"]);
+    founder.start().unwrap().kill().unwrap();
+    assert!(refusal(&[]).contains("belongs to the cluster 'shop'"));
+}
