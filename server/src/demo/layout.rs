@@ -203,6 +203,7 @@ fn with_regions(regions: &Regions, addresses: Vec<(Address, Address)>) -> Cluste
     let prefix = |name: &String| PrefixEntry {
         prefix: format!("{name}:"),
         group: name.clone(),
+        spread: None,
     };
     Cluster {
         name: "demo".to_owned(),

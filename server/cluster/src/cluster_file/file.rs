@@ -30,6 +30,7 @@
 //! [[prefix]]             # optional: keys that begin with it belong to this group
 //! prefix = "eu:"
 //! group = "eu"
+//! spread = ["eu", "root"]  # optional, or spread-region = "eu"; then group is optional
 //! ```
 //!
 //! The reader walks over the whole document, records every [`Fault`] with its line and continues,
@@ -37,19 +38,19 @@
 //! anything that cannot be judged because of another fault is skipped. If the text is not valid
 //! TOML, reading ends at the error.
 
+mod prefixes;
 mod rules;
 
 use std::collections::HashMap;
 
 use bailiwick_replication::NodeId;
-use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
 use toml_edit::{Document, TableLike};
 
 use super::error::Fault;
 use super::toml::{Entry, Found, Toml, shown, start};
 use super::{
     Address, Cluster, DEFAULT_GROUP, GROUP_MEMBERS_MAX, GroupEntry, Listen, NodeEntry, PeerTls,
-    PrefixEntry, Secret,
+    Secret,
 };
 use crate::node_key::PublicKey;
 
@@ -67,7 +68,7 @@ const NODE_KEYS: &[&str] = &[
 ];
 const ANNOUNCE_KEYS: &[&str] = &["client", "cluster", "peer"];
 const GROUP_KEYS: &[&str] = &["name", "nodes", "priority", "regions", "leader"];
-const PREFIX_KEYS: &[&str] = &["prefix", "group"];
+const PREFIX_KEYS: &[&str] = &["prefix", "group", "spread", "spread-region"];
 
 /// Parses the cluster that a text describes, or returns all faults.
 pub(super) fn parse(text: &str) -> Result<Cluster, Vec<Fault>> {
@@ -144,7 +145,12 @@ impl<'a> Reader<'a> {
         let group_tables = self.entries(&top, "group");
         let groups: Vec<_> = group_tables.iter().map(|entry| self.group(entry)).collect();
         let prefixes = self.entries(&top, "prefix");
-        let prefixes: Vec<_> = prefixes.iter().map(|entry| self.prefix(entry)).collect();
+        let root = groups.first().and_then(Option::as_ref);
+        let root = root.map_or(DEFAULT_GROUP, |group| &group.name);
+        let prefixes: Vec<_> = prefixes
+            .iter()
+            .map(|it| self.prefix(it, root, &nodes))
+            .collect();
         let nodes: Vec<NodeEntry> = nodes.into_iter().collect::<Option<_>>()?;
         let mut groups: Vec<GroupEntry> = groups.into_iter().collect::<Option<_>>()?;
         rules::complete(&mut self.toml, &group_tables, &mut groups, &nodes);
@@ -363,57 +369,6 @@ impl<'a> Reader<'a> {
             priority: priority?,
             rule: rule?,
         })
-    }
-
-    fn prefix(&mut self, entry: &Entry<'_>) -> Option<PrefixEntry> {
-        let prefix = self.toml.string(entry, "prefix", "eu:");
-        let called = match &prefix {
-            Some(prefix) => format!("prefix {:?}", prefix.value),
-            None => entry.called.clone(),
-        };
-        let entry = Entry { called, ..*entry };
-        self.toml.check_keys(&entry, PREFIX_KEYS);
-        let prefix = prefix.filter(|prefix| self.is_good_prefix(prefix));
-        let group = self.toml.string(&entry, "group", "eu");
-        if let Some(Found { value, at }) = &group
-            && self.knows_all_groups
-            && !self.has_group(value)
-        {
-            let message = format!(
-                "group {value:?} of {}: there is no such group; write a [[group]] with this name",
-                entry.called
-            );
-            self.toml.fault(*at, message);
-        }
-        Some(PrefixEntry {
-            prefix: prefix?.value,
-            group: group?.value,
-        })
-    }
-
-    /// Whether a prefix is valid and was not listed before.
-    fn is_good_prefix(&mut self, prefix: &Found<String>) -> bool {
-        let (value, at) = (&prefix.value, prefix.at);
-        if !(1..=MAX_PREFIX_BYTES).contains(&value.len()) {
-            let message = format!(
-                "a prefix of {} bytes: expected 1 to {MAX_PREFIX_BYTES}",
-                value.len()
-            );
-            self.toml.fault(at, message);
-            return false;
-        }
-        let line = self.toml.line_of(at);
-        if let Some(first) = self.prefixes.insert(value.clone(), line) {
-            let message = format!(
-                "prefix {value:?} is already on line {first}; a prefix belongs to one group"
-            );
-            self.toml.fault(at, message);
-        }
-        true
-    }
-
-    fn has_group(&self, name: &str) -> bool {
-        self.group_names.contains_key(name) || self.group_names.is_empty() && name == DEFAULT_GROUP
     }
 
     /// The group of all nodes, unless there are too many for one group.

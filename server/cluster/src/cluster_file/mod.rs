@@ -118,14 +118,15 @@ pub struct GroupEntry {
 
 /// A prefix with its initial group.
 ///
-/// Invariants: `1 <= prefix.len() <= MAX_PREFIX_BYTES`; `group` is the name of a group of the
-/// cluster.
+/// Invariants: `prefix.len() <= MAX_PREFIX_BYTES`; the groups and the region are in the cluster; the
+/// empty prefix is spread, and its `group` is the root group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PrefixEntry {
     /// The beginning of its keys. For bytes that are not text, use PREFIX CREATE.
     pub prefix: String,
-    /// The name of its group.
+    /// The name of its group, which is its home if it is spread.
     pub group: String,
+    pub spread: Option<SpreadRule<String>>,
 }
 
 impl Cluster {
@@ -320,6 +321,11 @@ impl PrefixEntry {
         let mut table = Table::new();
         table["prefix"] = value(&self.prefix);
         table["group"] = value(&self.group);
+        match &self.spread {
+            Some(SpreadRule::Groups(groups)) => table["spread"] = value(Array::from_iter(groups)),
+            Some(SpreadRule::Region(region)) => table["spread-region"] = value(region),
+            None => {}
+        }
         table
     }
 }
@@ -391,6 +397,7 @@ mod tests {
                 let prefixes = prefixes.into_iter().map(|(prefix, owner)| PrefixEntry {
                     prefix,
                     group: names[owner % names.len()].clone(),
+                    spread: (owner % 3 == 0).then(|| SpreadRule::Groups(names.clone())),
                 });
                 let groups = groups.into_iter().map(|(name, (step, preferred))| {
                     let nodes: Vec<NodeId> = ids.iter().copied().step_by(step).collect();

@@ -7,6 +7,7 @@
 use bailiwick_state_machine::commands::CommandError;
 
 use super::order::{self, Decision};
+use super::ranges;
 use super::step::End;
 use crate::cluster_file::Cluster;
 use crate::group::{Group, ROOT_GROUP};
@@ -32,7 +33,7 @@ pub(super) fn run(node: &NodeCore, group: &Group) -> End {
         return End::Done;
     };
     let cluster = host.cluster();
-    let done = found(node, &cluster);
+    let done = found(node, group, &cluster);
     match done {
         Ok(()) => {
             let (groups, prefixes) = (cluster.groups.len(), cluster.prefixes.len());
@@ -54,7 +55,7 @@ pub(super) fn run(node: &NodeCore, group: &Group) -> End {
     }
 }
 
-fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
+fn found(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), CommandError> {
     for entry in &cluster.groups[1..] {
         match order::create_group(node, &entry.name, &entry.nodes, entry.rule.as_ref()) {
             Ok(_) => {}
@@ -67,6 +68,7 @@ fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
         }
     }
     let mut prefixes: Vec<_> = cluster.prefixes.iter().collect();
+    prefixes.retain(|entry| !entry.prefix.is_empty());
     // The owner of the parent prefix decides about a prefix, so the parent comes first.
     prefixes.sort_by_key(|entry| entry.prefix.len());
     for entry in prefixes {
@@ -79,6 +81,7 @@ fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
             Err(error) => return Err(error),
         }
     }
+    spread(node, root, cluster)?;
     // Last, since the planner may move the root group's leader.
     if let Some(rule) = &cluster.root().rule {
         // An operator may have set another one already.
@@ -91,6 +94,25 @@ fn found(node: &NodeCore, cluster: &Cluster) -> Result<(), CommandError> {
     marked
         .map(drop)
         .map_err(|failure| order::explain(node, &failure))
+}
+
+/// Spreads prefixes. This follows their creation, which below a spread prefix involves all of its
+/// groups.
+fn spread(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), CommandError> {
+    for entry in &cluster.prefixes {
+        let prefix = entry.prefix.as_bytes();
+        // An operator may have set another rule already.
+        let has_rule = root
+            .state()
+            .authority
+            .placement()
+            .spreads
+            .contains_key(prefix);
+        if let Some(rule) = entry.spread.clone().filter(|_| !has_rule) {
+            ranges::spread_by(node, prefix, rule)?;
+        }
+    }
+    Ok(())
 }
 
 fn is_there(error: &CommandError) -> bool {

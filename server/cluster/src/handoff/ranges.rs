@@ -12,7 +12,8 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order::{self, Decision, ask_owner, cluster_node, deadline, explain};
 use super::step::Order;
-use crate::directory::View;
+use crate::cluster_file::SpreadRule;
+use crate::directory::{ROOT_GROUP, View};
 use crate::node_core::NodeCore;
 use crate::routing::internal_request::{self, Failure, Reply};
 
@@ -85,6 +86,25 @@ impl RangeReport {
         }
         report
     }
+}
+
+/// Spreads a prefix, and logs the rule by which the planner moves its ranges.
+///
+/// # Errors
+/// A group does not exist, the prefix cannot be spread, or a group cannot be asked.
+pub fn spread_by(node: &NodeCore, prefix: &[u8], rule: SpreadRule<String>) -> Outcome {
+    let rule = match rule {
+        SpreadRule::Region(region) => SpreadRule::Region(region),
+        SpreadRule::Groups(names) => {
+            let number = |name: &String| order::group_named(node, name.as_bytes()).map(|id| id.0);
+            SpreadRule::Groups(names.iter().map(number).collect::<Result<_, _>>()?)
+        }
+    };
+    spread(node, prefix)?;
+    let rule = rule.to_string();
+    let logged =
+        internal_request::run(node, ROOT_GROUP, &[b"_SPREADRULE", prefix, rule.as_bytes()]);
+    logged.map(drop).map_err(|failure| explain(node, &failure))
 }
 
 /// Divides a prefix into ranges, which stay where its keys are. It is created if it does not exist.

@@ -79,23 +79,10 @@ pub fn set_spread(node: &NodeCore, prefix: &[u8], rule: Option<SpreadRule<String
         ranges::gather(node, prefix)?;
         return forget_spread(node, prefix);
     };
-    let rule = match rule {
-        SpreadRule::Region(region) => {
-            check_region(node, &region)?;
-            SpreadRule::Region(region)
-        }
-        SpreadRule::Groups(names) => {
-            let number = |name: &String| Ok(order::group_named(node, name.as_bytes())?.0);
-            SpreadRule::Groups(
-                names
-                    .iter()
-                    .map(number)
-                    .collect::<Result<_, CommandError>>()?,
-            )
-        }
-    };
-    ranges::spread(node, prefix)?;
-    log_bytes(node, &[b"_SPREADRULE", prefix, rule.to_string().as_bytes()])
+    if let SpreadRule::Region(region) = &rule {
+        check_region(node, region)?;
+    }
+    ranges::spread_by(node, prefix, rule)
 }
 
 /// Removes the rule of a prefix that is gathered or dropped.

@@ -11,10 +11,10 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::NodeId;
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Placement;
 
-use crate::cluster_file::{Cluster, GroupEntry, PrefixEntry};
+use crate::cluster_file::{Cluster, GroupEntry, PrefixEntry, SpreadRule};
 use crate::directory::{ROOT_GROUP, View};
 use crate::handoff::{bootstrap, order};
 use crate::node_core::NodeCore;
@@ -126,7 +126,47 @@ fn differences(cluster: &Cluster, view: &View, placement: &Placement) -> Vec<Dif
     let groups = groups.filter_map(|(at, entry)| group_differs(entry, at == 0, view, placement));
     let prefixes = cluster.prefixes.iter();
     let prefixes = prefixes.filter_map(|entry| prefix_differs(entry, cluster, view));
-    groups.chain(prefixes).collect()
+    let spreads = cluster.prefixes.iter();
+    let spreads = spreads.filter_map(|entry| spread_differs(entry, cluster, view, placement));
+    groups.chain(prefixes).chain(spreads).collect()
+}
+
+fn spread_differs(
+    entry: &PrefixEntry,
+    cluster: &Cluster,
+    view: &View,
+    placement: &Placement,
+) -> Option<Difference> {
+    let order = placement.spreads.get(entry.prefix.as_bytes());
+    let rule = order.and_then(|it| it.rule.parse::<SpreadRule<u32>>().ok());
+    let rule = rule.map(|it| it.map(|id| group_name(GroupId(id), cluster, view)));
+    let is_same = match (&rule, &entry.spread) {
+        (Some(SpreadRule::Groups(known)), Some(SpreadRule::Groups(wanted))) => {
+            BTreeSet::from_iter(known) == BTreeSet::from_iter(wanted)
+        }
+        (known, wanted) => known == wanted,
+    };
+    let shown = |rule: &Option<SpreadRule<String>>| match rule {
+        Some(rule) => format!("spread over {rule}"),
+        None => "not spread".to_owned(),
+    };
+    let wanted = entry
+        .spread
+        .as_ref()
+        .map_or("NO".to_owned(), ToString::to_string);
+    (!is_same).then(|| Difference {
+        file: format!("prefix '{}' is {}", entry.prefix, shown(&entry.spread)),
+        cluster: format!("it is {}", shown(&rule)),
+        command: format!("PREFIX SET {:?} SPREAD {wanted}", entry.prefix),
+    })
+}
+
+fn group_name(id: GroupId, cluster: &Cluster, view: &View) -> String {
+    match view.group(id) {
+        _ if id == ROOT_GROUP => cluster.root().name.clone(),
+        Some(known) => known.name.clone(),
+        None => format!("#{}", id.0),
+    }
 }
 
 fn group_differs(
@@ -180,15 +220,9 @@ fn group_differs(
 }
 
 fn prefix_differs(entry: &PrefixEntry, cluster: &Cluster, view: &View) -> Option<Difference> {
-    let PrefixEntry { prefix, group } = entry;
+    let PrefixEntry { prefix, group, .. } = entry;
     let owner = view.owner_of_prefix(prefix.as_bytes());
-    let name = owner.map(|owner| match owner.group {
-        ROOT_GROUP => cluster.root().name.clone(),
-        id => match view.group(id) {
-            Some(known) => known.name.clone(),
-            None => format!("#{}", id.0),
-        },
-    });
+    let name = owner.map(|owner| group_name(owner.group, cluster, view));
     if name.as_ref() == Some(group) {
         return None;
     }
@@ -230,7 +264,7 @@ fn list<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
 mod tests {
     use std::sync::Arc;
 
-    use bailiwick_replication::GroupId;
+    use bailiwick_state_machine::authority::SpreadOrder;
 
     use super::*;
     use crate::directory::Directory;
@@ -281,6 +315,25 @@ mod tests {
         assert_eq!(unnamed(&cluster(&file), &view(b"us:", 0)), ["us:"]);
         // A file without prefixes leaves them to commands.
         assert_eq!(unnamed(&cluster(ROOT), &view(b"us:", 0)), [""; 0]);
+    }
+
+    #[test]
+    fn the_rule_of_a_spread_prefix_is_compared() {
+        let file = format!("{ROOT}[[prefix]]\nprefix = \"\"\nspread = [\"root\"]\n");
+        let view = view(b"eu:", 0);
+        assert_eq!(
+            commands(&file, &view),
+            ["PREFIX SET \"\" SPREAD GROUPS root"]
+        );
+        let order = SpreadOrder {
+            rule: "GROUPS 0".to_owned(),
+            ..SpreadOrder::default()
+        };
+        let placement = Placement {
+            spreads: [(Vec::new(), order)].into(),
+            ..Placement::default()
+        };
+        assert_eq!(differences(&cluster(&file), &view, &placement), []);
     }
 
     #[test]

@@ -28,7 +28,12 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<GroupRule> 
 }
 
 /// Reads words as a command has them, from a list, from one text, or from a table of numbers.
-fn words(toml: &mut Toml<'_>, entry: &Entry<'_>, key: &str, example: &str) -> Option<Vec<String>> {
+pub(super) fn words(
+    toml: &mut Toml<'_>,
+    entry: &Entry<'_>,
+    key: &str,
+    example: &str,
+) -> Option<Vec<String>> {
     let item = toml.item(entry, key, example)?;
     let pair = |(name, count): (&str, &Item)| Some(format!("{name}:{}", count.as_integer()?));
     let words = if let Some(list) = item.as_array() {
