@@ -7,7 +7,7 @@
 //!
 //! All information comes from the running nodes of this process; while none runs, nothing is known.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -215,12 +215,21 @@ fn places(nodes: &[&Arc<Node>]) -> Vec<PrefixLocation> {
     };
     let mut leaders = BTreeMap::new();
     let places = view.under(b"").map(|(prefix, owner)| {
-        let id = owner.group;
+        // Of a spread prefix, this is the group whose cost is measured.
+        let holders = BTreeSet::from_iter(view.ranges_of(prefix).map(|(_, it)| it.group));
+        let id = match holders.is_empty() {
+            true => owner.group,
+            false => view.owner(&[prefix, super::probe::KEY].concat()).1.group,
+        };
         let leader = *leaders.entry(id).or_insert_with(|| leader(nodes, id));
         let name = view.group(id).map(|group| group.name.to_string());
+        let name = name.unwrap_or_else(|| format!("group {}", id.0));
         PrefixLocation {
             prefix: prefix.to_vec(),
-            group: name.unwrap_or_else(|| format!("group {}", id.0)),
+            group: match holders.len() {
+                0 | 1 => name,
+                groups => format!("{name} and {} more", groups - 1),
+            },
             leader,
         }
     });

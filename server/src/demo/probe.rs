@@ -32,7 +32,7 @@ const LOOK: Duration = Duration::from_millis(50);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Name of the measured key, behind the prefix.
-const KEY: &[u8] = b"demo-probe";
+pub(super) const KEY: &[u8] = b"demo-probe";
 
 /// Seconds after which the measured key expires.
 const KEY_STAYS: &[u8] = b"10";

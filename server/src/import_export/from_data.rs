@@ -11,6 +11,8 @@ use bailiwick_cluster::open;
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb;
 use bailiwick_keyspace::rdb::file::put;
+use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
+use bailiwick_state_machine::authority::Authority;
 use bailiwick_state_machine::commands::{dump_libraries, matches_pattern};
 
 use super::export_file::{ExportFile, put_head};
@@ -29,11 +31,9 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion, Error> {
     let states = read_states(data).map_err(|error| Error::Data(Box::new(error)))?;
     let now_ms = now_ms();
     for (group, state) in &states {
-        let prefixes = state.authority.owned();
-        let prefixes = prefixes.map(|(prefix, _)| format!("'{}'", prefix.escape_ascii()));
         progress.say(&format!(
             "group {group} with prefixes {}: {} keys, up to log entry {}, {} s old",
-            prefixes.collect::<Vec<_>>().join(" "),
+            prefixes(&state.authority),
             state.keyspace.len(),
             state.applied,
             (now_ms - state.time_ms).max(0) / 1000
@@ -96,4 +96,16 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion, Error> {
     } else {
         Completion::Partial
     })
+}
+
+/// Names the prefixes whose keys a group has.
+fn prefixes(authority: &Authority) -> String {
+    let owned = authority.owned().map(|(name, _)| name);
+    let whole = owned.filter(|name| SlotRange::parse(name).is_none() && !authority.is_spread(name));
+    let whole = whole.map(|prefix| format!("'{}'", prefix.escape_ascii()));
+    let spread = authority.spread_prefixes().filter_map(|prefix| {
+        let slots = authority.held_ranges(prefix).count() * usize::from(RANGE_SLOTS);
+        (slots > 0).then(|| format!("'{}' ({slots} slots)", prefix.escape_ascii()))
+    });
+    Vec::from_iter(whole.chain(spread)).join(" ")
 }

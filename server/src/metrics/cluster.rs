@@ -1,11 +1,16 @@
 //! Figures about the node's part in its cluster: identity, links, directory and handoffs.
 
+use std::collections::BTreeMap;
+
 use bailiwick_cluster::upgrade::UpgradeStatus;
 use bailiwick_replication::Level;
 use bailiwick_replication::link::{LinkState, LinkStatus};
 
-use super::exposition::{Exposition, Metric};
+use super::exposition::{Exposition, Metric, label_value};
 use crate::node::Node;
+
+/// Maximum number of spread prefixes that have series.
+const SPREAD_MAX: usize = 200;
 
 static LINKS: &[Metric<LinkStatus>] = &[
     ("bailiwick_link_up", "1 if the link is up.", |link| {
@@ -110,6 +115,28 @@ pub(super) fn write(node: &Node, out: &mut Exposition) {
     let links: Vec<_> = links.map(|link| (link.node.to_string(), link)).collect();
     out.table_by("peer", LINKS, &links);
     out.table(PREFIXES, node);
+    write_ranges(node, out);
+}
+
+fn write_ranges(node: &Node, out: &mut Exposition) {
+    let view = node.core.cluster_node().map(|it| it.directory.snapshot());
+    let Some(view) = view.filter(|view| view.spread_prefixes().next().is_some()) else {
+        return;
+    };
+    out.family(
+        "bailiwick_prefix_ranges",
+        "Ranges of a spread prefix that a group has, of 256.",
+    );
+    for prefix in view.spread_prefixes().take(SPREAD_MAX) {
+        let mut counts = BTreeMap::<_, u32>::new();
+        for (_, owner) in view.ranges_of(prefix) {
+            *counts.entry(owner.group).or_default() += 1;
+        }
+        for (group, count) in counts {
+            let (prefix, group) = (label_value(prefix), node.core.group_name(group));
+            out.sample(&[("prefix", &prefix), ("group", &group)], count.into());
+        }
+    }
 }
 
 fn write_identity(node: &Node, out: &mut Exposition) {

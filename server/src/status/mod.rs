@@ -12,6 +12,7 @@ pub(crate) mod plan;
 pub(crate) mod problems;
 pub(crate) mod report;
 pub(crate) mod snapshot;
+pub(crate) mod spread;
 pub(crate) mod text;
 
 use std::sync::Arc;

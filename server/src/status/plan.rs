@@ -13,6 +13,8 @@ pub(crate) struct PlanReport {
     pub(crate) reason: String,
     pub(crate) steps: Vec<StepReport>,
     pub(crate) unmet: Vec<UnmetReport>,
+    /// Hot and huge keys, against which no step would help.
+    pub(crate) notes: Vec<UnmetReport>,
     pub(crate) draining: Vec<DrainReport>,
 }
 
@@ -64,6 +66,7 @@ impl PlanReport {
             reason: plan.reason.clone(),
             steps: plan.steps.iter().map(step).collect(),
             unmet: plan.unmet.iter().map(unmet).collect(),
+            notes: plan.notes.iter().map(unmet).collect(),
             draining: draining.collect(),
         }
     }

@@ -7,12 +7,13 @@ use std::sync::atomic::Ordering;
 use bailiwick_cluster::group::{Group, MemberDescription, ROOT_GROUP};
 use bailiwick_replication::GroupId;
 use bailiwick_replication::link::LinkState;
+use bailiwick_state_machine::authority::Placement;
 use bailiwick_state_machine::state::State;
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::plan::PlanReport;
+use super::spread::{self, RangesReport};
+use super::text::prefix_id;
 use crate::config::EvictionPolicy;
 use crate::node::{Node, system};
 
@@ -45,6 +46,9 @@ pub(crate) struct NodeReport {
     /// The rules by the names of their groups; only from members of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rules: Option<BTreeMap<String, String>>,
+    /// The rules of spread prefixes; only from members of the root group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) spread_rules: Option<ByPrefix<String>>,
     /// Only from the root group's leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<PlanReport>,
@@ -96,6 +100,8 @@ pub(crate) struct GroupReport {
     pub(crate) name: String,
     pub(crate) members: BTreeMap<u64, MemberReport>,
     pub(crate) prefixes: ByPrefix<PrefixReport>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) ranges: ByPrefix<RangesReport>,
     pub(crate) keys: Option<u64>,
     pub(crate) bytes: Option<u64>,
 }
@@ -126,11 +132,6 @@ pub(crate) struct PrefixReport {
     arrived_keys: Option<u64>,
 }
 
-/// Returns a prefix in a form that JSON can carry.
-pub(crate) fn prefix_id(prefix: &[u8]) -> String {
-    STANDARD.encode(prefix)
-}
-
 /// Returns the prefixes that reports cover, with their groups, in byte order.
 pub(super) fn listed_prefixes(node: &Node) -> Vec<(Vec<u8>, GroupId)> {
     let Some(cluster_node) = node.core.cluster_node() else {
@@ -153,6 +154,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
     let commands = workers
         .iter()
         .map(|it| it.processed.load(Ordering::Relaxed));
+    let placement = placement(node);
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: node.started.elapsed().as_millis() as u64,
@@ -170,17 +172,21 @@ pub(super) fn of(node: &Node) -> NodeReport {
         traffic: traffic(node, &prefixes),
         groups,
         open: of_open_prefixes(node),
-        rules: rules(node),
+        rules: placement.as_ref().map(|it| rules(node, it)),
+        spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),
         plan: node.planner.last_plan().map(|plan| PlanReport::of(&plan)),
     }
 }
 
-fn rules(node: &Node) -> Option<BTreeMap<String, String>> {
+fn placement(node: &Node) -> Option<Placement> {
     let root = node.core.group_replicas.get(ROOT_GROUP);
     let root = root.filter(|root| root.standing().takes_part())?;
-    let rules = root.glance()?.authority.placement().rules.clone();
-    let named = |(group, rule)| (node.core.group_name(group), rule);
-    Some(rules.into_iter().map(named).collect())
+    Some(root.glance()?.authority.placement().clone())
+}
+
+fn rules(node: &Node, placement: &Placement) -> BTreeMap<String, String> {
+    let named = |(group, rule): (&GroupId, &String)| (node.core.group_name(*group), rule.clone());
+    placement.rules.iter().map(named).collect()
 }
 
 fn of_disk(node: &Node) -> Option<DiskReport> {
@@ -238,6 +244,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
     let mut report = GroupReport {
         name: node.core.group_name(group.id()),
         members: of_members(&members),
+        ranges: spread::ranges(node, group, prefixes),
         ..GroupReport::default()
     };
     // The state is locked for one prefix at a time, since writes wait meanwhile.

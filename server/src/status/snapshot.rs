@@ -7,7 +7,7 @@ use bailiwick_cluster::cluster_file::{Cluster, NodeEntry, Port};
 use bailiwick_cluster::open::OpenSettings;
 use bailiwick_cluster::routing::topology::{GroupInfo, Topology};
 use bailiwick_cluster::upgrade::UpgradeStatus;
-use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_replication::{Level, NodeId};
 use bailiwick_state_machine::authority::OpenStage;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,8 +15,9 @@ use serde::{Deserialize, Serialize};
 use super::own_id;
 use super::plan::PlanReport;
 use super::problems::{self, Problem, Verdict};
-use super::report::{GroupReport, NodeReport, listed_prefixes, prefix_id};
-use super::text::prefix_name;
+use super::report::{GroupReport, NodeReport, listed_prefixes};
+use super::spread::SpreadStatus;
+use super::text::{prefix_id, prefix_name};
 use crate::node::Node;
 
 /// The cluster as one node sees it.
@@ -84,6 +85,8 @@ pub(crate) struct PrefixStatus {
     pub(crate) group: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) open: Option<OpenPrefixStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) spread: Option<SpreadStatus>,
 }
 
 /// The settings of a prefix that is open, or is being opened.
@@ -136,6 +139,7 @@ impl PrefixStatus {
             name: prefix_name(prefix),
             group,
             open,
+            spread: None,
         }
     }
 
@@ -158,16 +162,45 @@ pub(super) fn of(node: &Node, reports: &[(NodeId, Bytes)]) -> ClusterStatus {
     add_zones(node, &mut status);
     move_plan_and_rules(&mut status);
     status.upgrade = held_upgrade(node);
-    let prefix = |(prefix, group): &(Vec<u8>, GroupId)| {
-        let (group, open) = (node.core.group_name(*group), of_open_prefix(node, prefix));
-        PrefixStatus::new(prefix, group, open)
-    };
     let cluster_node = node.core.cluster_node();
     status.prefix_count = cluster_node.map_or(1, |it| it.directory.view().prefix_count());
-    status.prefixes = listed_prefixes(node).iter().map(prefix).collect();
+    add_prefixes(node, &mut status);
     let gaps = problems::missing_reports(&status);
     problems::judge(&mut status, gaps);
     status
+}
+
+/// Lists the prefixes, and moves what concerns their ranges out of the reports.
+fn add_prefixes(node: &Node, status: &mut ClusterStatus) {
+    let leader = status.groups.first().and_then(|root| root.leader);
+    let (mut rules, mut ranges) = (None, BTreeMap::<_, BTreeMap<_, _>>::new());
+    for entry in &mut status.nodes {
+        let Some(report) = &mut entry.report else {
+            continue;
+        };
+        let known = report.spread_rules.take();
+        if rules.is_none() || known.is_some() && Some(entry.id) == leader {
+            rules = known;
+        }
+        for group in &mut report.groups {
+            for (id, known) in std::mem::take(&mut group.ranges) {
+                ranges
+                    .entry(id)
+                    .or_default()
+                    .insert(group.name.clone(), known);
+            }
+        }
+    }
+    for (prefix, group) in listed_prefixes(node) {
+        let (group, open) = (node.core.group_name(group), of_open_prefix(node, &prefix));
+        let mut entry = PrefixStatus::new(&prefix, group, open);
+        let rule = rules
+            .as_mut()
+            .map(|it| it.remove(&entry.id).unwrap_or_default());
+        let reports = ranges.remove(&entry.id).unwrap_or_default();
+        entry.spread = SpreadStatus::of(node, &prefix, rule, &reports);
+        status.prefixes.push(entry);
+    }
 }
 
 fn add_reports(node: &Node, status: &mut ClusterStatus, reports: &[(NodeId, Bytes)]) {

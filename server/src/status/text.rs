@@ -3,6 +3,9 @@
 
 use std::fmt::{Display, Write as _};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 /// Maximum number of names in a sentence.
 const NAMED_MAX: usize = 5;
 
@@ -29,6 +32,11 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
         escape(&mut text, chunk.invalid());
     }
     text
+}
+
+/// Returns a prefix in a form that JSON can carry.
+pub(crate) fn prefix_id(prefix: &[u8]) -> String {
+    STANDARD.encode(prefix)
 }
 
 /// Returns a name that no other prefix has: backslashes are doubled.

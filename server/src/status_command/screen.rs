@@ -7,6 +7,7 @@ use crate::status::report::{CopiesReport, DiskReport, MemoryReport, PrefixReport
 use crate::status::snapshot::{
     ClusterStatus, GroupStatus, NodeStatus, OpenPrefixStatus, PrefixStatus,
 };
+use crate::status::spread::{SlotRunStatus, SpreadStatus};
 use crate::status::text::{printable, size};
 
 const NODE_HEADINGS: &[&str] = &[
@@ -23,6 +24,7 @@ const NODE_HEADINGS: &[&str] = &[
 ];
 const GROUP_HEADINGS: &[&str] = &["GROUP", "LEADER", "MEMBERS", "RULE", "KEYS", "SIZE"];
 const PREFIX_HEADINGS: &[&str] = &["PREFIX", "HOME", "KEYS", "SIZE", "STATE"];
+const SLOT_HEADINGS: &[&str] = &["SPREAD PREFIX", "SLOTS", "GROUP", "KEYS", "SIZE", "STATE"];
 const STEP_HEADINGS: &[&str] = &["STEP", "STATE", "REASON"];
 
 /// Returns the whole text.
@@ -39,6 +41,7 @@ pub(super) fn of(status: &ClusterStatus, shows_all: bool) -> String {
         table::lines(NODE_HEADINGS, &nodes, shows_all),
         table::lines(GROUP_HEADINGS, &groups, shows_all),
         prefix_lines,
+        slots(status, shows_all),
         plan(status, shows_all),
         verdict(status, shows_all),
     ];
@@ -169,7 +172,74 @@ fn group(status: &ClusterStatus, group: &GroupStatus) -> TableRow {
     }
 }
 
+fn has_leader(status: &ClusterStatus, group: &str) -> bool {
+    (status.groups.iter()).any(|it| it.name == group && it.leader.is_some())
+}
+
+fn label(prefix: &PrefixStatus) -> String {
+    match &*prefix.name {
+        "" => "(all other keys)".to_owned(),
+        name => name.to_owned(),
+    }
+}
+
+/// Returns the table of the runs of slots of all spread prefixes.
+fn slots(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
+    let row = |prefix: &PrefixStatus, run: &SlotRunStatus| {
+        let state = match &run.moving_to {
+            _ if !has_leader(status, &run.group) => "unavailable".to_owned(),
+            Some(group) => format!("moving to {group}"),
+            None => String::new(),
+        };
+        TableRow {
+            has_trouble: !state.is_empty(),
+            cells: vec![
+                label(prefix),
+                format!("{}-{}", run.first_slot, run.last_slot),
+                run.group.clone(),
+                cell(run.keys),
+                cell(run.bytes.map(size)),
+                state,
+            ],
+        }
+    };
+    let mut rows = Vec::new();
+    for prefix in &status.prefixes {
+        let runs = prefix.spread.iter().flat_map(|it| &it.ranges);
+        rows.extend(runs.map(|run| row(prefix, run)));
+    }
+    match rows.is_empty() {
+        true => Vec::new(),
+        false => table::lines(SLOT_HEADINGS, &rows, shows_all),
+    }
+}
+
+fn spread_prefix(status: &ClusterStatus, prefix: &PrefixStatus, spread: &SpreadStatus) -> TableRow {
+    let (rule, lost) = (
+        spread.rule.as_deref(),
+        spread.slots_in(|it| !has_leader(status, it)),
+    );
+    let state = match rule {
+        _ if lost > 0 => format!("{lost} slots unavailable"),
+        Some("") => format!("gathering in {}", prefix.group),
+        _ if spread.ranges.iter().any(|it| it.moving_to.is_some()) => "moving slots".to_owned(),
+        _ => String::new(),
+    };
+    let home = match rule {
+        None | Some("") => "spread".to_owned(),
+        Some(rule) => format!("spread: {rule}"),
+    };
+    let (keys, bytes) = (cell(spread.keys), cell(spread.bytes.map(size)));
+    TableRow {
+        has_trouble: !state.is_empty(),
+        cells: vec![label(prefix), home, keys, bytes, state],
+    }
+}
+
 fn prefix(status: &ClusterStatus, prefix: &PrefixStatus) -> TableRow {
+    if let Some(spread) = &prefix.spread {
+        return spread_prefix(status, prefix, spread);
+    }
     // Each of the groups concerned knows a part.
     let reports = status.nodes.iter().filter_map(|node| node.report.as_ref());
     let groups = reports.flat_map(|report| &report.groups);
@@ -188,7 +258,7 @@ fn prefix(status: &ClusterStatus, prefix: &PrefixStatus) -> TableRow {
         ),
         None => (
             prefix.group.clone(),
-            (status.groups.iter()).any(|it| it.name == prefix.group && it.leader.is_some()),
+            has_leader(status, &prefix.group),
             facts.iter().find_map(|it| it.keys),
             facts.iter().find_map(|it| it.bytes),
         ),
@@ -200,14 +270,10 @@ fn prefix(status: &ClusterStatus, prefix: &PrefixStatus) -> TableRow {
         (None, Some(group)) => format!("moving to {group}"),
         _ => String::new(),
     };
-    let name = match &*prefix.name {
-        "" => "(all other keys)",
-        name => name,
-    };
     let has_trouble = !state.is_empty();
     let (keys, bytes) = (cell(keys), cell(bytes.map(size)));
     TableRow {
-        cells: vec![name.to_owned(), home, keys, bytes, state],
+        cells: vec![label(prefix), home, keys, bytes, state],
         has_trouble,
     }
 }

@@ -7,6 +7,7 @@ use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::upgrade::UpgradeStatus;
+use bailiwick_keyspace::slot_range::{SlotRange, prefix_of};
 use bailiwick_replication::Level;
 use bailiwick_replication::link::LinkState;
 use bailiwick_state_machine::commands::Scripts;
@@ -493,14 +494,17 @@ fn handoffs(node: &Node, lines: &mut Lines) {
     lines.field("handoffs_failed", totals.failed);
     for (number, progress) in running.iter().enumerate() {
         let sample = progress.sample();
+        let slots = SlotRange::parse(&progress.prefix)
+            .map(|(_, range)| format!("slots={}-{},", range.first(), range.last()));
+        let slots = slots.unwrap_or_default();
         let line = format_args!(
-            "group={group},phase={phase},keys={keys},bytes={bytes},running_ms={ms},prefix={prefix}",
+            "group={group},phase={phase},keys={keys},bytes={bytes},running_ms={ms},{slots}prefix={prefix}",
             group = node.core.group_name(progress.group),
             phase = sample.phase,
             keys = sample.keys,
             bytes = sample.bytes,
             ms = progress.since.elapsed().as_millis(),
-            prefix = progress.prefix.escape_ascii(),
+            prefix = prefix_of(&progress.prefix).escape_ascii(),
         );
         lines.field(&format!("handoff{number}"), line);
     }

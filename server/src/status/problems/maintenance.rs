@@ -14,6 +14,9 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
         let is_upgrading = !found.is_empty();
         found.extend(of_state(plan, is_upgrading));
         found.extend(unmet(plan));
+        found.extend(plan.notes.iter().map(|note| {
+            Severity::Notice.says(format!("Note on {}: {}.", note.subject, note.reason))
+        }));
         found.extend(plan.draining.iter().map(|drain| {
             let id = drain.node;
             Severity::Notice.says(match drain.remaining {

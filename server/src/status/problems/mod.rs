@@ -5,6 +5,7 @@ mod maintenance;
 
 use std::collections::BTreeMap;
 
+use bailiwick_keyspace::hash_slot::SLOTS;
 use bailiwick_replication::Level;
 use serde::{Deserialize, Serialize};
 
@@ -148,10 +149,17 @@ fn without_leader(status: &ClusterStatus) -> Option<Problem> {
     }
     let groups = status.groups.iter();
     let lost: Vec<_> = groups.filter(|group| group.leader.is_none()).collect();
-    let is_lost = |prefix: &&PrefixStatus| {
-        prefix.served_open().is_none() && lost.iter().any(|group| group.name == prefix.group)
+    let is_lost = |name: &str| lost.iter().any(|group| group.name == name);
+    let affected = |prefix: &PrefixStatus| {
+        let name = name_of(prefix).to_owned();
+        match prefix.spread.as_ref().map(|it| it.slots_in(is_lost)) {
+            None => (prefix.served_open().is_none() && is_lost(&prefix.group)).then_some(name),
+            Some(0) => None,
+            Some(SLOTS) => Some(name),
+            Some(slots) => Some(format!("{name} ({slots} of {SLOTS} slots)")),
+        }
     };
-    let prefixes: Vec<_> = (status.prefixes.iter().filter(is_lost).map(name_of)).collect();
+    let prefixes: Vec<_> = status.prefixes.iter().filter_map(affected).collect();
     let effect = match prefixes.is_empty() {
         true => String::new(),
         false => format!(" Requests wait or fail for {}", list(&prefixes)),

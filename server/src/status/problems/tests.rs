@@ -1,6 +1,7 @@
 use super::*;
 use crate::status::plan::{PlanReport, UnmetReport};
 use crate::status::report::{DiskReport, GroupReport, MemoryReport};
+use crate::status::spread::{SlotRunStatus, SpreadStatus};
 
 const GIB: u64 = 1 << 30;
 
@@ -178,4 +179,50 @@ fn problems_are_bounded_and_the_worst_stay() {
     judge(&mut status, gaps);
     assert_eq!(status.health, Verdict::Outage);
     assert_eq!(status.problems.len(), PROBLEMS_MAX + 1);
+}
+
+#[test]
+fn a_spread_prefix_depends_on_the_groups_of_its_slots_and_not_on_its_home() {
+    let told = |lost: &str| {
+        let mut status = cluster(&[]);
+        let group = |name: &str| GroupStatus {
+            name: name.to_owned(),
+            members: vec![1],
+            leader: (name != lost).then_some(1),
+            rule: None,
+        };
+        let run = |(first_slot, last_slot, group): (u16, u16, &str)| SlotRunStatus {
+            first_slot,
+            last_slot,
+            group: group.to_owned(),
+            ..SlotRunStatus::default()
+        };
+        status.groups = ["root", "a", "b"].map(group).into();
+        status.prefixes[0].spread = Some(SpreadStatus {
+            rule: None,
+            keys: None,
+            bytes: None,
+            ranges: [(0, 63, "a"), (64, 127, "b"), (128, 16383, "a")]
+                .map(run)
+                .into(),
+        });
+        judge(&mut status, Vec::new());
+        status.problems.remove(0).text
+    };
+    assert_eq!(told("root"), "Group root has no leader within reach.");
+    assert!(told("b").ends_with("fail for all other keys (64 of 16384 slots)"));
+}
+
+#[test]
+fn a_hot_key_does_not_lower_the_health() {
+    let mut status = cluster(&[]);
+    status.plan = Some(PlanReport {
+        notes: vec![UnmetReport::default()],
+        ..PlanReport::default()
+    });
+    judge(&mut status, Vec::new());
+    assert_eq!(
+        (status.health, status.problems.len()),
+        (Verdict::Healthy, 1)
+    );
 }
