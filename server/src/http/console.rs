@@ -25,6 +25,7 @@ const FILES: &[(&str, &str)] = &files![
     "nodes.js",
     "plan.js",
     "prefixes.js",
+    "spread.js",
     "resp.js",
     "slowlog.js",
     "style.css",

@@ -4,7 +4,7 @@
 const WINDOW = 6;
 /** Number of points in a chart. */
 const HISTORY = 120;
-const COLORS = 6;
+export const COLORS = 6;
 
 /** Recent reports by node. */
 const reports = new Map();
@@ -57,22 +57,32 @@ function groupOf(group, nodes) {
   return { ...group, members, leader, regions, report, color: regions.length === 1 ? members[0].color : "" };
 }
 
-function prefixOf({ id, name, group: groupName, open: settings }, { nodes, regions, groups }) {
-  const group = groups.find(({ name }) => name === groupName) ?? { name: groupName, regions: [], members: [], color: "" };
+function prefixOf({ id, name, group: groupName, open: settings, spread: slots }, { nodes, regions, groups }) {
+  const group = groupNamed(groupName, groups);
   const traffic = (from, field) => sum(from, (node) => rate(node, (report) => report.traffic[id]?.[field]));
   // Each of the groups concerned knows a part: the size, the destination, the keys that have arrived.
   const facts = Object.assign({}, ...groups.map(({ report }) => report?.prefixes[id]));
   const open = settings && openOf(id, settings, nodes);
   // While it is being opened, its group still serves it.
   if (open && open.stage !== "opening") Object.assign(facts, { keys: open.keys, bytes: open.bytes });
+  const spread = slots && spreadOf(slots, groups);
+  if (spread) Object.assign(facts, { keys: spread.keys, bytes: spread.bytes });
   const [bytes, total] = [atob(id), traffic(nodes, "requests")];
   return {
-    id, name, bytes, group, facts, open,
+    id, name, bytes, group, facts, open, spread,
     rate: total,
     byteRate: traffic(nodes, "bytes"),
     sources: regions.map((region) => ({ region, rate: traffic(region.nodes, "requests") })),
     history: extend(lastModel?.prefixes.find((prefix) => prefix.id === id), total),
   };
+}
+
+const groupNamed = (name, groups) => groups.find((group) => group.name === name) ?? { name, regions: [], members: [], color: "" };
+
+/** Adds their groups to the runs of slots of a spread prefix. */
+function spreadOf(slots, groups) {
+  const ranges = slots.ranges.map((run) => ({ ...run, group: groupNamed(run.group, groups) }));
+  return { ...slots, ranges, groups: [...new Set(ranges.map((run) => run.group))] };
 }
 
 /** Adds its nodes to the settings of an open prefix, and the size of one copy as far as they tell. */
@@ -98,6 +108,12 @@ export function cost(region, { leader, members }) {
   const read = distance(region.nodes, [leader]);
   const copies = members.map((member) => distance([leader], [member])).sort((a, b) => a - b);
   return { read, write: read + copies[Math.floor(members.length / 2)] };
+}
+
+/** Estimates the time for the slots that are furthest away. */
+export function spreadCost(region, { groups }) {
+  const costs = groups.map((group) => cost(region, group));
+  return { read: Math.max(...costs.map((it) => it.read)), write: Math.max(...costs.map((it) => it.write)) };
 }
 
 /** Estimates the time to the copies that a read and a write wait for, of the key that is furthest away. */

@@ -16,7 +16,7 @@ export function showPlan({ cluster, plan }) {
   render(button, isPaused ? "Resume" : "Pause");
   button.onclick = () => call("CLUSTER", "PLAN", isPaused ? "RESUME" : "PAUSE").catch((error) => toast(error.message));
   if (!plan) return render(byId("plan"), h("p.note", {}, "The plan is unknown: no leader of the root group has reported one."));
-  const all = [...plan.steps, ...plan.unmet.map((unmet) => ({ ...unmet, state: "unmet" }))];
+  const all = [...plan.steps, ...plan.unmet.map((unmet) => ({ ...unmet, state: "unmet" })), ...plan.notes.map((note) => ({ ...note, state: "note" }))];
   const rows = all.slice(0, ROWS_MAX).map(({ subject, command, state, reason }) => h("tr", {},
     h("td.name", {}, h("code", {}, command ?? subject)),
     h("td", {}, h(`span.state.${TONES[state] ?? ""}`, {}, state)),

@@ -5,7 +5,8 @@ import { ask, toast } from "./dialog.js";
 import { byId, h, render, sparkline, table } from "./dom.js";
 import { count, millis, plural, size, toBytes } from "./format.js";
 import { groupTag } from "./groups.js";
-import { cost, openCost } from "./model.js";
+import { cost, openCost, spreadCost } from "./model.js";
+import { gather, spread, spreadHome } from "./spread.js";
 
 const ROWS_MAX = 100;
 /** Time in ms below which a command counts as local. */
@@ -14,7 +15,8 @@ const CLOSING = "It is open, and will be strong: a region that is cut off from i
 
 export function showPrefixes(model) {
   const filter = byId("prefix-filter");
-  const matching = model.prefixes.filter(({ name, group }) => name.includes(filter.value) || group.name === filter.value);
+  const matching = model.prefixes.filter((prefix) =>
+    prefix.name.includes(filter.value) || (prefix.spread?.groups ?? [prefix.group]).some(({ name }) => name === filter.value));
   const rows = matching.slice(0, ROWS_MAX).map((prefix) => row(prefix, model));
   const headings = ["Prefix", "Home", "Keys", "Requests", ...model.regions.map(({ name }) => `From ${name}`), "Actions"];
   const isAlone = model.cluster === null;
@@ -28,20 +30,25 @@ export function showPrefixes(model) {
 }
 
 function row(prefix, model) {
-  const { id, name, facts, group, open } = prefix;
+  const { id, name, facts, group, open, spread: slots } = prefix;
   const isMoving = Boolean(facts.moving_to) || (open !== undefined && open.stage !== "open");
   const action = (label, show) =>
-    h("button", { "aria-label": `${label} ${name}`, disabled: isMoving, onclick: () => show(prefix, model) }, label);
+    h("button", { "aria-label": `${label} ${name || "all other keys"}`, disabled: isMoving, onclick: () => show(prefix, model) }, label);
   return h("tr", { "data-key": id },
     h("td.name", {}, id ? h("a", { href: `#keys/${id}`, title: "Browse its keys" }, h("code", {}, name)) : h("span.muted", {}, "all other keys")),
-    h("td", {}, open ? openHome(open)
+    h("td", {}, open ? openHome(open) : slots ? spreadHome(slots)
       : [groupTag(group), facts.moving_to ? transfer(prefix, model) : !group.leader && h("small.state.bad", {}, "unavailable")]),
     h("td.number", {}, count(facts.keys), h("small", {}, facts.bytes != null && size(facts.bytes))),
     h("td", {}, h("div.traffic", {}, sparkline(prefix.history),
       h("div", {}, `${count(prefix.rate)}/s`, h("small", {}, `${size(prefix.byteRate)}/s`)))),
     prefix.sources.map(({ region, rate }) => h("td", {},
-      costTag(open && open.stage !== "opening" ? openCost(region, open) : cost(region, group)), rate > 0 && h("small.share", {}, `${Math.round((100 * rate) / prefix.rate)} %`))),
-    h("td.actions", {}, id !== "" && [action(open ? "Make strong" : "Move", move), action("Drop", drop)]));
+      costTag(open && open.stage !== "opening" ? openCost(region, open) : slots ? spreadCost(region, slots) : cost(region, group)),
+      rate > 0 && h("small.share", {}, `${Math.round((100 * rate) / prefix.rate)} %`))),
+    h("td.actions", {},
+      id !== "" && !slots && action(open ? "Make strong" : "Move", move),
+      !open && model.cluster !== null && action("Spread", spread),
+      slots && slots.rule !== "" && action("Gather", gather),
+      id !== "" && action("Drop", drop)));
 }
 
 function openHome({ stage, members, copies, read, write }) {
@@ -112,11 +119,11 @@ function drop(prefix, { prefixes }) {
   const parent = prefixes.findLast((other) => other !== prefix && prefix.bytes.startsWith(other.bytes));
   ask({
     title: `Drop ${prefix.name}`,
-    text: `No key is deleted. They join ${parent.name || "all other keys"} in group ${parent.group.name}. ${prefix.open ? CLOSING : ""}`,
+    text: `No key is deleted. They join ${parent.name || "all other keys"} ${parent.spread ? "in their groups" : `in group ${parent.group.name}`}. ${prefix.open ? CLOSING : ""}`,
     verb: "Drop",
     async submit() {
       await call("PREFIX", "DROP", prefix.bytes);
-      toast(`${prefix.name} returns to group ${parent.group.name}`);
+      toast(`${prefix.name} returns to ${parent.spread ? "several groups" : `group ${parent.group.name}`}`);
     },
   });
 }
