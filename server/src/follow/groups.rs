@@ -79,6 +79,12 @@ impl GroupClient {
         Ok((Upstream::take(reader)?, take_other_groups(reader)?))
     }
 
+    /// Whether this node's directory has a group besides the root group.
+    pub(super) fn knows_other_groups(&self) -> bool {
+        let node = self.host.core().cluster_node();
+        node.is_some_and(|it| it.directory.view().groups().any(|it| it.id != ROOT_GROUP))
+    }
+
     /// Returns a batch that recreates a key, from whichever group has it.
     pub(super) fn fetch(&self, database: usize, key: &[u8]) -> Result<Vec<u8>> {
         let database = database.to_string();
@@ -129,7 +135,7 @@ impl GroupClient {
             .filter(|_| group != ROOT_GROUP);
         node.is_some_and(|node| {
             let view = node.directory.view();
-            view.group(group).is_some()
+            (view.group(group).is_some() || view.is_dropped(group))
                 && view.owners_with(b"").all(|(_, owner)| owner.group != group)
         })
     }

@@ -37,7 +37,7 @@ pub(super) fn next_parts(
     client: &GroupClient,
 ) -> Result<()> {
     let mut queue = std::mem::take(&mut progress.queue);
-    if others.is_empty() {
+    if others.is_empty() && !client.knows_other_groups() {
         progress.parts.insert(ROOT_GROUP, queue);
         return Ok(());
     }
@@ -63,6 +63,8 @@ pub(super) fn next_parts(
             }
             Placement::Everywhere | Placement::Computed if taken > 0 => break,
             Placement::Everywhere => {
+                // A group that the planner has made since the last step may have keys already.
+                let (_, others) = client.upstream(b"SHOW")?;
                 parts.extend(
                     others
                         .iter()
