@@ -129,6 +129,8 @@ pub struct Client {
     rights: Notify,
     /// Channels, patterns and shard channels subscribed to.
     pub subscriptions: [AtomicU32; 3],
+    /// True if another node has become the master of a shard channel that it listens to.
+    pub has_moved_channels: AtomicBool,
     /// Client that receives its invalidations: -1 if client-side caching is off, 0 if there is no
     /// redirection.
     pub redirect: AtomicI64,
@@ -179,6 +181,7 @@ impl Client {
             rights_seen: AtomicU64::new(0),
             rights: Notify::new(),
             subscriptions: Default::default(),
+            has_moved_channels: AtomicBool::new(false),
             redirect: AtomicI64::new(-1),
             redirect_is_broken: AtomicBool::new(false),
             author: AtomicU64::new(0),

@@ -98,6 +98,16 @@ impl PushQueue {
         true
     }
 
+    /// Makes the connection look at the queue, although nothing was added.
+    pub fn wake(&self) {
+        let inner = self.inner.lock();
+        self.has_pending.store(true, Ordering::Release);
+        drop(inner);
+        if let Some(waker) = self.waker.get() {
+            waker.wake_by_ref();
+        }
+    }
+
     /// Whether there is something to send.
     #[must_use]
     pub fn has_pending(&self) -> bool {

@@ -9,7 +9,7 @@ use arc_swap::ArcSwapOption;
 use bailiwick_cluster::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_cluster::directory::View;
-use bailiwick_cluster::routing::slots::SlotMap;
+use bailiwick_cluster::routing::slots::{SlotMap, slot_of};
 use bailiwick_cluster::routing::topology::{GroupInfo, NodeInfo, Topology};
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, NodeId};
@@ -129,6 +129,30 @@ impl Node {
             let slotless = groups.filter(|group| !topology.slots.has_slot(**group));
             let reported = slotless.map(|group| (*group, share.contains(group)));
             self.notifications.set_slotless(reported.collect());
+        }
+    }
+
+    /// Returns a test for the shard channels whose slots have another master; `None` unless the empty
+    /// prefix is spread.
+    #[must_use]
+    pub fn moved_channels(&self) -> Option<impl Fn(&[u8]) -> bool + use<>> {
+        let view = self.core.cluster_node()?.directory.snapshot();
+        let (_, me) = self.settings.cluster().filter(|_| view.is_spread(b""))?;
+        let is_elsewhere = |group: &GroupId| self.leader_of(*group).is_some_and(|it| it != me);
+        let elsewhere = BTreeSet::from_iter(view.groups().map(|it| it.id).filter(is_elsewhere));
+        let slots = self.slots();
+        Some(move |channel: &[u8]| elsewhere.contains(&slots.group(slot_of(channel))))
+    }
+
+    /// Has cluster clients end their subscriptions to such channels, so that they go to the master.
+    pub fn review_shard_channels(&self) {
+        let table = self.pubsub.subscription_table();
+        if let Some(is_moved) = table
+            .has_listeners()
+            .then(|| self.moved_channels())
+            .flatten()
+        {
+            table.alert_to_moved(is_moved);
         }
     }
 

@@ -28,6 +28,12 @@ impl ClusterView {
         self.node.upgrade()?.routes()?.target_of(key).group()
     }
 
+    /// Whether a key has no prefix but the empty one.
+    pub(super) fn is_of_empty_prefix(&self, key: &[u8]) -> bool {
+        let routes = self.node.upgrade().and_then(|node| node.routes());
+        routes.is_none_or(|routes| routes.view().home(key).0.is_empty())
+    }
+
     fn is_linked(&self, node: NodeId) -> bool {
         self.host.linked(node).is_some()
     }

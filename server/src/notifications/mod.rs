@@ -119,9 +119,17 @@ impl Notifications {
         self.slotless.store(Arc::new(groups));
     }
 
-    /// Whether this node reports a group's events to cluster clients.
-    fn reports(&self, group: GroupId, leads: bool) -> bool {
-        self.slotless.load().get(&group).copied().unwrap_or(leads)
+    /// Whether this node reports a group's event to cluster clients.
+    fn reports(&self, group: GroupId, leads: bool, message: &Message<'_>) -> bool {
+        // A group with a key of the empty prefix has its slot, though the last review may not know.
+        let has_slot = || {
+            let view = self.cluster_peers.get().zip(key_of_event(message));
+            view.is_some_and(|(view, key)| view.is_of_empty_prefix(key))
+        };
+        match self.slotless.load().get(&group) {
+            Some(&lists) if lists != leads && !has_slot() => lists,
+            _ => leads,
+        }
     }
 
     /// Whether key misses are reported.
@@ -132,7 +140,7 @@ impl Notifications {
 
     /// Reports key misses, which come from reads that did not go through the log.
     pub fn missed(&self, key_changes: &[KeyChange]) {
-        self.notify(key_changes, self.classes.load(Ordering::Relaxed), true);
+        self.notify(key_changes, self.classes.load(Ordering::Relaxed), |_| true);
     }
 
     /// Tells everybody who is interested of changes to a group's keys.
@@ -155,7 +163,7 @@ impl Notifications {
         }
         let classes = self.classes.load(Ordering::Relaxed);
         if classes != 0 {
-            self.notify(key_changes, classes, self.reports(group, leads));
+            self.notify(key_changes, classes, |it| self.reports(group, leads, it));
         }
         let theirs = self.pubsub.classes_wanted();
         if leads && theirs != 0 {
@@ -164,13 +172,18 @@ impl Notifications {
     }
 
     /// Sends this node's listeners the messages for these classes.
-    fn notify(&self, key_changes: &[KeyChange], classes: u32, is_reporter: bool) {
+    fn notify(
+        &self,
+        key_changes: &[KeyChange],
+        classes: u32,
+        is_reporter: impl Fn(&Message<'_>) -> bool,
+    ) {
         if !self.pubsub.subscription_table().has_listeners() {
             return;
         }
         let limits = self.limits.load();
         each_event(key_changes, classes, |event, message| {
-            let is_for_clusters = is_reporter || event & class::MISSED != 0;
+            let is_for_clusters = is_reporter(message) || event & class::MISSED != 0;
             self.pubsub
                 .subscription_table()
                 .deliver_to(message, &limits, is_for_clusters);
@@ -224,7 +237,7 @@ impl ExchangeObserver for Notifications {
             return true;
         };
         let group = self.cluster_peers.get().and_then(|view| view.group_of(key));
-        group.is_some_and(|group| self.reports(group, false))
+        group.is_some_and(|group| self.reports(group, false, message))
     }
 
     fn limits(&self) -> OutputBufferLimits {

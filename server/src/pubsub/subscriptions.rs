@@ -141,6 +141,17 @@ impl SubscriptionTable {
         names
     }
 
+    /// Tells the cluster clients that listen to such shard channels to look for those that have moved.
+    pub fn alert_to_moved(&self, is_moved: impl Fn(&[u8]) -> bool) {
+        let tables = self.tables.read();
+        let moved = (tables.shard_channels.iter()).filter(|(name, _)| is_moved(name));
+        let clients = moved.flat_map(|(_, listeners)| listeners.values());
+        for client in clients.filter(|it| it.has(ClientFlag::ClusterPort)) {
+            client.has_moved_channels.store(true, Ordering::Relaxed);
+            client.push_queue.wake();
+        }
+    }
+
     /// Returns the number of clients that subscribe to a name.
     #[must_use]
     pub fn subscribers(&self, kind: SubscriptionKind, name: &[u8]) -> usize {

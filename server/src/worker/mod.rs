@@ -348,6 +348,7 @@ async fn tend_replicas_and_saves(worker: Rc<Worker>) {
         tokio::time::sleep(HOUSEKEEPING).await;
         let settings = node.settings.load_full();
         node.review_slotless();
+        node.review_shard_channels();
         node.replicas.tick(&node.core, &settings);
         node.saves.start_if_due(&node.core, settings, started_ms);
     }

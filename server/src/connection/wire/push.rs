@@ -9,21 +9,30 @@
 //! Not here: a node outside the group gets replies and pushes on different ways, and orders only
 //! what has arrived.
 
+use std::sync::atomic::Ordering;
+
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::proposal::Proposal;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, NodeCommand};
 
 use crate::clients::{ClientFlag, bump};
 use crate::connection::{Connection, End, FLUSH_BYTES, stream_of};
-use crate::pubsub::Message;
+use crate::pubsub::{Message, Push, SubscriptionKind};
 
 impl Connection {
     /// Sends pending pushes in one write, apart from replies.
     pub(crate) async fn send_pushes(&mut self) -> Result<(), End> {
         let worker = self.guard.worker.clone();
         let client = self.guard.client.clone();
+        if client.has_moved_channels.load(Ordering::Relaxed) {
+            self.leave_moved_channels();
+        }
         let mut pushes = worker.reply_buffers.take();
         let taken = client.push_queue.take(&mut pushes, FLUSH_BYTES);
+        if taken == 0 {
+            worker.reply_buffers.give(pushes);
+            return Ok(());
+        }
         let room = Reservation::new(client.memory.clone());
         let (stream, on_wait) = (stream_of(&mut self.socket), |_| room.resize(taken));
         stream
@@ -38,6 +47,30 @@ impl Connection {
         bump(&client.sent_bytes, taken as u64);
         worker.reply_buffers.give(pushes);
         Ok(())
+    }
+
+    /// Ends the subscriptions to shard channels that have another master, and says so as Redis does.
+    #[cold]
+    fn leave_moved_channels(&mut self) {
+        let (node, client) = (&self.guard.worker.node, &self.guard.client);
+        client.has_moved_channels.store(false, Ordering::Relaxed);
+        let Some(is_moved) = node.moved_channels() else {
+            return;
+        };
+        let (kind, subscriptions) = (SubscriptionKind::Shard, &mut self.session.subscriptions);
+        let limits = node.settings.load().client_output_buffer_limit;
+        for name in subscriptions.names(kind).iter().filter(|it| is_moved(it)) {
+            subscriptions.remove(kind, name);
+            node.pubsub.unsubscribe(kind, name, client.id);
+            let mut push = Push::new(|out| {
+                out.push(3);
+                out.bulk(b"sunsubscribe");
+                out.bulk(name);
+                out.integer(subscriptions.count(kind) as i64);
+            });
+            push.send(client, &limits);
+        }
+        subscriptions.show(client);
     }
 
     /// Appends pending pushes to the replies so far, since they arose before the next request runs.
