@@ -30,6 +30,7 @@ mod rdb;
 mod redis_rs;
 mod regions;
 mod scripts;
+mod spreading;
 mod tls;
 mod tools;
 mod users;

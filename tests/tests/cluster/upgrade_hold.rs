@@ -98,6 +98,11 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     let rule = "ACL SETUSER operator +cluster|upgrade";
     assert!(third.lines().call(rule).ends_with("CLUSTER UPGRADE FINISH"));
 
+    let spread = "PREFIX SET s: SPREAD GROUPS root eu";
+    let refusal = third.lines().call(spread);
+    assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
+    assert!(!third.lines().call("PREFIX LIST").contains("s:"));
+
     second.kill().unwrap();
     let refusal = third.lines().call("CLUSTER UPGRADE FINISH");
     assert!(refusal.ends_with("; not reachable: node 2"), "{refusal}");

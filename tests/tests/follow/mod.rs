@@ -1,10 +1,11 @@
 //! The way in from a real Redis: `stream` follows one server, `homes` does so with several groups,
-//! `sharded` follows a Redis Cluster, `files` takes over a data directory, and `switch` checks that
-//! none of this loses data.
+//! `sharded` follows a Redis Cluster, `spread` lands in a spread prefix, `files` takes over a data
+//! directory, and `switch` checks that none of this loses data.
 
 mod files;
 mod homes;
 mod sharded;
+mod spread;
 mod stream;
 mod switch;
 

@@ -21,6 +21,7 @@ pub static WAYS: &[Way] = &[
     Way::new("outside", nodes::outside),
     Way::new("cluster-port", nodes::cluster_port),
     Way::new("moving", moving::start).without(moving::LEFT_OUT),
+    Way::new("spread", moving::start_spread).without(moving::LEFT_OUT),
     Way::new("http", http::start).without(http::LEFT_OUT),
 ];
 

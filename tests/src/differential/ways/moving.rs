@@ -1,5 +1,6 @@
 //! The way to a prefix that moves: all keys of a sequence get that prefix, and it goes round three
-//! groups meanwhile. The client's node is a member of two of them.
+//! groups meanwhile. The client's node is a member of two of them. On the way through a spread prefix,
+//! the keys also get a hash tag, so that they can be used together, and its range goes round.
 
 use std::cell::Cell;
 
@@ -9,6 +10,7 @@ use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
+use bailiwick_harness::slots::{held_slots, holder_of, slot_of};
 use bailiwick_state_machine::commands::lookup;
 
 use super::{Connection, Deployment, LeftOut, nodes, speaking};
@@ -33,6 +35,7 @@ pub(super) static LEFT_OUT: &[LeftOut] = &[
 ];
 
 const PREFIX: &str = "m:";
+const TAGGED: &str = "m:{t}";
 const CLIENTS_NODE: u32 = 1;
 const TABLES: &str = "
 [[group]]
@@ -48,6 +51,7 @@ const MOVE_BATCHES: usize = 50;
 
 struct Moving {
     cluster: Cluster,
+    is_spread: bool,
     /// The group of the last order.
     group: Cell<&'static str>,
     /// The prefix's epoch when the sequence began.
@@ -57,11 +61,26 @@ struct Moving {
 }
 
 pub(super) fn start() -> Result<Box<dyn Deployment>> {
+    Ok(Box::new(with_prefix()?))
+}
+
+pub(super) fn start_spread() -> Result<Box<dyn Deployment>> {
+    let mut moving = with_prefix()?;
+    for order in ["CLUSTER PLAN PAUSE", "PREFIX SET m: SPREAD GROUPS far near"] {
+        let reply = moving.cluster.connect(CLIENTS_NODE)?.run(order)?;
+        ensure!(reply == Value::ok(), "{order}: {reply:?}");
+    }
+    moving.is_spread = true;
+    Ok(Box::new(moving))
+}
+
+fn with_prefix() -> Result<Moving> {
     let mut options = nodes::options(2);
     options.group = vec![CLIENTS_NODE];
     TABLES.clone_into(&mut options.tables);
     let moving = Moving {
         cluster: Cluster::start(&options)?,
+        is_spread: false,
         group: Cell::new("far"),
         first_epoch: Cell::new(0),
         moves: Cell::new(0),
@@ -72,7 +91,7 @@ pub(super) fn start() -> Result<Box<dyn Deployment>> {
             .is_ok_and(|it| it == Value::ok())
     })?;
     moving.settle()?;
-    Ok(Box::new(moving))
+    Ok(moving)
 }
 
 impl Moving {
@@ -80,8 +99,17 @@ impl Moving {
         self.cluster.connect(CLIENTS_NODE)?.call(words)
     }
 
-    /// Waits until the last move is complete, and returns the prefix's epoch.
-    fn settle(&self) -> Result<i64> {
+    /// Waits until the last move is complete, and returns the prefix's epoch; `None` for a range.
+    fn settle(&self) -> Result<Option<i64>> {
+        if self.is_spread {
+            let mut client = self.cluster.connect(CLIENTS_NODE)?;
+            wait_until("the range's move ends", || {
+                let ranges = held_slots(&mut client, PREFIX).unwrap_or_default();
+                holder_of(&ranges, slot_of(TAGGED)) == Some(self.group.get())
+                    && !ranges.iter().any(|it| it.is_moving)
+            })?;
+            return Ok(None);
+        }
         let mut epoch = None;
         wait_until("the move ends", || {
             let info = self.ask(&["PREFIX", "INFO", PREFIX]).unwrap_or(Value::Null);
@@ -89,15 +117,20 @@ impl Moving {
             in_map(&info, "group").is_some_and(|group| group.text() == self.group.get())
                 && in_map(&info, "handoff") == Some(&Value::Null)
         })?;
-        Ok(epoch.unwrap_or(0))
+        Ok(Some(epoch.unwrap_or(0)))
     }
 
     fn move_to(&self, group: &'static str) -> Result<()> {
         self.settle()?;
+        let first = slot_of(TAGGED) / 64 * 64;
+        let slots = format!("{first}-{}", first + 63);
+        let order: &[&str] = match self.is_spread {
+            true => &["PREFIX", "MOVE", PREFIX, "SLOTS", &slots, "GROUP", group],
+            false => &["PREFIX", "MOVE", PREFIX, "GROUP", group],
+        };
         // The old owner may still be deleting its copy.
         wait_until("the move is accepted", || {
-            self.ask(&["PREFIX", "MOVE", PREFIX, "GROUP", group])
-                .is_ok_and(|it| it == Value::ok())
+            self.ask(order).is_ok_and(|it| it == Value::ok())
         })?;
         self.group.set(group);
         self.moves.set(self.moves.get() + 1);
@@ -119,7 +152,9 @@ impl Deployment for Moving {
     }
 
     fn confirm(&self) -> Result<()> {
-        let (ordered, done) = (self.moves.get(), self.settle()? - self.first_epoch.get());
+        // A range was seen in each of its groups before the next order.
+        let ordered = self.moves.get();
+        let done = (self.settle()?).map_or(ordered, |epoch| epoch - self.first_epoch.get());
         ensure!(
             ordered > 0 && done >= ordered,
             "{done} of {ordered} moves were done"
@@ -145,14 +180,15 @@ impl Deployment for Moving {
                 places.push(at + 1);
             }
         }
+        let head = if self.is_spread { TAGGED } else { PREFIX };
         for at in places {
-            step.words[at].splice(..0, PREFIX.bytes());
+            step.words[at].splice(..0, head.bytes());
         }
     }
 
     fn before_batch(&self, number: usize) -> Result<()> {
         if number == 0 {
-            self.first_epoch.set(self.settle()?);
+            self.first_epoch.set(self.settle()?.unwrap_or(0));
             self.moves.set(0);
         }
         if !number.is_multiple_of(MOVE_BATCHES) {

@@ -1,0 +1,128 @@
+//! Spreading begins and ends while clients work, and prefixes come and go below a spread one.
+
+use std::thread;
+
+use bailiwick_harness::client::{Client, Value};
+use bailiwick_harness::server::{Launch, wait_until};
+use bailiwick_harness::slots::keys_by_group;
+use bailiwick_tests::counting::{self, Counting};
+
+use super::{
+    assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, order,
+    spread_by_hand, three_groups,
+};
+
+/// All keys that a whole SCAN returns, in order, each as often as it came.
+fn scan(client: &mut Client, pattern: &str) -> Vec<String> {
+    let (mut cursor, mut found) = ("0".to_owned(), Vec::new());
+    loop {
+        let reply = client.call(["SCAN", &cursor, "MATCH", pattern, "COUNT", "40"]);
+        let reply = reply.unwrap();
+        let [next, keys] = reply.list() else {
+            panic!("SCAN {cursor}: {reply:?}");
+        };
+        found.extend(keys.list().iter().map(Value::text));
+        cursor = next.text();
+        if cursor == "0" {
+            found.sort_unstable();
+            return found;
+        }
+    }
+}
+
+#[test]
+fn spreading_begins_and_ends_while_clients_count_and_scan() {
+    let cluster = three_groups();
+    let keys = fill(&cluster, "s:key:", 1500);
+    let clients = Counting::start(&cluster, "s:count", [1, 3], 2).unwrap();
+    thread::scope(|scope| {
+        let changes = scope.spawn(|| {
+            order(&cluster, "CLUSTER PLAN RESUME");
+            order(&cluster, "PREFIX SET s: SPREAD GROUPS root a");
+            let ranges = await_shares(&cluster, "s:", 2);
+            let counts = keys_by_group(&ranges);
+            assert_eq!(counts.values().sum::<u64>(), 1504, "{ranges:?}");
+            assert!(counts["a"] > 600 && counts["root"] > 600, "{ranges:?}");
+            order(&cluster, "PREFIX SET s: SPREAD NO");
+            await_ranges(&cluster, "s:", <[_]>::is_empty);
+        });
+        let mut client = cluster.connect(2).unwrap();
+        while !changes.is_finished() {
+            let found = scan(&mut client, "s:key:*");
+            assert!(found == keys, "SCAN has returned {} keys", found.len());
+        }
+    });
+    let counts = clients.stop().unwrap();
+    for node in cluster.nodes() {
+        counting::check(&cluster, node, &counts).unwrap();
+        assert_filled(&cluster, node, &keys);
+        assert_eq!(cluster.lines(node).call("DBSIZE"), ":1504");
+    }
+}
+
+#[test]
+fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
+    let cluster = three_groups();
+    let keys = ["s:", "s:own:", "s:open:"].map(|head| fill(&cluster, head, 200));
+    spread_by_hand(&cluster, "s:");
+    let clients = Counting::start(&cluster, "s:own:count", [2], 2).unwrap();
+    let await_spread_keys = |count: u64| {
+        await_ranges(&cluster, "s:", |it| {
+            keys_by_group(it).values().sum::<u64>() == count
+        });
+        keys.iter().for_each(|it| assert_filled(&cluster, 3, it));
+    };
+    await_spread_keys(602);
+    order(&cluster, "PREFIX CREATE s:own: GROUP b");
+    await_owner(&cluster, "s:own:0000", "b");
+    await_spread_keys(400);
+    order(&cluster, "PREFIX CREATE s:open: OPEN NODES 1 2 3");
+    await_spread_keys(200);
+
+    let mut client = cluster.lines(2);
+    for (line, told) in [
+        ("PREFIX SET s:open: SPREAD GROUPS a b", "open"),
+        ("PREFIX MOVE s: OPEN NODES 1 2 3", "spread"),
+        ("PREFIX MOVE s:own: SLOTS 0-63 GROUP a", "is not spread"),
+        ("PREFIX MOVE s: SLOTS 0-100 GROUP a", "write SLOTS 0-127"),
+        ("PREFIX SET s: SPREAD GROUPS a nobody", "unknown group"),
+        ("PREFIX SET s: SPREAD REGION nowhere", "nowhere"),
+        ("GROUP DROP a", "slots of prefix 's:'"),
+    ] {
+        let reply = client.call(line);
+        assert!(
+            reply.starts_with('-') && reply.contains(told),
+            "{line}: {reply}"
+        );
+    }
+
+    await_reply(&mut client, "PREFIX DROP s:open:", "+OK");
+    await_spread_keys(400);
+    await_reply(&mut client, "PREFIX DROP s:own:", "+OK");
+    await_spread_keys(602);
+    await_reply(&mut client, "PREFIX DROP s:", "+OK");
+    wait_until("the prefix is gone", || {
+        !client.call("PREFIX LIST").contains("s:")
+    })
+    .unwrap();
+    counting::check(&cluster, 1, &clients.stop().unwrap()).unwrap();
+    keys.iter().for_each(|it| assert_filled(&cluster, 3, it));
+    assert_eq!(client.call("DBSIZE"), ":602");
+}
+
+#[test]
+fn a_node_alone_refuses_to_spread_and_says_why() {
+    let server = Launch::unsynced().unwrap().start().unwrap();
+    let mut client = server.lines();
+    for line in [
+        "PREFIX SET s: SPREAD GROUPS root",
+        "PREFIX CREATE s: SPREAD REGION eu",
+        "PREFIX MOVE s: SLOTS 0-63 GROUP root",
+    ] {
+        let reply = client.call(line);
+        assert!(
+            reply.starts_with("-ERR") && reply.contains("cluster"),
+            "{line}: {reply}"
+        );
+    }
+}
