@@ -467,8 +467,9 @@ fn opener(node: &Arc<Node>, parts: usize) -> impl Fn() + Clone + Send + 'static 
             return;
         }
         thresholds::propose_given(&node);
-        let group = node.core.group();
-        let keys = group.map_or(0, |group| group.state().keyspace.len());
+        let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());
+        let states = groups.iter().filter_map(|group| group.glance());
+        let keys: usize = states.map(|state| state.keyspace.len()).sum();
         node.open();
         tracing::info!(keys, "ready for commands");
     }

@@ -19,6 +19,8 @@ use crate::node::Node;
 pub(super) struct RangesReport {
     /// The keys and bytes of those that it serves.
     held: BTreeMap<u8, (u64, u64)>,
+    /// As the home: the keys and bytes that are in no range, such as those that are gathered.
+    rest: (u64, u64),
     /// As the home: the groups to which some are moving.
     moving_to: BTreeMap<u8, String>,
 }
@@ -73,15 +75,15 @@ impl SpreadStatus {
                 (owners.get(&range).unwrap_or(&home).group, moving_to),
             )
         });
+        // The directory may be ahead of the reports, or behind them.
+        let size = |group: &str, range: u8| {
+            let mut all = reports.get(group).into_iter().chain(reports.values());
+            all.find_map(|it| it.held.get(&range))
+        };
         let run =
             |(first, last, (group, moving_to)): (SlotRange, SlotRange, (_, Option<&String>))| {
                 let group = node.core.group_name(group);
-                // The directory may be ahead of the reports, or behind them.
-                let size = |range: u8| {
-                    let mut all = reports.get(&group).into_iter().chain(reports.values());
-                    all.find_map(|it| it.held.get(&range))
-                };
-                let sizes = || (first.0..=last.0).map(size);
+                let sizes = || (first.0..=last.0).map(|range| size(&group, range));
                 SlotRunStatus {
                     first_slot: first.first(),
                     last_slot: last.last(),
@@ -92,10 +94,15 @@ impl SpreadStatus {
                 }
             };
         let ranges = Vec::from_iter(runs(places).into_iter().map(run));
+        let parts = || {
+            let held = owners.iter();
+            let held = held.map(|(range, it)| size(&node.core.group_name(it.group), range.0));
+            held.chain(reports.values().map(|it| Some(&it.rest)))
+        };
         Some(Self {
             rule,
-            keys: ranges.iter().map(|run| run.keys).sum(),
-            bytes: ranges.iter().map(|run| run.bytes).sum(),
+            keys: parts().map(|it| Some(it?.0)).sum(),
+            bytes: parts().map(|it| Some(it?.1)).sum(),
             ranges,
         })
     }
@@ -115,13 +122,15 @@ pub(super) fn ranges(
     // The state is locked for one prefix at a time, since writes wait meanwhile.
     let report = |prefix: &Vec<u8>| {
         let (state, mut report) = (group.glance()?, RangesReport::default());
+        let size = |name: &[u8]| {
+            let keys = state.keyspace.partition_len(name);
+            (keys as u64, state.keyspace.partition_bytes(name) as u64)
+        };
         for range in state.authority.held_ranges(prefix) {
-            let (name, keyspace) = (range.name(prefix), &state.keyspace);
-            let (keys, bytes) = (
-                keyspace.partition_len(&name),
-                keyspace.partition_bytes(&name),
-            );
-            report.held.insert(range.0, (keys as u64, bytes as u64));
+            report.held.insert(range.0, size(&range.name(prefix)));
+        }
+        if state.authority.is_spread(prefix) {
+            report.rest = size(prefix);
         }
         for (range, delegated) in state.authority.ranges_of(prefix) {
             let to = delegated.moving.map(|it| node.core.group_name(it.to));
