@@ -13,6 +13,7 @@ use bailiwick_harness::slots::{HeldSlots, held_slots, keys_by_group};
 use tempfile::TempDir;
 
 use super::{key, read_success, value};
+use crate::admin::Admin;
 use crate::interrupt;
 use crate::node_program::NodeProgram;
 use crate::process::Process;
@@ -137,7 +138,14 @@ impl JoinedNodes {
             }
             Ok(since.elapsed() >= REST)
         });
-        waited.with_context(|| format!("the plan is {:?}", client.run("CLUSTER PLAN")))?;
+        waited.with_context(|| {
+            let plan =
+                Admin::connect(self.all[0].plain).and_then(|mut it| it.ask(&["CLUSTER", "PLAN"]));
+            format!(
+                "CLUSTER PLAN: {}",
+                plan.unwrap_or_default().replace('\n', " ")
+            )
+        })?;
         Ok(since)
     }
 
