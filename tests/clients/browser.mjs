@@ -100,6 +100,19 @@ async function knowsOpenPrefixes() {
   }
 }
 
+async function spreadsAndGathers() {
+  await button("Spread ap:").click();
+  await button("Spread").click();
+  await shows("dialog .alert", "at least one group");
+  await page.getByRole("checkbox", { name: "ap", exact: true }).check();
+  await button("Spread").click();
+  await shows(`${row("ap:")} [data-label=Home]`, /^spreadGROUPS ap0–16383: ap, 1 key/);
+  await screenshot("spread");
+  await button("Gather ap:").click();
+  await button("Gather").click();
+  await shows(`${row("ap:")} [data-label=Home]`, /^ap$/);
+}
+
 async function browsesKeys() {
   const commands = ["set/eu:%ff/%00%fe", "hset/eu:h/f/hv", "rpush/eu:l/lv", "sadd/eu:s/sv", "zadd/eu:z/1/zv", "xadd/eu:x/*/f/xv"];
   for (const command of commands) assert.ok((await fetch(`${eu}/${command}`)).ok);
@@ -329,6 +342,7 @@ try {
   await showsTheClusterLive();
   await changesPrefixes();
   await knowsOpenPrefixes();
+  await spreadsAndGathers();
   await browsesKeys();
   await editsKeys();
   await runsCommands();

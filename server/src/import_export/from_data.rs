@@ -107,5 +107,9 @@ fn prefixes(authority: &Authority) -> String {
         let slots = authority.held_ranges(prefix).count() * usize::from(RANGE_SLOTS);
         (slots > 0).then(|| format!("'{}' ({slots} slots)", prefix.escape_ascii()))
     });
-    Vec::from_iter(whole.chain(spread)).join(" ")
+    let names = Vec::from_iter(whole.chain(spread));
+    match names.is_empty() {
+        true => "(none)".to_owned(),
+        false => names.join(" "),
+    }
 }
