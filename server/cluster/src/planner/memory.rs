@@ -217,6 +217,8 @@ impl PlannerMemory {
         let (step, leadership) = (running.proposed.step.clone(), running.leadership);
         self.running.remove(&subject);
         let kind = BackoffScope::of_kind(&step);
+        let put_off = self.backoffs.get(&(subject.clone(), kind));
+        let is_worn_out = put_off.is_some_and(|it| it.retries + 1 >= RETRIES);
         let (scope, is_failure) = match (ChangeRefusal::of(&error), step) {
             (Some(ChangeRefusal::Chosen), PlannerStep::Group { group, guard, .. }) => {
                 let is_firm = guard.overrides_choice;
@@ -227,6 +229,14 @@ impl PlannerMemory {
                 self.pinned.insert(group, pinned);
                 return;
             }
+            // The node may stay full or behind for long, and another one may do.
+            (
+                Some(ChangeRefusal::TooEarly),
+                PlannerStep::Group {
+                    change: Change::Transfer(node),
+                    ..
+                },
+            ) if is_worn_out => (BackoffScope::Node(node), true),
             (Some(_), _) => (kind, false),
             (None, PlannerStep::Group { change, .. }) => match change {
                 Change::Remove(_) | Change::Replace(_) => (kind, true),

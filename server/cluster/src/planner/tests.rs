@@ -410,3 +410,18 @@ fn from_any_layout_members_and_leaders_become_even() {
         }
     }
 }
+
+#[test]
+fn a_node_that_cannot_lead_for_long_is_passed_over() {
+    let mut model = Model::new(&["eu"; 2]);
+    (0..2).for_each(|_| model.add_group(&[1, 2], ""));
+    for _ in 0..300 {
+        for (step, _) in model.turn() {
+            let refusal = Err(crate::group::ChangeRefusal::TooEarly.to_string());
+            model
+                .planner
+                .finish(step.subject(), refusal, model.state.now_ms);
+        }
+    }
+    assert_eq!(model.planner.plan().state, PlanState::Idle);
+}
