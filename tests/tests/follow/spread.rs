@@ -8,7 +8,7 @@ use bailiwick_harness::server::{bailiwick_program, wait_until};
 use bailiwick_harness::slots::{keys_by_group, slot_of};
 
 use super::{Redis, assert_same, run, settle};
-use crate::spreading::{await_ranges, await_shares, move_range, order, three_groups};
+use crate::spreading::{PAUSE, await_ranges, await_shares, move_range, order, three_groups};
 
 #[test]
 fn a_redis_cluster_lands_in_ranges_that_the_planner_moves_meanwhile() {
@@ -46,6 +46,7 @@ fn a_redis_cluster_lands_in_ranges_that_the_planner_moves_meanwhile() {
         let moves = scope.spawn(|| await_shares(&cluster, "", 2));
         while !moves.is_finished() {
             write();
+            thread::sleep(PAUSE);
         }
     });
     write();

@@ -8,8 +8,8 @@ use bailiwick_harness::slots::keys_by_group;
 use bailiwick_tests::counting::{self, Counting};
 
 use super::{
-    assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, order,
-    spread_by_hand, three_groups,
+    PAUSE, assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, move_range,
+    order, spread_by_hand, three_groups,
 };
 
 /// All keys that a whole SCAN returns, in order, each as often as it came.
@@ -50,6 +50,7 @@ fn spreading_begins_and_ends_while_clients_count_and_scan() {
         while !changes.is_finished() {
             let found = scan(&mut client, "s:key:*");
             assert!(found == keys, "SCAN has returned {} keys", found.len());
+            thread::sleep(PAUSE);
         }
     });
     let counts = clients.stop().unwrap();
@@ -61,10 +62,13 @@ fn spreading_begins_and_ends_while_clients_count_and_scan() {
 }
 
 #[test]
+#[ignore = "moves all ranges four times; part of tests/run --long"]
 fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     let cluster = three_groups();
     let keys = ["s:", "s:own:", "s:open:"].map(|head| fill(&cluster, head, 200));
     spread_by_hand(&cluster, "s:");
+    // An open prefix is made when its keys are gathered, and the order waits for that.
+    order(&cluster, "CONFIG SET request-timeout 55000");
     let clients = Counting::start(&cluster, "s:own:count", [2], 2).unwrap();
     let await_spread_keys = |count: u64| {
         await_ranges(&cluster, "s:", |it| {
@@ -80,22 +84,6 @@ fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     await_spread_keys(200);
 
     let mut client = cluster.lines(2);
-    for (line, told) in [
-        ("PREFIX SET s:open: SPREAD GROUPS a b", "open"),
-        ("PREFIX MOVE s: OPEN NODES 1 2 3", "spread"),
-        ("PREFIX MOVE s:own: SLOTS 0-63 GROUP a", "is not spread"),
-        ("PREFIX MOVE s: SLOTS 0-100 GROUP a", "write SLOTS 0-127"),
-        ("PREFIX SET s: SPREAD GROUPS a nobody", "unknown group"),
-        ("PREFIX SET s: SPREAD REGION nowhere", "nowhere"),
-        ("GROUP DROP a", "slots of prefix 's:'"),
-    ] {
-        let reply = client.call(line);
-        assert!(
-            reply.starts_with('-') && reply.contains(told),
-            "{line}: {reply}"
-        );
-    }
-
     await_reply(&mut client, "PREFIX DROP s:open:", "+OK");
     await_spread_keys(400);
     await_reply(&mut client, "PREFIX DROP s:own:", "+OK");
@@ -108,6 +96,31 @@ fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     counting::check(&cluster, 1, &clients.stop().unwrap()).unwrap();
     keys.iter().for_each(|it| assert_filled(&cluster, 3, it));
     assert_eq!(client.call("DBSIZE"), ":602");
+}
+
+#[test]
+fn orders_that_do_not_fit_are_refused_with_their_reason() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX CREATE own: GROUP b");
+    order(&cluster, "PREFIX CREATE open: OPEN NODES 1 2 3");
+    order(&cluster, "PREFIX SET s: SPREAD GROUPS a b");
+    move_range(&cluster, "s:", "s:key", "a");
+    let mut client = cluster.lines(2);
+    for (line, told) in [
+        ("PREFIX SET open: SPREAD GROUPS a b", "is open"),
+        ("PREFIX MOVE s: OPEN NODES 1 2 3", "is spread"),
+        ("PREFIX MOVE own: SLOTS 0-63 GROUP a", "is not spread"),
+        ("PREFIX MOVE s: SLOTS 0-100 GROUP a", "write SLOTS 0-127"),
+        ("PREFIX SET s: SPREAD GROUPS a nobody", "unknown group"),
+        ("PREFIX SET s: SPREAD REGION nowhere", "nowhere"),
+        ("GROUP DROP a", "slots of prefix 's:'"),
+    ] {
+        let reply = client.call(line);
+        assert!(
+            reply.starts_with('-') && reply.contains(told),
+            "{line}: {reply}"
+        );
+    }
 }
 
 #[test]

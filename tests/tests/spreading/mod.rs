@@ -12,13 +12,17 @@ mod recovery;
 mod topology;
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::in_map;
-use bailiwick_harness::server::wait_until;
+use bailiwick_harness::server::{DEADLINE, wait_until};
 use bailiwick_harness::slots::{HeldSlots, held_slots, holder_of, keys_by_group, slot_of};
+
+/// Between two rounds of a client, which leaves the processor to the nodes.
+pub(crate) const PAUSE: Duration = Duration::from_millis(30);
 
 /// Three nodes, each the only member of a group: 1 of root, 2 of `a`, and 3 of `b`. The planner is
 /// paused, so ranges move only by hand.
@@ -73,14 +77,23 @@ pub(crate) fn await_ranges(
     is_wanted: impl Fn(&[HeldSlots]) -> bool,
 ) -> Vec<HeldSlots> {
     let (mut client, mut ranges) = (cluster.connect(1).unwrap(), Vec::new());
-    let waited = wait_until("the ranges are as wanted", || {
-        std::thread::sleep(std::time::Duration::from_millis(20));
-        ranges = held_slots(&mut client, prefix).unwrap();
-        is_wanted(&ranges) && !ranges.iter().any(|it| it.is_moving)
-    });
-    let plan = cluster.lines(1).call("CLUSTER PLAN");
-    assert!(waited.is_ok(), "{ranges:?}\n{plan}\n{}", cluster.states());
-    ranges
+    // Hundreds of moves take long on a busy machine, so only a standstill is a failure.
+    let mut changed = Instant::now();
+    loop {
+        let now = held_slots(&mut client, prefix).unwrap();
+        if is_wanted(&now) && !now.iter().any(|it| it.is_moving) {
+            return now;
+        }
+        if now != ranges {
+            (ranges, changed) = (now, Instant::now());
+        }
+        assert!(
+            changed.elapsed() < DEADLINE,
+            "{ranges:?}\n{}",
+            cluster.lines(1).call("CLUSTER PLAN")
+        );
+        std::thread::sleep(PAUSE);
+    }
 }
 
 /// Waits until the planner has given each of so many groups about its share of the slots.
@@ -125,14 +138,14 @@ fn await_owner(cluster: &Cluster, key: &str, group: &str) {
     }
 }
 
-/// Spreads a prefix with an eighth of the slots in `a` and another in `b`.
+/// Spreads a prefix with the slots 0-511 in `a` and the next 512 in `b`.
 #[track_caller]
 fn spread_by_hand(cluster: &Cluster, prefix: &str) {
     order(
         cluster,
         &format!("PREFIX SET '{prefix}' SPREAD GROUPS root a b"),
     );
-    for (slots, group) in [("0-2047", "a"), ("2048-4095", "b")] {
+    for (slots, group) in [("0-511", "a"), ("512-1023", "b")] {
         order(
             cluster,
             &format!("PREFIX MOVE '{prefix}' SLOTS {slots} GROUP {group}"),

@@ -40,7 +40,7 @@ fn ranges_outlast_a_restart_from_checkpoints_and_a_backup_returns_into_them() {
         await_reply(&mut cluster.lines(node), "DBSIZE", ":500");
     }
     await_ranges(&cluster, "", |it| it == before);
-    let in_a = keys.iter().find(|it| slot_of(it) < 2048).unwrap();
+    let in_a = keys.iter().find(|it| slot_of(it) < 512).unwrap();
     move_range(&cluster, "", in_a, "b");
     assert_filled(&cluster, 2, &keys);
 
@@ -66,11 +66,11 @@ fn the_ranges_of_a_lost_group_are_reclaimed_and_all_others_keep_their_keys() {
     cluster.kill(2).unwrap();
     let mut client = cluster.lines(3);
     for (prefix, keys) in keys {
-        let (lost, kept): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| slot_of(it) < 2048);
+        let (lost, kept): (Vec<_>, Vec<_>) = keys.into_iter().partition(|it| slot_of(it) < 512);
         assert_filled(&cluster, 3, &kept);
         let told = client.call(&format!("PREFIX RECLAIM '{prefix}'"));
         assert!(
-            told.contains("(slots 0-2047) would go to group 'root', empty"),
+            told.contains("(slots 0-511) would go to group 'root', empty"),
             "{told}"
         );
         assert_eq!(
@@ -78,7 +78,7 @@ fn the_ranges_of_a_lost_group_are_reclaimed_and_all_others_keep_their_keys() {
             "+OK"
         );
         let ranges = await_ranges(&cluster, prefix, |it| holder_of(it, 0) == Some("root"));
-        assert_eq!(holder_of(&ranges, 2048), Some("b"));
+        assert_eq!(holder_of(&ranges, 512), Some("b"));
         assert_eq!(client.call(&format!("EXISTS {}", lost.join(" "))), ":0");
         assert_eq!(client.call(&format!("SET {} new", lost[0])), "+OK");
         assert_filled(&cluster, 3, &kept);
