@@ -67,8 +67,6 @@ fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
     let cluster = three_groups();
     let keys = ["s:", "s:own:", "s:open:"].map(|head| fill(&cluster, head, 200));
     spread_by_hand(&cluster, "s:");
-    // An open prefix is made when its keys are gathered, and the order waits for that.
-    order(&cluster, "CONFIG SET request-timeout 55000");
     let clients = Counting::start(&cluster, "s:own:count", [2], 2).unwrap();
     let await_spread_keys = |count: u64| {
         await_ranges(&cluster, "s:", |it| {
@@ -107,7 +105,10 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
     move_range(&cluster, "s:", "s:key", "a");
     let mut client = cluster.lines(2);
     for (line, told) in [
-        ("PREFIX SET open: SPREAD GROUPS a b", "is open"),
+        (
+            "PREFIX SET open: SPREAD GROUPS a b",
+            "an open prefix is on all of its nodes",
+        ),
         ("PREFIX MOVE s: OPEN NODES 1 2 3", "is spread"),
         ("PREFIX MOVE own: SLOTS 0-63 GROUP a", "is not spread"),
         ("PREFIX MOVE s: SLOTS 0-100 GROUP a", "write SLOTS 0-127"),

@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::Command;
 use std::thread;
 
+use bailiwick_harness::slots::keys_by_group;
 use bailiwick_tests::libraries::{self, SCRIPTS, run};
 
-use super::{await_reply, await_shares, fill, four_nodes, order};
+use super::{await_ranges, await_reply, fill, four_nodes, has_no_steps, order};
 
 /// Directory in which libraries are installed.
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");
@@ -22,6 +23,12 @@ fn redis_py_ioredis_and_bullmq_work_while_groups_come_and_go() {
     let cluster = four_nodes();
     fill(&cluster, "key:", 2000);
     let port = &cluster.redirecting_address(1).port().to_string();
+    // Queues make some ranges heavy, so the groups' numbers of slots differ.
+    let await_groups = |count| {
+        await_ranges(&cluster, "", |it| {
+            keys_by_group(it).len() == count && has_no_steps(&cluster)
+        });
+    };
     thread::scope(|scope| {
         for mut command in [python, node] {
             scope.spawn(move || run(command.arg(port)).unwrap());
@@ -29,9 +36,9 @@ fn redis_py_ioredis_and_bullmq_work_while_groups_come_and_go() {
         let changes = scope.spawn(|| {
             await_reply(&mut cluster.lines(1), "GET running", "$1|2");
             order(&cluster, "PREFIX SET '' SPREAD REGION here");
-            await_shares(&cluster, "", 4);
+            await_groups(4);
             order(&cluster, "CLUSTER DRAIN 2");
-            await_shares(&cluster, "", 3);
+            await_groups(3);
         });
         // The scripts end also if a change has failed.
         let outcome = changes.join();

@@ -27,7 +27,10 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(30);
 /// Three nodes, each the only member of a group: 1 of root, 2 of `a`, and 3 of `b`. The planner is
 /// paused, so ranges move only by hand.
 pub(crate) fn three_groups() -> Cluster {
-    let mut options = Options::direct(3).with("--fsync", "never");
+    // Some orders wait until hundreds of ranges have moved.
+    let mut options = Options::direct(3)
+        .with("--fsync", "never")
+        .with("--request-timeout", "55000");
     (options.group, options.redirects) = (vec![1], true);
     let cluster = Cluster::start(&options).unwrap();
     let mut client = cluster.lines(1);
@@ -84,9 +87,13 @@ pub(crate) fn await_ranges(
         if is_wanted(&now) && !now.iter().any(|it| it.is_moving) {
             return now;
         }
-        if now != ranges {
-            (ranges, changed) = (now, Instant::now());
+        let places = |ranges: &[HeldSlots]| {
+            Vec::from_iter(ranges.iter().map(|it| (it.slots.clone(), it.group.clone())))
+        };
+        if places(&now) != places(&ranges) {
+            changed = Instant::now();
         }
+        ranges = now;
         assert!(
             changed.elapsed() < DEADLINE,
             "{ranges:?}\n{}",
@@ -104,13 +111,17 @@ pub(crate) fn await_shares(cluster: &Cluster, prefix: &str, groups: usize) -> Ve
         for range in ranges {
             *slots.entry(&range.group).or_default() += range.slots.len();
         }
-        let plan = || cluster.connect(1).unwrap().run("CLUSTER PLAN").unwrap();
         slots.len() == groups
             && slots
                 .values()
                 .all(|it| (it * groups).abs_diff(16_384) < 1000)
-            && in_map(&plan(), "steps") == Some(&Value::List(Vec::new()))
+            && has_no_steps(cluster)
     })
+}
+
+fn has_no_steps(cluster: &Cluster) -> bool {
+    let plan = cluster.connect(1).unwrap().run("CLUSTER PLAN").unwrap();
+    in_map(&plan, "steps") == Some(&Value::List(Vec::new()))
 }
 
 /// Moves the range of a key, and waits until each node knows of it.
