@@ -3,13 +3,14 @@
 use std::thread;
 
 use bailiwick_harness::client::{Client, Value};
+use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::{Launch, wait_until};
 use bailiwick_harness::slots::keys_by_group;
 use bailiwick_tests::counting::{self, Counting};
 
 use super::{
     PAUSE, assert_filled, await_owner, await_ranges, await_reply, await_shares, fill, move_range,
-    order, spread_by_hand, three_groups,
+    order, spread_by_hand, three_groups, three_groups_with,
 };
 
 /// All keys that a whole SCAN returns, in order, each as often as it came.
@@ -64,7 +65,8 @@ fn spreading_begins_and_ends_while_clients_count_and_scan() {
 #[test]
 #[ignore = "moves all ranges four times; part of tests/run --long"]
 fn prefixes_below_a_spread_one_take_their_keys_and_give_them_back() {
-    let cluster = three_groups();
+    // The order for an open prefix waits until its ranges are gathered.
+    let cluster = three_groups_with(Options::direct(3).with("--request-timeout", "55000"));
     let keys = ["s:", "s:own:", "s:open:"].map(|head| fill(&cluster, head, 200));
     spread_by_hand(&cluster, "s:");
     let clients = Counting::start(&cluster, "s:own:count", [2], 2).unwrap();

@@ -13,7 +13,7 @@ use super::{await_ranges, await_reply, fill, four_nodes, has_no_steps, order};
 const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");
 
 #[test]
-#[ignore = "takes a minute; part of tests/run --long"]
+#[ignore = "takes minutes; part of tests/run --long"]
 fn redis_py_ioredis_and_bullmq_work_while_groups_come_and_go() {
     let mut python = Command::new(libraries::python(Path::new(INSTALLED)).unwrap());
     python.arg("-B").arg(format!("{SCRIPTS}/rebalance_py.py"));

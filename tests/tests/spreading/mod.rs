@@ -27,10 +27,11 @@ pub(crate) const PAUSE: Duration = Duration::from_millis(30);
 /// Three nodes, each the only member of a group: 1 of root, 2 of `a`, and 3 of `b`. The planner is
 /// paused, so ranges move only by hand.
 pub(crate) fn three_groups() -> Cluster {
-    // Some orders wait until hundreds of ranges have moved.
-    let mut options = Options::direct(3)
-        .with("--fsync", "never")
-        .with("--request-timeout", "55000");
+    three_groups_with(Options::direct(3))
+}
+
+fn three_groups_with(options: Options) -> Cluster {
+    let mut options = options.with("--fsync", "never");
     (options.group, options.redirects) = (vec![1], true);
     let cluster = Cluster::start(&options).unwrap();
     let mut client = cluster.lines(1);

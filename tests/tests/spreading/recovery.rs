@@ -3,11 +3,13 @@
 use std::fs;
 use std::process::Command;
 
+use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::{Launch, bailiwick_program, directory};
 use bailiwick_harness::slots::{holder_of, keys_by_group, slot_of};
 
 use super::{
-    assert_filled, await_ranges, await_reply, fill, move_range, order, spread_by_hand, three_groups,
+    assert_filled, await_ranges, await_reply, fill, move_range, order, spread_by_hand,
+    three_groups, three_groups_with,
 };
 
 #[track_caller]
@@ -57,7 +59,7 @@ fn ranges_outlast_a_restart_from_checkpoints_and_a_backup_returns_into_them() {
 
 #[test]
 fn the_ranges_of_a_lost_group_are_reclaimed_and_all_others_keep_their_keys() {
-    let mut cluster = three_groups();
+    let mut cluster = three_groups_with(Options::direct(3).with("--request-timeout", "5000"));
     let keys = ["s:", ""].map(|prefix| {
         let keys = fill(&cluster, &format!("{prefix}key:"), 300);
         spread_by_hand(&cluster, prefix);
