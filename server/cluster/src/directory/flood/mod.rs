@@ -86,6 +86,9 @@ pub struct Flood {
     to_compare: VecDeque<NodeId>,
     /// The peer with which a comparison started by this node found a difference.
     repairing: Option<NodeId>,
+    /// Where the next repair begins. One message covers few branches, and their records may wait
+    /// for a record in any other one, so all take turns.
+    next_branch: u8,
     now_ns: u64,
     began_ns: u64,
     compared_ns: u64,
@@ -111,6 +114,7 @@ impl Flood {
             peers: BTreeMap::new(),
             to_compare: VecDeque::new(),
             repairing: None,
+            next_branch: 0,
             now_ns,
             began_ns: now_ns,
             compared_ns: now_ns,
@@ -304,12 +308,13 @@ impl Flood {
         }
         let branches: Vec<_> = self.directory.with_store(|store| {
             let ours = store.digest().branches();
-            let differing =
-                (0..=u8::MAX).filter(|b| ours[usize::from(*b)] != theirs[usize::from(*b)]);
+            let all = (0..=u8::MAX).map(|b| b.wrapping_add(self.next_branch));
+            let differing = all.filter(|b| ours[usize::from(*b)] != theirs[usize::from(*b)]);
             let leaves = |branch| (branch, Box::new(*store.digest().leaves(branch)));
             differing.take(BRANCHES_MAX).map(leaves).collect()
         });
-        if !branches.is_empty() {
+        if let Some((last, _)) = branches.last() {
+            self.next_branch = last.wrapping_add(1);
             self.begin(from, ExpectedAnswer::Leaves);
             self.send(from, &FloodMessage::Leaves(branches));
         }

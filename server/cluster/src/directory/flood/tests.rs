@@ -487,6 +487,26 @@ fn a_queue_that_is_full_is_made_up_for_by_comparing() {
 }
 
 #[test]
+fn records_that_wait_do_not_hide_the_one_they_wait_for() {
+    for parent in ["a:", "b:", "c:"] {
+        let mut network = Network::new(2, 7);
+        let below = |epoch, author| {
+            let record = |n| prefix_record(format!("{parent}{n}:"), epoch, Some(2), author);
+            Vec::from_iter((0..150).map(record))
+        };
+        for node in network.nodes() {
+            network.fill(node, &basics());
+            network.fill(node, &[prefix_record(parent, 1, Some(1), 1)]);
+            network.fill(node, &below(1, 4));
+        }
+        network.fill(NodeId(1), &[prefix_record(parent, 2, Some(2), 1)]);
+        network.fill(NodeId(1), &below(2, 7));
+        network.link_all();
+        network.converge(60 * SECOND).expect("directories converge");
+    }
+}
+
+#[test]
 fn orphans_are_adopted_and_spread() {
     let mut network = settled(9, 6);
     network.publish(NodeId(1), &prefix_record("eu:", 1, Some(1), 1));
