@@ -7,7 +7,7 @@
 //! changes nothing.
 //!
 //! ```text
-//! request = JOIN u8 | row  or  COMPARE u8 | card
+//! request = JOIN u8 | row | level u8, from level 7  or  COMPARE u8 | card
 //! reply   = DONE u8 | card  or  UNAVAILABLE u8 | text  or  REFUSED u8 | text
 //! card    = the sender's number | its data directory's number | its roster
 //! ```
@@ -35,6 +35,8 @@ const CLOSED: &str = "the cluster's file admits nodes by their keys or certifica
 const STRANGER: &str = "the cluster has a password, and one of the nodes has not proved it; start \
                         that with --requirepass and an administrator's password, or give all nodes \
                         a cluster secret";
+const TOO_OLD: &str = "the cluster has a spread prefix, whose keys this version cannot find; \
+                       upgrade the node first";
 const OUTDATED: &str = "some nodes of the cluster run an earlier version; upgrade them first";
 
 /// A node with the key that it has proved to own, and its roster.
@@ -58,6 +60,7 @@ pub fn ask_to_join(
 ) -> Result<Roster, JoinError> {
     let mut request = vec![JOIN];
     RosterRow::joined(entry).put(&mut request);
+    request.push(Level::CURRENT.0);
     Ok(ask(peer, own, &request)?.roster)
 }
 
@@ -87,7 +90,10 @@ impl RosterService {
     pub(super) fn answer(&self, request: &CallMessage) -> Vec<u8> {
         let outcome = match request.payload.as_slice() {
             [JOIN, row @ ..] => {
-                RosterRow::take(&mut Reader::new(row)).map(|row| self.admit(row.entry, request))
+                let mut reader = Reader::new(row);
+                let row = RosterRow::take(&mut reader);
+                let level = reader.array().map_or(Level::V6, |[level]| Level(level));
+                row.map(|row| self.admit(row.entry, level, request))
             }
             [COMPARE, card @ ..] => take_card(card, request).map(|card| self.accept(&card)),
             _ => None,
@@ -115,7 +121,12 @@ impl RosterService {
         })
     }
 
-    fn admit(&self, mut entry: NodeEntry, call: &CallMessage) -> Result<(), JoinError> {
+    fn admit(
+        &self,
+        mut entry: NodeEntry,
+        level: Level,
+        call: &CallMessage,
+    ) -> Result<(), JoinError> {
         let key = PublicKey::new(call.key);
         if self.is_closed() {
             return Err(JoinError::refused(CLOSED));
@@ -128,6 +139,10 @@ impl RosterService {
         if !call.is_proved {
             tracing::warn!(%key, "a node that has not proved the cluster's password asks to join");
             return Err(JoinError::refused(STRANGER));
+        }
+        let view = self.core.cluster_node().map(|it| it.directory.snapshot());
+        if level < Level::V7 && view.is_some_and(|it| it.spread_prefixes().next().is_some()) {
+            return Err(JoinError::refused(TOO_OLD));
         }
         let known = roster.rows().chain(&self.given_rows);
         let highest = known
