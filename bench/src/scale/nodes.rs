@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bailiwick_harness::client::{Address, Client, Value, request};
 use bailiwick_harness::ports::free_addresses;
 use bailiwick_harness::regions::in_map;
-use bailiwick_harness::slots::{HeldSlots, held_slots, keys_by_group};
+use bailiwick_harness::slots::{HeldSlots, held_slots, keys_by_group, slot_of};
 use tempfile::TempDir;
 
 use super::{key, read_success, value};
@@ -102,11 +102,13 @@ impl JoinedNodes {
     /// Sets so many keys to their first version.
     pub(super) fn fill(&self, keys: usize) -> Result<()> {
         let (mut client, first) = (self.connect()?, value(0));
-        for start in (0..keys).step_by(FILL_PIPELINE) {
-            let numbers = start..keys.min(start + FILL_PIPELINE);
-            let set = |number| request(["SET", &key(number), &first]);
-            client.send(&Vec::from_iter(numbers.clone().flat_map(set)))?;
-            for _ in numbers {
+        // A pipeline waits for a commit at each change of group.
+        let mut by_slot = Vec::from_iter((0..keys).map(key));
+        by_slot.sort_by_cached_key(|key| slot_of(key));
+        for keys in by_slot.chunks(FILL_PIPELINE) {
+            let set = |key: &String| request(["SET", key, &first]);
+            client.send(&Vec::from_iter(keys.iter().flat_map(set)))?;
+            for _ in keys {
                 read_success(&mut client)?;
             }
             interrupt::check()?;
