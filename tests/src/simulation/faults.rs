@@ -23,7 +23,9 @@ impl<C: Case> Simulation<C> {
             return;
         }
         let node = self.any_node();
-        match self.plan.weights.draw(&mut self.rng) {
+        let fault = self.plan.weights.draw(&mut self.rng);
+        self.tell(|| format!("the fault {fault:?} is drawn, with node {node}"));
+        match fault {
             None => {}
             Some(SimulatedFault::Crash) => self.crash_for_a_while(node),
             Some(SimulatedFault::Cut) => self.cut_something(),

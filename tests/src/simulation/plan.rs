@@ -107,7 +107,7 @@ pub(super) struct Weights {
 }
 
 /// The kinds of faults.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum SimulatedFault {
     Crash,
     Cut,

@@ -227,6 +227,15 @@ impl World {
                 text += &format!("\nnode {}:", node.id);
                 text += &process.services.drivers.describe();
                 text += &process.services.abandoned_waiters.describe();
+                for (group, replica) in &process.group_replicas {
+                    let waiters = &replica.shared.state().waiters;
+                    if !waiters.is_empty() {
+                        let waiting = Vec::from_iter(waiters.ids());
+                        let served = Vec::from_iter(waiters.served());
+                        text +=
+                            &format!(" (group {group}: {waiting:?} wait, {served:?} are served)");
+                    }
+                }
             }
         }
         for (at, client) in self.clients.iter().enumerate() {

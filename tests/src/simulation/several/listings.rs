@@ -124,7 +124,10 @@ impl World {
             let removals =
                 names.map(|name| history.begin(client as u32, &name, Operation::Delete, now));
             listing.removals = removals.collect();
-            self.case.book.was_flushed = true;
+            self.case.book.first_flush.get_or_insert(now);
+            if self.is_told {
+                println!("a round of FLUSHALL begins at {now} ns");
+            }
         }
         let Some(process) = &self.nodes[&listing.node].running else {
             self.clients[client].listing = None;

@@ -60,6 +60,8 @@ struct Take {
     /// Number of requests that the client needed, and the group that it asked last.
     asks: u32,
     group: GroupId,
+    /// True if a group has dismissed it. If the notice is lost, its node learns of that only later.
+    was_dismissed: bool,
     taken: Taken,
 }
 
@@ -71,6 +73,8 @@ struct Reading {
     waits_since: Option<u64>,
     /// True if all entries were requested, and not only new ones.
     is_of_all: bool,
+    /// True if a group has dismissed it.
+    has_moved: bool,
     /// The first entry; `None` if there was none.
     first: Option<Vec<u8>>,
 }
@@ -82,8 +86,8 @@ pub(super) struct ElementHistory {
     takes: Vec<Take>,
     readings: Vec<Reading>,
     remaining: BTreeMap<String, Vec<Vec<u8>>>,
-    /// True if all keys were removed once, or may have been.
-    pub(super) was_flushed: bool,
+    /// Time from which all keys may have been removed.
+    pub(super) first_flush: Option<u64>,
 }
 
 impl ElementHistory {
@@ -123,6 +127,7 @@ impl ElementHistory {
             moves_to,
             begun: now,
             waits_since: None,
+            was_dismissed: false,
             leaves: None,
             ended: None,
             asks: 1,
@@ -140,6 +145,11 @@ impl ElementHistory {
     /// Notes that a group has reported the client as waiting.
     pub(super) fn note_waits(&mut self, take: usize, now: u64) {
         self.takes[take].waits_since.get_or_insert(now);
+    }
+
+    /// Notes that the client's request is no longer in the group that it waited in.
+    pub(super) fn note_dismissed(&mut self, take: usize) {
+        self.takes[take].was_dismissed = true;
     }
 
     /// Notes that the client begins to end its wait.
@@ -171,6 +181,7 @@ impl ElementHistory {
             begun: take.begun,
             waits_since: take.waits_since,
             is_of_all,
+            has_moved: take.was_dismissed,
             first,
         });
     }
@@ -190,7 +201,7 @@ impl ElementHistory {
         self.check_takes()?;
         self.check_service()?;
         self.check_readings()?;
-        if !self.was_flushed {
+        if self.first_flush.is_none() {
             self.check_order()?;
             self.check_loss()?;
         }
@@ -303,7 +314,8 @@ impl ElementHistory {
             };
             for first in &self.takes {
                 let waits = first.waits_since.is_some_and(|since| since < second.begun);
-                let is_same = first.asks == 1 && first.group == second.group;
+                let is_same =
+                    first.asks == 1 && !first.was_dismissed && first.group == second.group;
                 if !waits || !is_same || !first.keys.iter().any(|wanted| wanted == key) {
                     continue;
                 }
@@ -348,7 +360,14 @@ impl ElementHistory {
             let found_by = first.map_or(reading.begun, |first| first.begun);
             let is_missed = |entry: &&Arrival| {
                 let is_due = match reading.is_of_all {
-                    true => !self.was_flushed,
+                    true => self.first_flush.is_none(),
+                    // A flush may take the entry while the reader follows its key to another group.
+                    false
+                        if reading.has_moved
+                            && self.first_flush.is_some_and(|at| at < found_by) =>
+                    {
+                        false
+                    }
                     false => reading.waits_since.is_some_and(|since| entry.begun > since),
                 };
                 is_due && entry.ended.is_some_and(|ended| ended < found_by)

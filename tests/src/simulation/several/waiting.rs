@@ -305,6 +305,9 @@ impl World {
             let id = wait.blocked_request.wakeup().id();
             println!("{id:?} hears from {}: {reply}", proposal.request.group());
         }
+        if proposal.outcome.replies[..] == *b"+GONE\r\n" || wait.blocked_request.asks() > 1 {
+            self.case.book.note_dismissed(wait.take);
+        }
         let step = wait.blocked_request.answered(
             proposal.request.group(),
             &proposal.outcome.replies,
