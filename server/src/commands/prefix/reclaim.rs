@@ -187,6 +187,17 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
         let (below, group) = (below.escape_ascii(), node.core.group_name(*group));
         lines.push(format!("Prefix '{below}' stays with group '{group}'"));
     }
+    let ranges = plan.stay.iter().filter_map(|it| SlotRange::parse(&it.0));
+    let mut staying = BTreeMap::<_, usize>::new();
+    for (spread, range) in ranges {
+        *staying.entry(spread).or_default() += usize::from(range.last() - range.first()) + 1;
+    }
+    for (spread, slots) in staying {
+        lines.push(format!(
+            "But {slots} slots of prefix '{}' stay with other groups, with their keys",
+            spread.escape_ascii()
+        ));
+    }
     if !plan.silent.is_empty() {
         lines.push(format!(
             "Cannot be reached either, and keeps what it is known to have: {}. If it comes back, wait \
