@@ -86,7 +86,7 @@ fn check_room(node: &Node, bytes: u64) -> Outcome {
         return Ok(());
     };
     Err(CommandError::composed(format!(
-        "ERR node {} has no room {lacking} for the group's {} MB",
+        "ERR node {} has no room {lacking} for {} MB more",
         host.me().node,
         bytes.div_ceil(1 << 20)
     )))

@@ -5,7 +5,7 @@ use std::thread;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::Options;
 use bailiwick_harness::server::{Launch, wait_until};
-use bailiwick_harness::slots::keys_by_group;
+use bailiwick_harness::slots::{holder_of, keys_by_group, slot_of};
 use bailiwick_tests::counting::{self, Counting};
 
 use super::{
@@ -124,6 +124,32 @@ fn orders_that_do_not_fit_are_refused_with_their_reason() {
             "{line}: {reply}"
         );
     }
+}
+
+#[test]
+fn slots_do_not_go_to_a_group_without_room() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX SET s: SPREAD GROUPS a");
+    move_range(&cluster, "s:", "s:large", "b");
+    let mut client = cluster.lines(1);
+    assert_eq!(client.call("SETRANGE s:large 8000000 x"), ":8000001");
+    for node in [1, 2] {
+        assert_eq!(cluster.lines(node).call("CONFIG SET maxmemory 8mb"), "+OK");
+    }
+    for (line, node) in [
+        ("PREFIX MOVE s: SLOTS 0-16383 GROUP a", 2),
+        ("PREFIX SET s: SPREAD NO", 1),
+        ("PREFIX DROP s:", 1),
+    ] {
+        let reply = client.call(line);
+        let told = format!("-ERR node {node} has no room below maxmemory");
+        assert!(reply.starts_with(&told), "{line}: {reply}");
+    }
+    let slots = slot_of("s:large") / 64 * 64;
+    order(&cluster, "CLUSTER PLAN RESUME");
+    let is_told = || client.call("CLUSTER PLAN").contains("node 2 has no room");
+    wait_until("the plan says why it waits", is_told).unwrap();
+    await_ranges(&cluster, "s:", |it| holder_of(it, slots) == Some("b"));
 }
 
 #[test]

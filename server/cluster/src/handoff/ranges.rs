@@ -1,10 +1,11 @@
 //! Operators' orders about the ranges of spread prefixes, and what groups report of them. These
 //! functions block. The planner decides where ranges should be.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_frame::Protocol;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
 use bailiwick_replication::{GroupId, Level};
@@ -15,6 +16,7 @@ use super::step::Order;
 use crate::cluster_file::SpreadRule;
 use crate::directory::{ROOT_GROUP, View};
 use crate::node_core::NodeCore;
+use crate::remote::RemoteRequest;
 use crate::routing::internal_request::{self, Failure, Reply};
 
 /// Interval between two looks at what is waited for.
@@ -39,7 +41,7 @@ impl RangeReport {
     /// # Errors
     /// It does not answer.
     pub fn ask(node: &NodeCore, group: GroupId, prefix: &[u8]) -> Result<Self, Failure> {
-        if node.lasting_level() < Level::V7 {
+        if node.upgrade.level.get() < Level::V7 {
             return Ok(Self::default());
         }
         match internal_request::run(node, group, &[b"_RANGES", prefix]) {
@@ -131,11 +133,59 @@ pub fn spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
     Ok(())
 }
 
+/// Refuses to bring ranges of a prefix to a group one of whose members has no room for them: it would
+/// make all its groups refuse writes. What a member has already as part of another group does not
+/// count, so a full node can be relieved. Who does not answer is left to the move to find.
+///
+/// # Errors
+/// A member has no room.
+pub fn check_room(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupId) -> Outcome {
+    let view = cluster_node(node)?.directory.snapshot();
+    let members = |group| {
+        let members = view.group(group).into_iter().flat_map(|it| &it.members);
+        BTreeSet::from_iter(members.map(|member| member.node))
+    };
+    let moved = view.ranges_of(prefix).filter(|it| ranges.contains(&it.0));
+    let mut needed = BTreeMap::<_, u64>::new();
+    for holder in BTreeSet::from_iter(moved.map(|(_, owner)| owner.group)) {
+        let receivers = &members(to) - &members(holder);
+        if receivers.is_empty() {
+            continue;
+        }
+        let held = RangeReport::ask(node, holder, prefix)
+            .unwrap_or_default()
+            .held;
+        let bytes: u64 = (ranges.iter().filter_map(|it| held.get(it)))
+            .filter_map(|(keys, bytes)| (*keys > 0).then_some(bytes))
+            .sum();
+        for receiver in receivers {
+            *needed.entry(receiver).or_default() += bytes;
+        }
+    }
+    for (receiver, bytes) in needed.into_iter().filter(|(_, bytes)| *bytes > 0) {
+        let reply = (node.remote).ask(receiver, RemoteRequest::Room(bytes), Protocol::Resp2);
+        if let Ok(Err(refusal)) = reply.map(|it| internal_request::parse(&it)) {
+            return Err(CommandError::composed(refusal.to_string()));
+        }
+    }
+    Ok(())
+}
+
+/// Like [`check_room`], for all ranges of a prefix.
+///
+/// # Errors
+/// A member has no room.
+pub fn check_room_for_all(node: &NodeCore, prefix: &[u8], to: GroupId) -> Outcome {
+    check_room(node, prefix, &Vec::from_iter(SlotRange::all()), to)
+}
+
 /// Has the ranges of a prefix return to its home.
 ///
 /// # Errors
-/// There is no such prefix, or its home cannot be asked.
+/// There is no such prefix, or its home has no room or cannot be asked.
 pub fn gather(node: &NodeCore, prefix: &[u8]) -> Outcome {
+    let home = cluster_node(node)?.directory.view().home(prefix).1.group;
+    check_room_for_all(node, prefix, home)?;
     let command = Order::new("_GATHER", prefix).into_command();
     ask_owner(
         node,

@@ -89,7 +89,13 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
         }
         unused_groups.remove(&used);
     }
+    let gathered = view.spread_prefixes().map(<[u8]>::to_vec);
+    let (with_port, without_port): (Vec<&MemberStatus>, Vec<_>) = (heard.values().copied())
+        .partition(|it| !it.facts.cluster.is_empty() || !it.facts.cluster_tls.is_empty());
+    let without_port = without_port.iter().filter(|_| !with_port.is_empty());
     ClusterState {
+        gathered: Vec::from_iter(gathered.filter(|it| !placement.spreads.contains_key(it))),
+        without_cluster_port: without_port.map(|it| it.node).collect(),
         spreads,
         unused_groups,
         now_ms: boot_ns() / 1_000_000,

@@ -96,13 +96,15 @@ pub fn forget_spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
 /// Moves ranges of a spread prefix to a group, where the planner leaves them.
 ///
 /// # Errors
-/// A group cannot be asked, or refuses.
+/// A group has no room, cannot be asked, or refuses.
 pub fn steer(
     node: &NodeCore,
     prefix: &[u8],
     (first, last): (SlotRange, SlotRange),
     to: GroupId,
 ) -> Outcome {
+    let moved = Vec::from_iter((first.0..=last.0).map(SlotRange));
+    ranges::check_room(node, prefix, &moved, to)?;
     let numbers = [first.0, last.0].map(|it| it.to_string());
     log_bytes(
         node,
@@ -113,7 +115,6 @@ pub fn steer(
             numbers[1].as_bytes(),
         ],
     )?;
-    let moved = Vec::from_iter((first.0..=last.0).map(SlotRange));
     ranges::relocate(node, prefix, &moved, to)
 }
 

@@ -4,7 +4,7 @@
 //! see few runs of slots. *Invariant: with unchanged weights, each move between two groups of a rule
 //! lowers the sum of the squares of their weights.* So none is taken back, and the moves come to an end.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
@@ -35,11 +35,15 @@ struct RangeMove {
 pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec<GroupId>>) {
     let state = layout.state;
     let group = |id: GroupId| state.groups.iter().find(|it| it.id == id);
+    for prefix in &state.gathered {
+        let reason = "its slots are being gathered; see PREFIX INFO";
+        layout.note(&subject_of(prefix), reason.to_owned());
+    }
     for spread in &state.spreads {
-        let subject = match &spread.prefix[..] {
-            [] => "\"\"".to_owned(),
-            prefix => prefix.escape_ascii().to_string(),
-        };
+        let subject = subject_of(&spread.prefix);
+        if spread.prefix.is_empty() {
+            check_cluster_ports(layout, spread);
+        }
         let groups = match &spread.rule {
             SpreadRule::Region(region) => of_regions.get(region),
             SpreadRule::Groups(groups) => Some(groups),
@@ -89,6 +93,26 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
         };
         layout.push(step, subject, reason).waits_for =
             down.map(|id| format!("group {} has no leader", name(id)));
+    }
+}
+
+fn subject_of(prefix: &[u8]) -> String {
+    match prefix {
+        [] => "\"\"".to_owned(),
+        prefix => prefix.escape_ascii().to_string(),
+    }
+}
+
+/// Reports masters that cluster clients reach on the plain port, where listings cover all groups.
+fn check_cluster_ports(layout: &mut Layout<'_>, spread: &SpreadState) {
+    let state = layout.state;
+    let holders = (state.groups.iter()).filter(|it| spread.owners.contains(&it.id));
+    let masters = BTreeSet::from_iter(holders.filter_map(|it| it.leader));
+    for node in masters.intersection(&state.without_cluster_port) {
+        let reason = format!(
+            "node {node} has no cluster-port, so cluster clients count and list keys twice; give it one"
+        );
+        layout.note_unmet(&subject_of(&spread.prefix), reason);
     }
 }
 

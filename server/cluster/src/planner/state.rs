@@ -27,6 +27,10 @@ pub struct ClusterState {
     pub groups: Vec<GroupState>,
     pub open_prefixes: Vec<OpenPrefixState>,
     pub spreads: Vec<SpreadState>,
+    /// The prefixes that have ranges and no rule.
+    pub gathered: Vec<Vec<u8>>,
+    /// The nodes without a port for cluster clients, if others have one.
+    pub without_cluster_port: BTreeSet<NodeId>,
     /// Those of the planner's own groups that have neither a prefix nor a range.
     pub unused_groups: BTreeSet<GroupId>,
 }

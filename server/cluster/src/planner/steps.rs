@@ -91,6 +91,7 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
     };
     let planned_for = order();
     for part in all.chunks(RANGES_AT_ONCE) {
+        ranges::check_room(node, prefix, part, to)?;
         while !part.iter().all(has_arrived) {
             // An operator may have given another order meanwhile.
             if planned_for.is_none() || order() != planned_for {

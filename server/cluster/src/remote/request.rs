@@ -22,7 +22,7 @@ pub enum RemoteRequest {
     Plan,
     /// The encoded rules, for a member of the root group.
     Placement,
-    /// Whether a node has room for a group of this many bytes: OK, or an error.
+    /// Whether a node has room for a group or for ranges of this many bytes: OK, or an error.
     Room(u64),
     /// A node's sizes and samples of ranges, for the planner.
     RangeLoads,

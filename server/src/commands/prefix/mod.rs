@@ -14,6 +14,7 @@ use std::fmt;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::handoff::order::{self, Decision};
+use bailiwick_cluster::handoff::ranges;
 use bailiwick_cluster::open::{self, OpenOptions, OpenSettings};
 use bailiwick_cluster::planner;
 use bailiwick_cluster::routing::slots;
@@ -199,6 +200,11 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
     let node = context.node.clone();
     context.blocking(move |out| {
         let was_spread = is_spread(&node, &prefix);
+        if let Some(cluster_node) = node.core.cluster_node().filter(|_| was_spread) {
+            let view = cluster_node.directory.snapshot();
+            let heir = view.parent_of(&prefix).map_or(ROOT_GROUP, |it| it.1.group);
+            ranges::check_room_for_all(&node.core, &prefix, heir)?;
+        }
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Drop, keeps_newest)?,
             false => order::decide(&node.core, &prefix, Decision::Drop)?,

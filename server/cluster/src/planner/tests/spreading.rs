@@ -132,3 +132,20 @@ fn groups_go_with_the_last_rule_for_their_region() {
     assert_eq!(model.moves(), (256, 0));
     assert_eq!(model.state.groups.len(), 1);
 }
+
+#[test]
+fn a_master_without_a_cluster_port_and_a_gathering_are_reported() {
+    let mut model = Model::spread_over_eu(3);
+    model.settle();
+    assert!(model.planner.plan().unmet.is_empty() && model.planner.plan().notes.is_empty());
+    model.state.without_cluster_port.insert(NodeId(2));
+    model.state.gathered.push(b"s:".to_vec());
+    model.turn();
+    let plan = model.planner.plan();
+    assert!(
+        plan.unmet[0]
+            .reason
+            .starts_with("node 2 has no cluster-port")
+    );
+    assert_eq!(plan.notes[0].subject, "s:");
+}
