@@ -145,8 +145,9 @@ impl Wakeups {
 impl Slot {
     fn wake(&self, reason: WakeReason) {
         let mut state = self.state.lock();
-        // There is only one reply, and nothing after it matters.
-        if !matches!(state.reason, Some(WakeReason::Done(_))) {
+        // There is only one reply, and nothing after it matters. A call to look may be a late one.
+        let is_weaker = reason == WakeReason::Look && state.reason.is_some();
+        if !is_weaker && !matches!(state.reason, Some(WakeReason::Done(_))) {
             state.reason = Some(reason);
         }
         drop(state);

@@ -302,8 +302,7 @@ impl BlockedRequest {
         match asked {
             BlockOutcome::Replied(reply) => return WaitStep::Reply(reply),
             BlockOutcome::Waits => (self.doing, self.is_doubtful) = (WaitOperation::Looking, false),
-            BlockOutcome::Gone if self.is_doubtful => return self.uncertain(),
-            BlockOutcome::Gone => return self.ask(context),
+            BlockOutcome::Gone => return self.gone(group, context),
             BlockOutcome::Refused(reply) | BlockOutcome::Unknown(reply) if is_first => {
                 return WaitStep::Reply(reply);
             }
@@ -357,6 +356,24 @@ impl BlockedRequest {
         let abandoned_waiter =
             || AbandonedWaiter::new(self.wakeup.id(), self.group, self.key.clone());
         (!self.is_settled).then(abandoned_waiter)
+    }
+
+    /// Goes on after a group has said that it no longer has the waiter. A late notice from an earlier
+    /// group may have caused the question; asking anew would then leave a second waiter behind one
+    /// that was served, and that would swallow an element.
+    fn gone(&mut self, group: GroupId, context: &impl BlockingContext) -> WaitStep {
+        if !self.is_kept && context.takes_part(group) && context.waits_in(group, self.wakeup.id()) {
+            // This node has yet to apply the entry that tells why.
+            self.wakeup.waits_in(Some(group));
+            return WaitStep::Await {
+                look_after: LOOK_AGAIN,
+            };
+        }
+        match self.wakeup.take() {
+            Some(WakeReason::Look) | None if self.is_doubtful => self.uncertain(),
+            Some(WakeReason::Look) | None => self.ask(context),
+            Some(reason) => self.happened(WaitEvent::Woken(reason), context),
+        }
     }
 
     fn ask_again(&mut self, context: &impl BlockingContext) -> WaitStep {

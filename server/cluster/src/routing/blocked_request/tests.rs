@@ -118,6 +118,29 @@ fn a_request_is_made_anew_where_its_keys_are_now_with_the_time_of_its_arrival() 
 }
 
 #[test]
+fn a_late_call_to_look_does_not_make_a_served_request_wait_again() {
+    let looking = || {
+        let mut blocked_request = blocked_request("BLPOP l 0");
+        blocked_request.begin(false, &MEMBER);
+        blocked_request.answered(GroupId(1), WAITS, &MEMBER);
+        blocked_request.happened(WaitEvent::Woken(WakeReason::Look), &MEMBER);
+        blocked_request
+    };
+    let not_applied = looking().answered(GroupId(1), b"+GONE\r\n", &MEMBER);
+    assert_eq!(shown(&not_applied), "await");
+    let mut served = looking();
+    let reply = WakeReason::Done(Bytes::from_static(b"$1\r\nx\r\n"));
+    served.wakeup().wake_unless_woken(reply);
+    let applied = Place {
+        waits: false,
+        ..MEMBER
+    };
+    let step = served.answered(GroupId(1), b"+GONE\r\n", &applied);
+    assert_eq!(shown(&step), "$1\\r\\nx\\r\\n");
+    assert!(served.left_behind().is_none());
+}
+
+#[test]
 fn who_cannot_be_found_is_looked_for_where_the_key_is() {
     let mut blocked_request = blocked_request("BLPOP l 1");
     blocked_request.begin(false, &STRANGER);
