@@ -146,6 +146,7 @@ fn slots_do_not_go_to_a_group_without_room() {
         assert!(reply.starts_with(&told), "{line}: {reply}");
     }
     let slots = slot_of("s:large") / 64 * 64;
+    order(&cluster, "PREFIX SET s: SPREAD GROUPS a");
     order(&cluster, "CLUSTER PLAN RESUME");
     let is_told = || client.call("CLUSTER PLAN").contains("node 2 has no room");
     wait_until("the plan says why it waits", is_told).unwrap();

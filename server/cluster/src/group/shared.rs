@@ -426,7 +426,7 @@ mod tests {
 
     fn shared(decided: u64, lease_until_ns: u64) -> Shared {
         let mut state = State::empty();
-        state.applied = LogIndex(5);
+        (state.applied, state.keyspace) = (LogIndex(5), bailiwick_keyspace::Keyspace::new(1, 0));
         let standing = Standing::default();
         standing.publish(LogIndex(decided), lease_until_ns);
         Shared::new(state, Tuning::default(), standing, GroupHooks::default())
@@ -460,5 +460,8 @@ mod tests {
         assert!(!shows(6, 100, 50), "entry 6 is decided and not applied");
         assert!(!shows(5, 0, 0), "no lease");
         assert!(shows(5, u64::MAX, u64::MAX), "alone");
+        let new = shared(0, 100);
+        *new.state.write() = State::empty();
+        assert!(new.linearizable(|| 0).is_none(), "before the first entry");
     }
 }

@@ -168,7 +168,7 @@ impl World {
 
     fn is_settled(&self) -> bool {
         let mut groups = self.groups.iter().enumerate();
-        groups.all(|(number, group)| self.is_silent(number) || unsettled(&group[0]).is_empty())
+        groups.all(|(number, group)| self.is_silent(number) || duties(&group[0]).is_empty())
             && self.away.as_ref().is_none_or(|away| away.is_silent)
     }
 
@@ -224,11 +224,16 @@ impl World {
         if self.is_silent(group) || self.begin_yielding(group, replica) {
             return;
         }
-        let found = unsettled(&self.groups[group][replica]);
+        let found = duties(&self.groups[group][replica]);
         if found.is_empty() {
             return;
         }
-        let (prefix, is_source) = self.chance.pick(&found).clone();
+        let (duty, prefix) = self.chance.pick(&found).clone();
+        if duty == LeaderTask::Sort {
+            let _ = self.ask(GroupId(group as u32), &[b"_SORT".to_vec(), b"20".to_vec()]);
+            return;
+        }
+        let is_source = duty == LeaderTask::Source;
         let is_same = |driver: &Driver| {
             (driver.group, driver.replica, &driver.prefix) == (group, replica, &prefix)
                 && matches!(driver.job, Job::Source(_)) == is_source
@@ -479,14 +484,6 @@ fn all_keys() -> impl Iterator<Item = Vec<u8>> {
 
 fn key(prefix: &[u8], number: usize) -> Vec<u8> {
     [prefix, number.to_string().as_bytes()].concat()
-}
-
-/// The unfinished work of a group: prefixes, and whether they leave it.
-fn unsettled(state: &State) -> Vec<(Vec<u8>, bool)> {
-    let duties = duties(state).into_iter();
-    duties
-        .map(|(duty, prefix)| (prefix, duty == LeaderTask::Source))
-        .collect()
 }
 
 pub fn begun(group: GroupId) -> State {

@@ -263,6 +263,11 @@ impl World {
             assert_eq!(reply, "+OK");
             return;
         }
+        let keyspace = &self.groups[source].state().keyspace;
+        if keyspace.is_being_sorted(prefix.as_bytes()) {
+            assert_eq!(self.words(source, "_SORT 20"), "+OK");
+            return;
+        }
         let is_known = self.drivers.contains_key(prefix);
         if is_known {
             self.copy(prefix, source, to as usize, epoch);
