@@ -13,7 +13,10 @@ const SECTIONS: [(&str, &[&str]); 10] = [
     ("GROUP INFO", &["GROUP INFO"]),
     ("GROUP LIST", &["GROUP LIST"]),
     ("PREFIX OWNER", &["PREFIX OWNER cart:1", "PREFIX LIST"]),
-    ("PREFIX INFO", &["PREFIX INFO eu:", "PREFIX INFO cart:"]),
+    (
+        "PREFIX INFO",
+        &["PREFIX INFO eu:", "PREFIX INFO cart:", "PREFIX INFO s:"],
+    ),
     ("ROUTE EXPLAIN", &["ROUTE EXPLAIN cart:1"]),
     ("CLUSTER MEMBERS", &["CLUSTER MEMBERS"]),
     ("CLUSTER PLAN", &["CLUSTER PLAN"]),
@@ -73,7 +76,11 @@ fn the_reference_has_exactly_the_fields_of_the_replies() {
     let cluster = Cluster::start(&Options::direct(3)).unwrap();
     let mut client = cluster.connect(cluster.wait_for_leader().unwrap()).unwrap();
     client.hello(Protocol::Resp3).unwrap();
-    for order in ["PREFIX CREATE eu: GROUP root", "PREFIX CREATE cart: OPEN"] {
+    for order in [
+        "PREFIX CREATE eu: GROUP root",
+        "PREFIX CREATE cart: OPEN",
+        "PREFIX SET s: SPREAD GROUPS root",
+    ] {
         assert_eq!(client.run(order).unwrap(), Value::ok());
     }
     assert_eq!(PAGE.matches("\n### ").count(), SECTIONS.len());
