@@ -199,14 +199,15 @@ fn prefix_has_help_and_documentation() {
     let mut client = node.lines();
     let help = client.call("PREFIX HELP");
     for line in [
-        "CREATE prefix <GROUP group | NODES node-id [node-id ...] | OPEN> [AS group] \
+        "CREATE prefix <GROUP group | NODES node-id [node-id ...] | OPEN | \
+         SPREAD <GROUPS group [group ...] | REGION region>> [AS group] \
          [NODES node-id [node-id ...] | REGIONS region [region ...]] \
          [COPIES copies] [READ quorum] [WRITE quorum] \
          [CONFLICTS rule] [LITERAL]",
         "DROP prefix [CONFLICTS rule]",
         "INFO prefix",
         "LIST [under]",
-        "MOVE prefix <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
+        "MOVE prefix [SLOTS slots] <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
          [region ...]] [COPIES copies] [READ quorum] [WRITE quorum] [CONFLICTS rule]",
         "OWNER name",
     ] {

@@ -78,12 +78,21 @@ pub(super) fn run(args: &GroupsArgs) -> Result<()> {
         !sizes.contains(&0),
         "members, keys, clients and pipeline must be above 0"
     );
-    let mut rows = Vec::new();
+    let mut clusters = Vec::new();
     for &groups in &args.groups {
         eprintln!("groups: {groups}");
         let mut nodes = JoinedNodes::start(&args.node, groups.max(1) * args.members)?;
-        rows.push(measure(args, groups, &mut nodes).map_err(|it| nodes.explain(it))?);
+        let client = prepare(args, groups, &mut nodes).map_err(|it| nodes.explain(it))?;
+        clusters.push((nodes, client, Vec::new()));
     }
+    // By turns, since the speed of a machine drifts.
+    for _ in 0..=args.rounds {
+        for (nodes, client, rounds) in &mut clusters {
+            rounds.push(measure_round(args, nodes, client).map_err(|it| nodes.explain(it))?);
+        }
+    }
+    let rows = args.groups.iter().zip(&clusters);
+    let rows = Vec::from_iter(rows.map(|(groups, (.., rounds))| medians(*groups, &rounds[1..])));
     let head = [
         "groups",
         "requests/s",
@@ -112,7 +121,7 @@ pub(super) fn run(args: &GroupsArgs) -> Result<()> {
     report::publish(&table, &data, args.json.as_deref())
 }
 
-fn measure(args: &GroupsArgs, groups: usize, nodes: &mut JoinedNodes) -> Result<Division> {
+fn prepare(args: &GroupsArgs, groups: usize, nodes: &mut JoinedNodes) -> Result<Pipelines> {
     let mut names = "root".to_owned();
     for node in 2..=args.members {
         nodes.order(&format!("GROUP ADD root {node}"))?;
@@ -130,18 +139,18 @@ fn measure(args: &GroupsArgs, groups: usize, nodes: &mut JoinedNodes) -> Result<
     let keys = args.keys * groups.max(1);
     nodes.fill(keys)?;
     nodes.settle(groups, drop)?;
-    let mut client = Pipelines::connect(nodes.all[0].redirecting, keys, args.clients)?;
-    let mut round = || measure_round(args, nodes, &mut client);
-    round()?;
-    let rounds: Vec<_> = (0..args.rounds).map(|_| round()).collect::<Result<_>>()?;
+    Pipelines::connect(nodes.all[0].redirecting, keys, args.clients)
+}
+
+fn medians(groups: usize, rounds: &[Division]) -> Division {
     let middle = |of: fn(&Division) -> f64| median(rounds.iter().map(of));
-    Ok(Division {
+    Division {
         groups,
         requests_per_s: middle(|it| it.requests_per_s),
         share_of_requests: middle(|it| it.share_of_requests),
         share_of_processor_time: middle(|it| it.share_of_processor_time),
         processor_us_per_request: middle(|it| it.processor_us_per_request),
-    })
+    }
 }
 
 fn measure_round(

@@ -1,4 +1,4 @@
-//! [`Loads`]: the sizes of ranges and the samples of their requests, which the planner's node collects
+//! The sizes of ranges and the samples of their requests, which the planner's node collects
 //! from all nodes while a prefix is spread.
 //!
 //! ```text
