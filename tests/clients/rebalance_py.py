@@ -23,5 +23,7 @@ while not r.exists("over"):
         assert transaction.incr(f"{tag}c").get(f"{tag}a").execute() == [rounds, b"%d" % rounds]
         pipeline.incr(f"{tag}piped")
     assert pipeline.execute() == [rounds] * len(TAGS)
+# The client learns of a moved slot only by using it, and lists by the masters that it knows.
+r.nodes_manager.initialize()
 assert len(list(r.scan_iter(match="{py*"))) == 5 * len(TAGS)
 print("redis-py:", rounds, "rounds with", len(r.get_primaries()), "masters")

@@ -29,6 +29,11 @@ fn keys_of_one_slot_are_used_together_wherever_their_range_is() {
     move_range(&cluster, "s:", "s:{v}", "a");
     assert_eq!(client.call("EXEC"), "*1|:3");
 
+    // A command whose keys cannot be found fails by itself, in the group of the others.
+    client.send("MULTI\nXREAD 1 2 STREAMS\nGET s:{u}\nEXEC");
+    let replies = [(); 4].map(|()| client.read());
+    assert_eq!(replies[3], "*2|-ERR syntax error|$1|3");
+
     assert_eq!(client.call("MGET s:c{t} s:{u}"), "*2|$1|1|$1|3");
     let refusal = client.call(&format!("{SWAP} s:c{{t}} s:{{u}}"));
     assert!(refusal.starts_with("-CROSSSLOT"), "{refusal}");

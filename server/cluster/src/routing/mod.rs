@@ -166,7 +166,8 @@ impl Routes {
         let mut all = self.of_keys(watched.iter().map(|watched| &*watched.key));
         for (command, args) in commands {
             let names_keys = command.keys.indexes(args).next().is_some();
-            if command.fan_out == FanOut::Anywhere && !names_keys {
+            // If it has keys that cannot be located, any group will report the error.
+            if !names_keys && (command.fan_out == FanOut::Anywhere || command.keys != Keys::None) {
                 continue;
             }
             let route = match self.of(&command, args) {
