@@ -4,7 +4,7 @@
 //! with the groups, as it would with machines: under a fixed load, more groups only make smaller
 //! batches.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use bailiwick_harness::client::{Client, request};
 use bailiwick_harness::slots::{masters, slot_of};
 use serde::Serialize;
 
-use super::nodes::{JoinedNodes, connect};
+use super::nodes::{JoinedNode, JoinedNodes, connect};
 use super::{key, read_success, value};
 use crate::admin::Admin;
 use crate::interrupt;
@@ -31,6 +31,9 @@ pub(crate) struct GroupsArgs {
     /// Numbers of groups; 0 is one group whose prefix is not spread
     #[arg(long, value_delimiter = ',', default_value = "0,1,2,4")]
     groups: Vec<usize>,
+    /// Numbers of clusters of one group each, under the same client: what sharing the machine costs
+    #[arg(long, value_delimiter = ',', default_value = "2,4")]
+    apart: Vec<usize>,
     /// Nodes in each group
     #[arg(long, default_value_t = 3)]
     members: usize,
@@ -58,6 +61,7 @@ pub(crate) struct GroupsArgs {
 #[derive(Debug, Serialize)]
 struct Division {
     groups: usize,
+    clusters: usize,
     requests_per_s: f64,
     share_of_requests: f64,
     share_of_processor_time: f64,
@@ -66,8 +70,8 @@ struct Division {
 
 /// A cluster client with pipelines.
 struct Pipelines {
-    /// Each key's master.
-    masters: Vec<SocketAddr>,
+    /// The number of each key, and its master.
+    keys: Vec<(usize, SocketAddr)>,
     connections: BTreeMap<SocketAddr, Vec<Client>>,
     random: Xorshift,
 }
@@ -75,24 +79,31 @@ struct Pipelines {
 pub(super) fn run(args: &GroupsArgs) -> Result<()> {
     let sizes = [args.members, args.keys, args.clients, args.pipeline];
     ensure!(
-        !sizes.contains(&0),
-        "members, keys, clients and pipeline must be above 0"
+        !sizes.contains(&0) && !args.apart.contains(&0),
+        "members, keys, clients, pipeline and apart must be above 0"
     );
-    let mut clusters = Vec::new();
-    for &groups in &args.groups {
-        eprintln!("groups: {groups}");
-        let mut nodes = JoinedNodes::start(&args.node, groups.max(1) * args.members)?;
-        let client = prepare(args, groups, &mut nodes).map_err(|it| nodes.explain(it))?;
-        clusters.push((nodes, client, Vec::new()));
+    let together = args.groups.iter().map(|groups| (*groups, 1));
+    let mut setups = Vec::new();
+    for (groups, count) in together.chain(args.apart.iter().map(|count| (1, *count))) {
+        eprintln!("clusters: {count}, groups: {groups}");
+        let (mut clusters, mut client) = (Vec::new(), Pipelines::new());
+        for _ in 0..count {
+            let mut nodes = JoinedNodes::start(&args.node, groups.max(1) * args.members)?;
+            prepare(args, groups, &mut nodes, &mut client).map_err(|it| nodes.explain(it))?;
+            clusters.push(nodes);
+        }
+        setups.push((groups, clusters, client, Vec::new()));
     }
     // By turns, since the speed of a machine drifts.
     for _ in 0..=args.rounds {
-        for (nodes, client, rounds) in &mut clusters {
-            rounds.push(measure_round(args, nodes, client).map_err(|it| nodes.explain(it))?);
+        for (_, clusters, client, rounds) in &mut setups {
+            let round = measure_round(args, clusters, client);
+            let explain = |error| clusters.iter().fold(error, |it, nodes| nodes.explain(it));
+            rounds.push(round.map_err(explain)?);
         }
     }
-    let rows = args.groups.iter().zip(&clusters);
-    let rows = Vec::from_iter(rows.map(|(groups, (.., rounds))| medians(*groups, &rounds[1..])));
+    let rows = setups.iter();
+    let rows = Vec::from_iter(rows.map(|(groups, .., rounds)| medians(*groups, &rounds[1..])));
     let head = [
         "groups",
         "requests/s",
@@ -106,9 +117,10 @@ pub(super) fn run(args: &GroupsArgs) -> Result<()> {
     let one = one.map_or(f64::NAN, |it| it.processor_us_per_request);
     for row in &rows {
         table.row(vec![
-            match row.groups {
-                0 => "not spread".to_owned(),
-                groups => groups.to_string(),
+            match (row.groups, row.clusters) {
+                (0, _) => "not spread".to_owned(),
+                (groups, 1) => groups.to_string(),
+                (_, clusters) => format!("{clusters} apart"),
             },
             figure(row.requests_per_s, 0),
             figure(row.share_of_requests, 3),
@@ -121,7 +133,12 @@ pub(super) fn run(args: &GroupsArgs) -> Result<()> {
     report::publish(&table, &data, args.json.as_deref())
 }
 
-fn prepare(args: &GroupsArgs, groups: usize, nodes: &mut JoinedNodes) -> Result<Pipelines> {
+fn prepare(
+    args: &GroupsArgs,
+    groups: usize,
+    nodes: &mut JoinedNodes,
+    client: &mut Pipelines,
+) -> Result<()> {
     let mut names = "root".to_owned();
     for node in 2..=args.members {
         nodes.order(&format!("GROUP ADD root {node}"))?;
@@ -139,13 +156,14 @@ fn prepare(args: &GroupsArgs, groups: usize, nodes: &mut JoinedNodes) -> Result<
     let keys = args.keys * groups.max(1);
     nodes.fill(keys)?;
     nodes.settle(groups, drop)?;
-    Pipelines::connect(nodes.all[0].redirecting, keys, args.clients)
+    client.connect(nodes.all[0].redirecting, keys, args.clients)
 }
 
 fn medians(groups: usize, rounds: &[Division]) -> Division {
     let middle = |of: fn(&Division) -> f64| median(rounds.iter().map(of));
     Division {
         groups,
+        clusters: rounds[0].clusters,
         requests_per_s: middle(|it| it.requests_per_s),
         share_of_requests: middle(|it| it.share_of_requests),
         share_of_processor_time: middle(|it| it.share_of_processor_time),
@@ -155,9 +173,10 @@ fn medians(groups: usize, rounds: &[Division]) -> Division {
 
 fn measure_round(
     args: &GroupsArgs,
-    nodes: &JoinedNodes,
+    clusters: &[JoinedNodes],
     client: &mut Pipelines,
 ) -> Result<Division> {
+    let nodes = &Vec::from_iter(clusters.iter().flat_map(|it| &it.all));
     let (before, began) = (work(nodes)?, Instant::now());
     let (length, mut requests) = (Duration::try_from_secs_f64(args.seconds)?, 0);
     let batch = client.connections.len() * args.clients * args.pipeline;
@@ -170,7 +189,7 @@ fn measure_round(
     let done = work(nodes)?.into_iter().zip(before);
     let done = Vec::from_iter(done.map(|(now, then)| [now[0] - then[0], now[1] - then[1]]));
     let share = |column: usize| {
-        let leaders = done.iter().zip(&nodes.all);
+        let leaders = done.iter().zip(nodes);
         let leaders =
             leaders.filter(|(_, node)| client.connections.contains_key(&node.redirecting));
         let figures = leaders.map(|(done, _)| done[column]);
@@ -178,6 +197,7 @@ fn measure_round(
     };
     Ok(Division {
         groups: client.connections.len(),
+        clusters: clusters.len(),
         requests_per_s: requests as f64 / seconds,
         share_of_requests: share(0),
         share_of_processor_time: share(1),
@@ -186,9 +206,9 @@ fn measure_round(
 }
 
 /// For each node, the commands that it has counted and its processor time in microseconds.
-fn work(nodes: &JoinedNodes) -> Result<Vec<[f64; 2]>> {
+fn work(nodes: &[&JoinedNode]) -> Result<Vec<[f64; 2]>> {
     let mut work = Vec::new();
-    for node in &nodes.all {
+    for node in nodes {
         let commands = Admin::connect(node.plain)?.info("stats", "total_commands_processed")?;
         let commands = commands.context("INFO does not count commands")?.parse()?;
         work.push([commands, node.process.clock()?.read()?.as_secs_f64() * 1e6]);
@@ -197,20 +217,25 @@ fn work(nodes: &JoinedNodes) -> Result<Vec<[f64; 2]>> {
 }
 
 impl Pipelines {
-    fn connect(seed: SocketAddr, keys: usize, clients: usize) -> Result<Self> {
-        let of_slot = masters(&mut connect(seed)?)?;
-        let masters = Vec::from_iter((0..keys).map(|it| of_slot[usize::from(slot_of(&key(it)))]));
-        let mut connections = BTreeMap::from_iter(of_slot.iter().map(|it| (*it, Vec::new())));
-        for (address, opened) in &mut connections {
-            *opened = (0..clients)
-                .map(|_| connect(*address))
-                .collect::<Result<_>>()?;
-        }
-        Ok(Self {
-            masters,
-            connections,
+    fn new() -> Self {
+        Self {
+            keys: Vec::new(),
+            connections: BTreeMap::new(),
             random: Xorshift::new(1),
-        })
+        }
+    }
+
+    /// Adds the keys and the masters of a cluster.
+    fn connect(&mut self, seed: SocketAddr, keys: usize, clients: usize) -> Result<()> {
+        let of_slot = masters(&mut connect(seed)?)?;
+        let with_master = |number| (number, of_slot[usize::from(slot_of(&key(number)))]);
+        self.keys.extend((0..keys).map(with_master));
+        for address in BTreeSet::from_iter(&of_slot) {
+            let opened = (0..clients).map(|_| connect(*address));
+            self.connections
+                .insert(*address, opened.collect::<Result<_>>()?);
+        }
+        Ok(())
     }
 
     /// Sends requests for random keys to their masters, and reads all replies. A redirect is an
@@ -218,15 +243,12 @@ impl Pipelines {
     fn ask(&mut self, count: usize) -> Result<()> {
         let (mut by_master, written) = (BTreeMap::<_, Vec<_>>::new(), value(1));
         for _ in 0..count {
-            let number = self.random.below(self.masters.len() as u64) as usize;
+            let (number, master) = self.keys[self.random.below(self.keys.len() as u64) as usize];
             let bytes = match self.random.below(2) {
                 0 => request(["GET", &key(number)]),
                 _ => request(["SET", &key(number), &written]),
             };
-            by_master
-                .entry(self.masters[number])
-                .or_default()
-                .push(bytes);
+            by_master.entry(master).or_default().push(bytes);
         }
         let mut waiting = Vec::new();
         for (address, clients) in &mut self.connections {
