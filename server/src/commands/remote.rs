@@ -61,8 +61,11 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             }
         }
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
-        RemoteRequest::Room(bytes) => {
-            check_room(node, bytes)?;
+        RemoteRequest::Room {
+            memory_bytes,
+            disk_bytes,
+        } => {
+            check_room(node, memory_bytes, disk_bytes)?;
             out.ok();
         }
     }
@@ -71,23 +74,28 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
 
 /// A member without memory would make its whole group refuse writes, and one without disk could not
 /// follow it.
-fn check_room(node: &Node, bytes: u64) -> Outcome {
+fn check_room(node: &Node, memory_bytes: u64, disk_bytes: u64) -> Outcome {
     let (replicas, host) = (&node.core.group_replicas, node.core.host());
     let host = host.ok_or(CommandError::Loading)?;
     let (tuning, used) = (replicas.tuning(), replicas.memory().used_bytes());
-    let limit = tuning.max_memory_bytes;
+    let (id, limit) = (host.me().node, tuning.max_memory_bytes);
+    let megabytes = |bytes: u64| bytes.div_ceil(1 << 20);
     // A tenth is left for the groups to grow.
-    let lacks_memory = limit > 0 && used.saturating_add(bytes) > limit - limit / 10;
-    let lacking = if lacks_memory && tuning.eviction == Eviction::None {
-        "below maxmemory"
-    } else if !host.has_room_for(bytes) {
-        "on its disk, beside disk-reserve,"
-    } else {
-        return Ok(());
-    };
-    Err(CommandError::composed(format!(
-        "ERR node {} has no room {lacking} for {} MB more",
-        host.me().node,
-        bytes.div_ceil(1 << 20)
-    )))
+    let lacks_memory = limit > 0 && used.saturating_add(memory_bytes) > limit - limit / 10;
+    if memory_bytes > 0 && lacks_memory && tuning.eviction == Eviction::None {
+        return Err(CommandError::composed(format!(
+            "ERR node {id} has no room below maxmemory for {} MB more",
+            megabytes(memory_bytes)
+        )));
+    }
+    let groups = Vec::from_iter(replicas.all().values().cloned());
+    match host.missing_disk_bytes(&groups, disk_bytes) {
+        0 => Ok(()),
+        missing => Err(CommandError::composed(format!(
+            "ERR node {id} has no room on its disk for {} MB more, with their log and checkpoint \
+             beside disk-reserve; free {} MB there, or choose another place for the keys",
+            megabytes(disk_bytes),
+            megabytes(missing)
+        ))),
+    }
 }

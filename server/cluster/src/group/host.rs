@@ -265,13 +265,7 @@ impl Host {
     /// Whether the disk has more free space than its reserve.
     #[must_use]
     pub fn has_room(&self) -> bool {
-        self.has_room_for(0)
-    }
-
-    /// Whether the disk has this many bytes free above its reserve.
-    #[must_use]
-    pub fn has_room_for(&self, bytes: u64) -> bool {
-        self.wal.has_room(bytes).is_ok()
+        self.wal.has_room(0).is_ok()
     }
 
     /// The links.

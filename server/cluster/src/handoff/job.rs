@@ -8,6 +8,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
+use super::room::{self, RoomScope};
 use super::source::{COMMITTED, Stage};
 use super::step::{Answer, End, Step};
 use super::turns::Lane;
@@ -109,6 +110,12 @@ fn hand_over(
             {
                 answer = Some(Err(Failure::Refused(COMMITTED.to_owned())));
             }
+            // Refused like this, the attempt is aborted, and what an earlier one has left behind no
+            // longer takes room.
+            Step::Ask { group: to, command } if source.stage() == Stage::Arriving => {
+                let room = check_disks(node, group, prefix, to);
+                answer = Some(room.and_then(|()| ask(node, to, &command)));
+            }
             Step::Ask { group, command } => {
                 sent.clear();
                 answer = Some(ask(node, group, &command));
@@ -141,6 +148,18 @@ fn hand_over(
         }
     }
     end
+}
+
+/// Fails if the keys of a prefix would fill the disks of their destination.
+fn check_disks(node: &NodeCore, source: &Group, prefix: &[u8], to: GroupId) -> Result<(), Failure> {
+    let state = source.state();
+    let bytes = match state.keyspace.partition_len(prefix) {
+        0 => 0,
+        _ => state.keyspace.partition_bytes(prefix) as u64,
+    };
+    drop(state);
+    room::check(node, &[(source.id(), bytes)], to, RoomScope::Disks)
+        .map_err(|refusal| Failure::Refused(refusal.to_string()))
 }
 
 /// Whether a prefix has arrived in a group that has passed it on and was dropped, so that nobody

@@ -8,7 +8,8 @@
 //! the logs say. If one of the groups is lost for good, an operator can have the others go on
 //! ([`Reclaim`]); if it comes back, it releases what it had ([`Yield`]). A group without prefixes can
 //! be dropped ([`drop_group`]). The ranges of a spread prefix move like prefixes; [`Reshaper`] takes
-//! the further steps that they need, and [`ranges`] has the orders about them.
+//! the further steps that they need, and [`ranges`] has the orders about them. [`room`] keeps moves
+//! from filling their destination.
 //!
 //! [`Handoffs`] finds the work to do and runs each job on a separate thread, a limited number at
 //! once, because a job waits for remote groups. Jobs take turns by the groups that they need
@@ -30,6 +31,7 @@ mod progress;
 pub mod ranges;
 mod reclaim;
 mod reshaper;
+pub mod room;
 mod source;
 mod step;
 mod supplies;

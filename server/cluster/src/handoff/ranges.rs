@@ -5,18 +5,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_frame::Protocol;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::slot_range::RANGES;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
 use super::order::{self, Decision, ask_owner, cluster_node, deadline, explain};
+use super::room::{self, RoomScope};
 use super::step::Order;
 use crate::cluster_file::SpreadRule;
 use crate::directory::{ROOT_GROUP, View};
 use crate::node_core::NodeCore;
-use crate::remote::RemoteRequest;
 use crate::routing::internal_request::{self, Failure, Reply};
 
 /// Interval between two looks at what is waited for.
@@ -133,42 +132,26 @@ pub fn spread(node: &NodeCore, prefix: &[u8]) -> Outcome {
     Ok(())
 }
 
-/// Refuses to bring ranges of a prefix to a group one of whose members has no room for them: it would
-/// make all its groups refuse writes. What a member has already as part of another group does not
-/// count, so a full node can be relieved. Who does not answer is left to the move to find.
+/// Refuses to bring ranges of a prefix to a group that lacks the memory or the disks for them.
 ///
 /// # Errors
 /// A member has no room.
 pub fn check_room(node: &NodeCore, prefix: &[u8], ranges: &[SlotRange], to: GroupId) -> Outcome {
     let view = cluster_node(node)?.directory.snapshot();
-    let members = |group| {
-        let members = view.group(group).into_iter().flat_map(|it| &it.members);
-        BTreeSet::from_iter(members.map(|member| member.node))
-    };
     let moved = view.ranges_of(prefix).filter(|it| ranges.contains(&it.0));
-    let mut needed = BTreeMap::<_, u64>::new();
-    for holder in BTreeSet::from_iter(moved.map(|(_, owner)| owner.group)) {
-        let receivers = &members(to) - &members(holder);
-        if receivers.is_empty() {
-            continue;
-        }
-        let held = RangeReport::ask(node, holder, prefix)
-            .unwrap_or_default()
-            .held;
-        let bytes: u64 = (ranges.iter().filter_map(|it| held.get(it)))
-            .filter_map(|(keys, bytes)| (*keys > 0).then_some(bytes))
-            .sum();
-        for receiver in receivers {
-            *needed.entry(receiver).or_default() += bytes;
-        }
-    }
-    for (receiver, bytes) in needed.into_iter().filter(|(_, bytes)| *bytes > 0) {
-        let reply = (node.remote).ask(receiver, RemoteRequest::Room(bytes), Protocol::Resp2);
-        if let Ok(Err(refusal)) = reply.map(|it| internal_request::parse(&it)) {
-            return Err(CommandError::composed(refusal.to_string()));
-        }
-    }
-    Ok(())
+    let holders = BTreeSet::from_iter(moved.map(|(_, owner)| owner.group));
+    let sources = holders.into_iter().filter(|it| *it != to).map(|holder| {
+        let report = RangeReport::ask(node, holder, prefix).unwrap_or_default();
+        let sizes = ranges.iter().filter_map(|it| report.held.get(it));
+        let bytes = sizes.filter_map(|(keys, bytes)| (*keys > 0).then_some(bytes));
+        (holder, bytes.sum::<u64>())
+    });
+    room::check(
+        node,
+        &Vec::from_iter(sources),
+        to,
+        RoomScope::DisksAndMemory,
+    )
 }
 
 /// Like [`check_room`], for all ranges of a prefix.

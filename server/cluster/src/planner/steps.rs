@@ -91,12 +91,13 @@ fn move_ranges(node: &NodeCore, prefix: &[u8], all: &[SlotRange], to: GroupId) -
     };
     let planned_for = order();
     for part in all.chunks(RANGES_AT_ONCE) {
-        ranges::check_room(node, prefix, part, to)?;
         while !part.iter().all(has_arrived) {
             // An operator may have given another order meanwhile.
             if planned_for.is_none() || order() != planned_for {
                 return Err(CommandError::composed(ChangeRefusal::Outdated.to_string()));
             }
+            // Each time, so that the plan says why ranges that are on their way do not arrive.
+            ranges::check_room(node, prefix, part, to)?;
             ranges::relocate(node, prefix, part, to)?;
             let until = deadline(node);
             while !part.iter().all(has_arrived) && Instant::now() < until {

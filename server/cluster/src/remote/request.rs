@@ -22,8 +22,12 @@ pub enum RemoteRequest {
     Plan,
     /// The encoded rules, for a member of the root group.
     Placement,
-    /// Whether a node has room for a group or for ranges of this many bytes: OK, or an error.
-    Room(u64),
+    /// Whether a node has room for more data: OK, or an error.
+    Room {
+        /// The part of it that the node does not have in memory yet; with 0, only its disk counts.
+        memory_bytes: u64,
+        disk_bytes: u64,
+    },
     /// A node's sizes and samples of ranges, for the planner.
     RangeLoads,
 }
@@ -41,7 +45,10 @@ impl RemoteRequest {
             Self::Recover { group, is_forced } => (3, vec![group.0.into(), is_forced.into()]),
             Self::Plan => (4, Vec::new()),
             Self::Placement => (5, Vec::new()),
-            Self::Room(bytes) => (6, vec![bytes]),
+            Self::Room {
+                memory_bytes,
+                disk_bytes,
+            } => (6, vec![memory_bytes, disk_bytes]),
             Self::RangeLoads => (7, Vec::new()),
         };
         out.push(kind);
@@ -71,7 +78,10 @@ impl RemoteRequest {
             },
             [4] => Self::Plan,
             [5] => Self::Placement,
-            [6] => Self::Room(reader.varint()?),
+            [6] => Self::Room {
+                memory_bytes: reader.varint()?,
+                disk_bytes: reader.varint()?,
+            },
             [7] => Self::RangeLoads,
             _ => return Err(DecodeError::Malformed(0)),
         })
@@ -102,7 +112,10 @@ mod tests {
             RemoteRequest::Plan,
             RemoteRequest::RangeLoads,
             RemoteRequest::Placement,
-            RemoteRequest::Room(1 << 40),
+            RemoteRequest::Room {
+                memory_bytes: 7,
+                disk_bytes: 1 << 40,
+            },
         ] {
             let mut bytes = Vec::new();
             request.put(&mut bytes);

@@ -81,7 +81,11 @@ pub(crate) fn carry_out(
 
 /// Asks a node whether the group fits. If it does not answer, the change itself will fail.
 fn check_room(node: &Node, group: &Group, joiner: NodeId) -> Outcome {
-    let request = RemoteRequest::Room(group.memory_bytes());
+    let bytes = group.memory_bytes();
+    let request = RemoteRequest::Room {
+        memory_bytes: bytes,
+        disk_bytes: bytes,
+    };
     let reply = node.core.remote.ask(joiner, request, Protocol::Resp2);
     match reply.map(|reply| internal_request::parse(&reply)) {
         Ok(Err(refusal)) => Err(CommandError::composed(refusal.to_string())),

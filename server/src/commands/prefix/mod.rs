@@ -14,7 +14,7 @@ use std::fmt;
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::handoff::order::{self, Decision};
-use bailiwick_cluster::handoff::ranges;
+use bailiwick_cluster::handoff::{ranges, room};
 use bailiwick_cluster::open::{self, OpenOptions, OpenSettings};
 use bailiwick_cluster::planner;
 use bailiwick_cluster::routing::slots;
@@ -177,7 +177,10 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
         let to = order::group_named(&node.core, &name)?;
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Move(to), keeps_newest)?,
-            false => order::decide(&node.core, &prefix, Decision::Move(to))?,
+            false => {
+                room::check_prefix(&node.core, &prefix, Some(to))?;
+                order::decide(&node.core, &prefix, Decision::Move(to))?;
+            }
         }
         let has_rule = |it: Placement| it.spreads.contains_key(&prefix);
         match is_spread(&node, &prefix)
@@ -207,7 +210,10 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Drop, keeps_newest)?,
-            false => order::decide(&node.core, &prefix, Decision::Drop)?,
+            false => {
+                room::check_prefix(&node.core, &prefix, None)?;
+                order::decide(&node.core, &prefix, Decision::Drop)?;
+            }
         }
         if was_spread {
             // A rule that stays is without effect.

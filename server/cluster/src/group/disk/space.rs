@@ -40,6 +40,9 @@ const FLOOR_PART: u64 = 8;
 const MAX_FLOOR_BYTES: u64 = 8 << 20;
 /// Size that a log in memory may reach however little data there is: two of its files.
 const MEMORY_LOG_BYTES: u64 = 64 << 20;
+/// Space that data from other groups leaves for the writes of clients. A member counts as full up to
+/// 4 MB above the reserve, and the log takes its space in steps.
+const HEADROOM_BYTES: u64 = 8 << 20;
 
 /// The free space of a node, which all of its groups share.
 #[derive(Default)]
@@ -214,6 +217,16 @@ impl Host {
     pub fn spare_disk_bytes(&self) -> u64 {
         let free = self.wal.free_bytes().unwrap_or(u64::MAX);
         free.saturating_sub(self.wal.reserve_bytes())
+    }
+
+    /// The space that is missing for this node's `groups` to take in so much data; 0 if it fits. The
+    /// data is logged, and the log is trimmed only once new checkpoints stand beside the old ones.
+    #[must_use]
+    pub fn missing_disk_bytes(&self, groups: &[Arc<Group>], bytes: u64) -> u64 {
+        let kept =
+            (self.wal.reserve_bytes()).saturating_add(HEADROOM_BYTES + checkpoint_bytes(groups));
+        let needed = kept.saturating_add(bytes.saturating_mul(2));
+        needed.saturating_sub(self.wal.free_bytes().unwrap_or(u64::MAX))
     }
 }
 
