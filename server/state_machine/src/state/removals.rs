@@ -3,7 +3,7 @@
 
 use crate::commands::CommandRef;
 
-/// Whether a command can do nothing but remove keys or elements.
+/// Whether a command can do nothing but remove keys or elements, or is a step in handing keys over.
 #[must_use]
 pub fn is_removal(command: CommandRef) -> bool {
     matches!(
@@ -36,5 +36,33 @@ pub fn is_removal(command: CommandRef) -> bool {
             | "xdelex"
             | "xackdel"
             | "xtrim"
+    ) || is_handoff_step(command)
+}
+
+/// The small entries that take keys to another group, with the orders that lead to them. `_ARRIVE`
+/// and `_IMPORT` bring data, and are left out. But a destination that has become full has to end its
+/// attempt, or the prefix would stay frozen.
+fn is_handoff_step(command: CommandRef) -> bool {
+    matches!(
+        command.name,
+        "_delegate"
+            | "_move"
+            | "_drop"
+            | "_settle"
+            | "_leave"
+            | "_freeze"
+            | "_thaw"
+            | "_depart"
+            | "_commit"
+            | "_abort"
+            | "_spread"
+            | "_gather"
+            | "_reshape"
+            | "_reshaped"
+            | "_carve"
+            | "_fold"
+            | "_sort"
+            | "_spreadrule"
+            | "_steer"
     )
 }
