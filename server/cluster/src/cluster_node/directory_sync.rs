@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bailiwick_replication::link::{Frame, Hello};
@@ -319,6 +320,8 @@ impl SyncWorker<'_> {
         let group_replicas = group_replicas
             .values()
             .filter(|group| group.standing().takes_part());
+        let is_full = (group_replicas.clone())
+            .any(|group| group.totals().refused_commits.load(Ordering::Relaxed) > 0);
         let group_replicas = group_replicas.map(|group| ReplicaFacts {
             group: group.id(),
             leads_since: group.standing().leadership(),
@@ -326,6 +329,8 @@ impl SyncWorker<'_> {
         let mut facts = super::first_facts(&self.directory_sync.host, &self.directory_sync.key);
         facts.group_replicas = group_replicas.collect();
         facts.directory = self.digest.1;
+        // Older builds would show the mark as a part of the address.
+        facts.is_full = is_full && self.directory_sync.host.lowest_level() >= Level::V7;
         // Ports that are only set by flags are not in the cluster's file.
         let shown = |address: &Option<Address>| {
             address

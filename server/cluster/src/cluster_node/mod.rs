@@ -297,6 +297,7 @@ fn first_facts(host: &Host, key: &NodeKey) -> NodeFacts {
             .map_or_else(String::new, ToString::to_string),
         tls: String::new(),
         cluster_tls: String::new(),
+        is_full: false,
         peer: own.peer.to_string(),
         key: key.public(),
         disk: me.disk,

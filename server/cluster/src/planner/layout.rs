@@ -112,6 +112,12 @@ impl<'a> Layout<'a> {
         }
     }
 
+    /// Whether so many members are full that a group takes no writes but removals.
+    pub(super) fn is_full(&self, group: &GroupState) -> bool {
+        let with_room = group.nodes().filter(|id| !self.node(*id).is_full);
+        with_room.count() <= group.members.len() / 2
+    }
+
     /// Whether a node of the region that has members may be about to come back.
     pub(super) fn expects_return(&self, region: &str) -> bool {
         self.nodes_in(region).any(|id| {

@@ -21,6 +21,10 @@ fn eligible(layout: &Layout<'_>, group: &GroupState) -> (Vec<NodeId>, bool) {
     let members = members.filter(|it| layout.health(it) == MemberHealth::Up);
     let mut able = Vec::from_iter(members.map(|member| member.node));
     able.retain(|id| layout.node(*id).is_usable());
+    // A full leader hands over by itself if that helps. While most members are full it does not: a
+    // new leader might not even serve reads.
+    let may_change = !layout.is_full(group);
+    able.retain(|id| group.leader == Some(*id) || may_change && !layout.node(*id).is_full);
     let mut named = group.rule.iter().flat_map(|rule| rule.leader());
     if let Some(region) = named.find(|it| able.iter().any(|id| layout.region_of(*id) == *it)) {
         able.retain(|id| layout.region_of(*id) == region);

@@ -37,6 +37,7 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
             for_ms: own.map_or(0, |own| own.liveness_ms),
         },
         is_draining: false,
+        is_full: false,
     };
     let mut nodes = BTreeMap::new();
     let mut newest_at = BTreeMap::new();
@@ -129,6 +130,7 @@ fn of_gossip(status: &MemberStatus, host: &Host) -> NodeState {
             },
         },
         is_draining: false,
+        is_full: status.facts.is_full,
     }
 }
 

@@ -85,14 +85,17 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
             group(*id).is_none_or(|it| it.leader.is_none() || spare_members(layout, it).is_none())
         };
         let down = [next.from, next.to].into_iter().find(is_down);
+        let is_full = group(next.to).is_some_and(|it| layout.is_full(it));
+        let full = is_full.then(|| format!("the disks of group {to} are full; make room there"));
         let step = PlannerStep::Ranges {
             prefix: spread.prefix.clone(),
             ranges: next.first as u8..=next.last as u8,
             to: next.to,
             name: to,
         };
-        layout.push(step, subject, reason).waits_for =
-            down.map(|id| format!("group {} has no leader", name(id)));
+        layout.push(step, subject, reason).waits_for = down
+            .map(|id| format!("group {} has no leader", name(id)))
+            .or(full);
     }
 }
 

@@ -80,6 +80,8 @@ pub struct NodeState {
     pub disk: u64,
     pub presence: Presence,
     pub is_draining: bool,
+    /// True while its disk takes no writes but removals.
+    pub is_full: bool,
 }
 
 impl NodeState {

@@ -40,6 +40,7 @@ impl Model {
             disk: 0,
             presence: UP,
             is_draining: false,
+            is_full: false,
         };
         let id = NodeId(self.state.nodes.len() as u64 + 1);
         self.state.nodes.insert(id, node);
@@ -424,4 +425,22 @@ fn a_node_that_cannot_lead_for_long_is_passed_over() {
         }
     }
     assert_eq!(model.planner.plan().state, PlanState::Idle);
+}
+
+#[test]
+fn no_leader_goes_to_a_full_node_nor_moves_in_a_full_group() {
+    let mut model = Model::new(&["eu", "eu", "eu", "us"]);
+    (0..3).for_each(|_| model.add_group(&[1, 2, 3], ""));
+    model.add_group(&[1, 2, 4], "REGIONS eu:2 us:1 LEADER us");
+    let mut settle_with_full = |full: &[u64]| {
+        (1..=4).for_each(|id| model.node(id).is_full = full.contains(&id));
+        let receivers = model.settle().into_iter().filter_map(|mut it| it.pop());
+        let receivers = String::from_iter(receivers);
+        assert_eq!(*model.planner.plan(), Plan::default(), "{full:?}");
+        receivers
+    };
+    assert_eq!(settle_with_full(&[1, 2]), "");
+    assert_eq!(settle_with_full(&[3, 4]), "22");
+    let receivers = settle_with_full(&[]);
+    assert!(receivers.contains('3') && receivers.contains('4'));
 }

@@ -215,6 +215,7 @@ impl World {
                     false => Presence::Down { for_ms },
                 },
                 is_draining: false,
+                is_full: false,
             };
             nodes.insert(NodeId(other), state);
         }

@@ -17,6 +17,8 @@ const TLS: &str = " tls=";
 const CLUSTER_TLS: &str = " cluster-tls=";
 /// Mark of the zone, which follows the address for other nodes in the same way.
 const ZONE: &str = " zone=";
+/// Mark of a full disk, which comes last in that text.
+const DISK_FULL: &str = " disk=full";
 
 /// A node's group replica, as a member of the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,8 @@ pub struct NodeFacts {
     pub key: PublicKey,
     /// The disk id of its data directory.
     pub disk: u64,
+    /// True while it takes no writes but removals.
+    pub is_full: bool,
     /// The groups in which it has a group replica.
     pub group_replicas: Vec<ReplicaFacts>,
     /// The root of its directory's digest tree.
@@ -84,6 +88,9 @@ impl NodeFacts {
         if !self.zone.is_empty() {
             peer = peer + ZONE + &self.zone;
         }
+        if self.is_full {
+            peer += DISK_FULL;
+        }
         for text in [&self.region, &client, &self.cluster, &peer] {
             put_text(out, text);
         }
@@ -107,7 +114,8 @@ impl NodeFacts {
         let (client, cluster_tls) = split(client, CLUSTER_TLS);
         let (client, tls) = split(client, TLS);
         let (cluster, peer) = (read_text(reader)?, read_text(reader)?);
-        let (peer, zone) = split(peer, ZONE);
+        let is_full = peer.ends_with(DISK_FULL);
+        let (peer, zone) = split(split(peer, DISK_FULL).0, ZONE);
         let (key, disk) = (
             PublicKey::new(reader.array()?),
             u64::from_le_bytes(reader.array()?),
@@ -130,6 +138,7 @@ impl NodeFacts {
             peer,
             key,
             disk,
+            is_full,
             group_replicas,
             directory,
         })

@@ -117,6 +117,7 @@ mod tests {
             cluster: cluster.to_owned(),
             tls: String::new(),
             cluster_tls: String::new(),
+            is_full: false,
             peer: String::new(),
             key: key(1).public(),
             disk: 0,

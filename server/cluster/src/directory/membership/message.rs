@@ -200,6 +200,7 @@ mod tests {
                 peer,
                 key: PublicKey::new(key),
                 disk,
+                is_full: disk % 2 == 1,
                 group_replicas,
                 directory,
             }

@@ -149,3 +149,17 @@ fn a_master_without_a_cluster_port_and_a_gathering_are_reported() {
     );
     assert_eq!(plan.notes[0].subject, "s:");
 }
+
+#[test]
+fn ranges_wait_for_a_group_whose_disks_are_full() {
+    let mut model = Model::spread_over_eu(1);
+    model.add_node("eu");
+    model.add_group(&[2], "");
+    model.state.spreads[0].rule = SpreadRule::Groups(vec![GroupId(1)]);
+    model.node(2).is_full = true;
+    assert_eq!(model.moves(), (0, 0));
+    let step = &model.planner.plan().steps[0];
+    assert!(step.reason.contains("the disks of group g1 are full"));
+    (model.node(1).is_full, model.node(2).is_full) = (true, false);
+    assert_eq!(model.moves(), (RANGES, 0));
+}
