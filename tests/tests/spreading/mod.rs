@@ -2,10 +2,12 @@
 //!
 //! `changes` begins and ends spreading and changes what is around it, `commands` uses keys whose
 //! ranges move, `topology` is what cluster clients see, `messages` what subscribers get, `recovery` has
-//! restarts, backups and lost groups, and `libraries` real clients during a rebalance.
+//! restarts, backups and lost groups, and `libraries` real clients during a rebalance. `disks` has
+//! moves to small disks and away from full ones.
 
 mod changes;
 mod commands;
+mod disks;
 mod libraries;
 mod messages;
 mod recovery;
