@@ -251,7 +251,11 @@ impl Node {
     ) -> Self {
         let attention = Arc::<Attention>::default();
         attention.set(Condition::Loading, true);
-        let (clients, pubsub) = (Arc::<Clients>::default(), Arc::<PubSub>::default());
+        let (clients, publisher, lister) = (Arc::<Clients>::default(), this.clone(), this.clone());
+        let pubsub = Arc::new(PubSub::new(Box::new(move |channel| {
+            let node = publisher.upgrade();
+            node.is_some_and(|node| node.is_foreign_channel(channel))
+        })));
         let (profiler, profiled) = (Arc::<Profiler>::default(), this.clone());
         profiler.attach(Box::new(move |batch, timed| {
             if let Some(node) = profiled.upgrade() {
@@ -263,6 +267,7 @@ impl Node {
             clients.clone(),
             attention.clone(),
             profiler.clone(),
+            Box::new(move |group| lister.upgrade()?.lists_slotless(group)),
             Box::new(move |calls| {
                 if let Some(node) = this.upgrade() {
                     node.note_calls(calls);

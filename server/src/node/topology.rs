@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use bailiwick_cluster::cluster_file::{Address, Cluster, NodeEntry, Port, TlsAddresses};
 use bailiwick_cluster::cluster_node::ClusterNode;
 use bailiwick_cluster::directory::View;
+use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::slots::{SlotMap, slot_of};
 use bailiwick_cluster::routing::topology::{GroupInfo, NodeInfo, Topology};
 use bailiwick_replication::link::LinkState;
@@ -16,22 +17,43 @@ use bailiwick_replication::{GroupId, NodeId};
 use sha1::{Digest as _, Sha1};
 
 use super::Node;
-use crate::clients::ClientFlag;
 
 /// The slot map, cached until the directory changes.
 #[derive(Default)]
 pub struct SlotCache {
-    kept: ArcSwapOption<(u64, Arc<SlotMap>)>,
+    kept: ArcSwapOption<CachedSlots>,
+}
+
+struct CachedSlots {
+    generation: u64,
+    map: Arc<SlotMap>,
+    /// The groups that have slots.
+    holders: BTreeSet<GroupId>,
+}
+
+/// The slots whose master is another node.
+#[derive(PartialEq, Eq)]
+pub struct ForeignSlots {
+    map: Arc<SlotMap>,
+    groups: BTreeSet<GroupId>,
+}
+
+impl ForeignSlots {
+    /// Whether the slot of a shard channel is among them.
+    #[must_use]
+    pub fn has(&self, channel: &[u8]) -> bool {
+        self.groups.contains(&self.map.group(slot_of(channel)))
+    }
 }
 
 impl SlotCache {
     /// Returns the map for the contents of the directory.
-    fn of(&self, view: &View) -> Arc<SlotMap> {
+    fn of(&self, view: &View) -> Arc<CachedSlots> {
         let generation = view.generation();
         if let Some(kept) = &*self.kept.load()
-            && kept.0 == generation
+            && kept.generation == generation
         {
-            return kept.1.clone();
+            return kept.clone();
         }
         let tagged = view
             .under(b"{")
@@ -40,8 +62,13 @@ impl SlotCache {
             .ranges_of(b"")
             .map(|(range, owner)| (range, owner.group));
         let map = Arc::new(SlotMap::of(tagged).with_ranges(ranges));
-        self.kept.store(Some(Arc::new((generation, map.clone()))));
-        map
+        let kept = Arc::new(CachedSlots {
+            generation,
+            holders: map.ranges().into_keys().collect(),
+            map,
+        });
+        self.kept.store(Some(kept.clone()));
+        kept
     }
 }
 
@@ -50,7 +77,11 @@ impl Node {
     #[must_use]
     pub fn slots(&self) -> Arc<SlotMap> {
         match self.core.cluster_node() {
-            Some(cluster_node) => self.slot_cache.of(&cluster_node.directory.view()),
+            Some(cluster_node) => self
+                .slot_cache
+                .of(&cluster_node.directory.view())
+                .map
+                .clone(),
             None => Arc::default(),
         }
     }
@@ -119,41 +150,46 @@ impl Node {
         })
     }
 
-    /// Finds out for which groups without slots this node reports events to cluster clients, if it
-    /// has such clients.
-    pub fn review_slotless(&self) {
-        let is_wanted = !self.settings.load().notify_keyspace_events.is_empty()
-            && (self.clients.all().iter()).any(|it| it.has(ClientFlag::ClusterPort));
-        if let Some(topology) = is_wanted.then(|| self.topology()).flatten() {
-            let (share, groups) = (topology.share(), topology.groups.keys());
-            let slotless = groups.filter(|group| !topology.slots.has_slot(**group));
-            let reported = slotless.map(|group| (*group, share.contains(group)));
-            self.notifications.set_slotless(reported.collect());
-        }
-    }
-
-    /// Returns a test for the shard channels whose slots have another master; `None` unless the empty
-    /// prefix is spread.
+    /// For a group without slots, whether it is in this node's [share](Topology::share). It is asked
+    /// for each event, so it does without the whole topology.
     #[must_use]
-    pub fn moved_channels(&self) -> Option<impl Fn(&[u8]) -> bool + use<>> {
-        let view = self.core.cluster_node()?.directory.snapshot();
-        let (_, me) = self.settings.cluster().filter(|_| view.is_spread(b""))?;
-        let is_elsewhere = |group: &GroupId| self.leader_of(*group).is_some_and(|it| it != me);
-        let elsewhere = BTreeSet::from_iter(view.groups().map(|it| it.id).filter(is_elsewhere));
-        let slots = self.slots();
-        Some(move |channel: &[u8]| elsewhere.contains(&slots.group(slot_of(channel))))
+    pub fn lists_slotless(&self, group: GroupId) -> Option<bool> {
+        let view = self.core.cluster_node()?.directory.view();
+        let slots = self.slot_cache.of(&view);
+        if slots.holders.contains(&group) {
+            return None;
+        }
+        let by = match slots.holders.contains(&ROOT_GROUP) {
+            true => ROOT_GROUP,
+            false => slots.map.group(0),
+        };
+        let first = || Some(view.group(by)?.members.first()?.node);
+        Some(self.leader_of(by).or_else(first) == Some(self.core.place()?.node))
     }
 
-    /// Has cluster clients end their subscriptions to such channels, so that they go to the master.
-    pub fn review_shard_channels(&self) {
-        let table = self.pubsub.subscription_table();
-        if let Some(is_moved) = table
-            .has_listeners()
-            .then(|| self.moved_channels())
-            .flatten()
-        {
-            table.alert_to_moved(is_moved);
-        }
+    /// Whether cluster clients have to get the messages of a shard channel from another node.
+    #[must_use]
+    pub fn is_foreign_channel(&self, channel: &[u8]) -> bool {
+        let cluster_node = self.core.cluster_node();
+        cluster_node.is_some_and(|it| it.directory.view().is_spread(b""))
+            && self.is_led_elsewhere(self.slots().group(slot_of(channel)))
+    }
+
+    /// The same for all channels; `None` unless the empty prefix is spread.
+    #[must_use]
+    pub fn foreign_slots(&self) -> Option<ForeignSlots> {
+        let view = self.core.cluster_node()?.directory.snapshot();
+        let slots = view.is_spread(b"").then(|| self.slot_cache.of(&view))?;
+        let holders = slots.holders.iter().copied();
+        Some(ForeignSlots {
+            map: slots.map.clone(),
+            groups: holders.filter(|it| self.is_led_elsewhere(*it)).collect(),
+        })
+    }
+
+    fn is_led_elsewhere(&self, group: GroupId) -> bool {
+        let nodes = self.leader_of(group).zip(self.core.place());
+        nodes.is_some_and(|(leader, place)| leader != place.node)
     }
 
     /// Returns a node's addresses for clients that use TLS, as far as this node knows them.

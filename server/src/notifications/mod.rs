@@ -26,7 +26,6 @@ mod watching;
 
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::proposal::Target;
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -53,8 +52,7 @@ use crate::pubsub::{ExchangeObserver, Message, PubSub, TrackingNote};
 pub struct Notifications {
     pubsub: Arc<PubSub>,
     clients: Arc<Clients>,
-    /// The groups without slots, and whether this node reports their events to cluster clients.
-    slotless: ArcSwap<BTreeMap<GroupId, bool>>,
+    lists_slotless: Box<ListsSlotless>,
     /// Clients with client-side caching.
     pub tracking: Tracking,
     watching: Watching,
@@ -70,6 +68,10 @@ pub struct Notifications {
 /// Callback that records the commands that scripts called.
 type OnCalls = dyn Fn(&ScriptCalls) + Send + Sync;
 
+/// Callback that tells, for a group without slots, whether this node lists its keys to cluster
+/// clients.
+type ListsSlotless = dyn Fn(GroupId) -> Option<bool> + Send + Sync;
+
 impl Notifications {
     /// Creates the observer of a node with these clients.
     #[must_use]
@@ -78,13 +80,14 @@ impl Notifications {
         clients: Arc<Clients>,
         attention: Arc<Attention>,
         profiler: Arc<Profiler>,
+        lists_slotless: Box<ListsSlotless>,
         on_calls: Box<OnCalls>,
     ) -> Self {
         let limits = Arc::new(ArcSwap::from_pointee(OutputBufferLimits::default()));
         Self {
             pubsub,
             clients: clients.clone(),
-            slotless: ArcSwap::default(),
+            lists_slotless,
             tracking: Tracking::new(clients, limits.clone()),
             watching: Watching::default(),
             classes: AtomicU32::new(0),
@@ -114,20 +117,15 @@ impl Notifications {
         let _ = self.cluster_peers.set(ClusterView::new(node, host));
     }
 
-    /// Sets the groups without slots, each with whether this node lists its keys to cluster clients.
-    pub fn set_slotless(&self, groups: BTreeMap<GroupId, bool>) {
-        self.slotless.store(Arc::new(groups));
-    }
-
     /// Whether this node reports a group's event to cluster clients.
     fn reports(&self, group: GroupId, leads: bool, message: &Message<'_>) -> bool {
-        // A group with a key of the empty prefix has its slot, though the last review may not know.
+        // A group with a key of the empty prefix has its slot, though the directory may not know yet.
         let has_slot = || {
             let view = self.cluster_peers.get().zip(key_of_event(message));
             view.is_some_and(|(view, key)| view.is_of_empty_prefix(key))
         };
-        match self.slotless.load().get(&group) {
-            Some(&lists) if lists != leads && !has_slot() => lists,
+        match (self.lists_slotless)(group) {
+            Some(lists) if lists != leads && !has_slot() => lists,
             _ => leads,
         }
     }
@@ -183,10 +181,10 @@ impl Notifications {
         }
         let limits = self.limits.load();
         each_event(key_changes, classes, |event, message| {
-            let is_for_clusters = is_reporter(message) || event & class::MISSED != 0;
+            let is_for_clusters = || event & class::MISSED != 0 || is_reporter(message);
             self.pubsub
                 .subscription_table()
-                .deliver_to(message, &limits, is_for_clusters);
+                .deliver(message, &limits, is_for_clusters);
         });
     }
 
@@ -233,8 +231,8 @@ impl Notifications {
 
 impl ExchangeObserver for Notifications {
     fn is_for_clusters(&self, message: &Message<'_>) -> bool {
-        let Some(key) = key_of_event(message) else {
-            return true;
+        let Some(key) = key_of_event(message).filter(|_| !message.is_sharded) else {
+            return !self.pubsub.is_foreign(message);
         };
         let group = self.cluster_peers.get().and_then(|view| view.group_of(key));
         group.is_some_and(|group| self.reports(group, false, message))

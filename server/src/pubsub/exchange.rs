@@ -386,7 +386,7 @@ impl Exchange {
     ) -> Result<(), bailiwick_keyspace::codec::DecodeError> {
         match wire::decode(payload)? {
             PeerMessage::Publish(message) => {
-                subscription_table.deliver_to(&message, limits, listener.is_for_clusters(&message));
+                subscription_table.deliver(&message, limits, || listener.is_for_clusters(&message));
                 self.note_handled(from, payload);
             }
             PeerMessage::Note(note) => {

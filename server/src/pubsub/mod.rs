@@ -68,11 +68,14 @@ pub trait ExchangeObserver {
 }
 
 /// A node's part in publishing.
-#[derive(Default)]
 pub struct PubSub {
     subscription_table: SubscriptionTable,
     exchange: Exchange,
+    is_foreign: Box<IsForeignChannel>,
 }
+
+/// Callback that tells whether another node is the master of a shard channel's slot.
+type IsForeignChannel = dyn Fn(&[u8]) -> bool + Send + Sync;
 
 impl NodeServices for PubSub {
     fn admit_key(&self, _: &Hello, _: PublicKey) -> Result<(), PublicKey> {
@@ -95,6 +98,22 @@ impl NodeServices for PubSub {
 }
 
 impl PubSub {
+    /// Creates it without subscriptions and links.
+    #[must_use]
+    pub fn new(is_foreign: Box<IsForeignChannel>) -> Self {
+        Self {
+            subscription_table: SubscriptionTable::default(),
+            exchange: Exchange::default(),
+            is_foreign,
+        }
+    }
+
+    /// Whether a message is of a shard channel that Redis Cluster clients get from another node.
+    #[must_use]
+    pub fn is_foreign(&self, message: &Message<'_>) -> bool {
+        message.is_sharded && (self.is_foreign)(message.channel)
+    }
+
     /// Returns the subscriptions of the node's clients.
     #[must_use]
     pub fn subscription_table(&self) -> &SubscriptionTable {
@@ -104,7 +123,8 @@ impl PubSub {
     /// Sends a message to all listeners. Returns the number of this node's receivers; a client
     /// counts once for each subscription that matches.
     pub fn publish(&self, message: &Message<'_>, limits: &OutputBufferLimits) -> usize {
-        let received = self.subscription_table.deliver(message, limits);
+        let table = &self.subscription_table;
+        let received = table.deliver(message, limits, || !self.is_foreign(message));
         self.exchange.forward(message);
         received
     }

@@ -6,6 +6,7 @@
 //! Invariants: a name is in a table as long as it has a subscriber; `names` is the number of names
 //! in all tables, and `Tables::bytes` their total length.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -57,19 +58,17 @@ pub struct Tables {
 }
 
 impl SubscriptionTable {
-    /// Delivers a message to this node's subscribers. Returns the number of deliveries.
-    pub fn deliver(&self, message: &Message<'_>, limits: &OutputBufferLimits) -> usize {
-        self.deliver_to(message, limits, true)
-    }
-
-    /// Like [`SubscriptionTable::deliver`]; Redis Cluster clients get it only if `is_for_clusters`.
-    pub fn deliver_to(
+    /// Delivers a message to this node's subscribers; to Redis Cluster clients only if
+    /// `is_for_clusters`, which is asked if there are any. Those that a shard channel's message is
+    /// not for are told to leave it. Returns the number of subscriptions that match.
+    pub fn deliver(
         &self,
         message: &Message<'_>,
         limits: &OutputBufferLimits,
-        is_for_clusters: bool,
+        is_for_clusters: impl FnOnce() -> bool,
     ) -> usize {
-        let is_meant = |it: &&Arc<Client>| is_for_clusters || !it.has(ClientFlag::ClusterPort);
+        let is_for_clusters = LazyCell::new(is_for_clusters);
+        let is_meant = |it: &&Arc<Client>| !it.has(ClientFlag::ClusterPort) || *is_for_clusters;
         if self.names.load(Ordering::Relaxed) == 0 {
             return 0;
         }
@@ -78,10 +77,13 @@ impl SubscriptionTable {
         if let Some(listeners) = tables.exact(message.kind()).get(message.channel) {
             let mut push =
                 Push::new(|out| message::write_message(message, out)).shared_by(listeners.len());
-            listeners
-                .values()
-                .filter(is_meant)
-                .for_each(|client| push.send(client, limits));
+            for client in listeners.values() {
+                if is_meant(&client) {
+                    push.send(client, limits);
+                } else if message.is_sharded {
+                    alert(client);
+                }
+            }
             received += listeners.len();
         }
         for (pattern, listeners) in tables.matching(message) {
@@ -146,10 +148,15 @@ impl SubscriptionTable {
         let tables = self.tables.read();
         let moved = (tables.shard_channels.iter()).filter(|(name, _)| is_moved(name));
         let clients = moved.flat_map(|(_, listeners)| listeners.values());
-        for client in clients.filter(|it| it.has(ClientFlag::ClusterPort)) {
-            client.has_moved_channels.store(true, Ordering::Relaxed);
-            client.push_queue.wake();
-        }
+        clients
+            .filter(|it| it.has(ClientFlag::ClusterPort))
+            .for_each(|client| alert(client));
+    }
+
+    /// Whether any shard channel has a subscriber.
+    #[must_use]
+    pub fn has_shard_channels(&self) -> bool {
+        self.has_listeners() && !self.tables.read().shard_channels.is_empty()
     }
 
     /// Returns the number of clients that subscribe to a name.
@@ -183,6 +190,12 @@ impl SubscriptionTable {
     pub(super) fn with_tables<R>(&self, look: impl FnOnce(&Tables) -> R) -> R {
         look(&self.tables.read())
     }
+}
+
+/// Has a client's connection look for its shard channels that have moved.
+fn alert(client: &Client) {
+    client.has_moved_channels.store(true, Ordering::Relaxed);
+    client.push_queue.wake();
 }
 
 /// The tables during a change.
@@ -390,7 +403,7 @@ mod tests {
         assert!(!table.write().add(SubscriptionKind::Channel, b"news", &two));
         assert!(table.write().add(SubscriptionKind::Pattern, b"n*", &two));
         assert_eq!(table.receivers(&to(b"news")), 3);
-        assert_eq!(table.deliver(&to(b"news"), &limits), 3);
+        assert_eq!(table.deliver(&to(b"news"), &limits, || true), 3);
         assert_eq!(
             taken(&one),
             r"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$5\r\nhello\r\n"
@@ -411,10 +424,28 @@ mod tests {
             is_sharded: true,
             ..to(b"x")
         };
-        assert_eq!(table.deliver(&sharded, &limits), 0);
+        assert_eq!(table.deliver(&sharded, &limits, || true), 0);
         table.write().add(SubscriptionKind::Shard, b"x", &one);
-        assert_eq!(table.deliver(&sharded, &limits), 1);
+        assert_eq!(table.deliver(&sharded, &limits, || true), 1);
         assert!(taken(&one).contains("smessage"));
+    }
+
+    #[test]
+    fn away_from_its_master_a_shard_channel_alerts_cluster_clients_and_serves_others() {
+        let (table, plain, cluster) = (SubscriptionTable::default(), client(1), client(2));
+        cluster.set(ClientFlag::ClusterPort, true);
+        for client in [&plain, &cluster] {
+            table.write().add(SubscriptionKind::Shard, b"x", client);
+        }
+        let sharded = Message {
+            is_sharded: true,
+            ..to(b"x")
+        };
+        table.deliver(&sharded, &OutputBufferLimits::default(), || false);
+        assert!(taken(&plain).contains("smessage"));
+        assert_eq!(taken(&cluster), "");
+        let alerted = [plain, cluster].map(|it| it.has_moved_channels.load(Ordering::Relaxed));
+        assert_eq!(alerted, [false, true]);
     }
 
     #[test]

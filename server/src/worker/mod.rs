@@ -50,6 +50,8 @@ use crate::pubsub::limit_of;
 
 /// Interval at which a thread checks for idle clients.
 const HOUSEKEEPING: Duration = Duration::from_secs(1);
+/// Interval at which a node with subscribers to shard channels looks whether slots have moved.
+const REVIEW_SLOTS_EVERY: Duration = Duration::from_millis(50);
 /// Interval at which expired keys are removed.
 const EXPIRE_EVERY: Duration = Duration::from_millis(100);
 /// Maximum number of keys removed by one log entry.
@@ -110,6 +112,7 @@ pub fn run(
         if is_first {
             tokio::task::spawn_local(remove_expired(worker.clone()));
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
+            tokio::task::spawn_local(review_shard_channels(worker.clone()));
             tokio::task::spawn_local(sample_rates(worker.clone()));
         }
         let accepting = accept(&worker);
@@ -347,10 +350,29 @@ async fn tend_replicas_and_saves(worker: Rc<Worker>) {
     loop {
         tokio::time::sleep(HOUSEKEEPING).await;
         let settings = node.settings.load_full();
-        node.review_slotless();
-        node.review_shard_channels();
         node.replicas.tick(&node.core, &settings);
         node.saves.start_if_due(&node.core, settings, started_ms);
+    }
+}
+
+/// Has cluster clients leave the shard channels that have another master. They miss messages until
+/// they have subscribed there, so this does not wait for one.
+async fn review_shard_channels(worker: Rc<Worker>) {
+    let (node, table) = (&worker.node, worker.node.pubsub.subscription_table());
+    let (mut known, mut reviewed_at) = (None, tokio::time::Instant::now());
+    loop {
+        let pause = known.as_ref().map_or(HOUSEKEEPING, |_| REVIEW_SLOTS_EVERY);
+        tokio::time::sleep(pause).await;
+        let foreign = table.has_shard_channels().then(|| node.foreign_slots());
+        let foreign = foreign.flatten();
+        // There may be many channels. Without a change, only a new subscription can be misplaced.
+        if let Some(slots) = &foreign
+            && (foreign != known || reviewed_at.elapsed() >= HOUSEKEEPING)
+        {
+            table.alert_to_moved(|channel| slots.has(channel));
+            reviewed_at = tokio::time::Instant::now();
+        }
+        known = foreign;
     }
 }
 

@@ -19,8 +19,6 @@ fn each_event_comes_once_from_the_master_of_its_slot_and_a_move_makes_none() {
         client.read();
         client
     });
-    // Time for the nodes to note that `a` and `b` have no slots, which then is out of date.
-    std::thread::sleep(std::time::Duration::from_millis(1100));
     for (group, master) in [("a", 1), ("b", 2), ("root", 0)] {
         move_range(&cluster, "", "k", group);
         order(&cluster, "SET k 1");
@@ -51,6 +49,16 @@ fn a_shard_channel_is_left_when_its_slot_moves_and_goes_on_at_the_new_master() {
         "*3|$10|ssubscribe|$4|news|:1"
     );
     move_range(&cluster, "", "news", "a");
+    // The old master passes on no message, whether or not it has looked at its subscribers yet.
+    for node in [1, 2] {
+        assert!(
+            cluster
+                .lines(node)
+                .call("SPUBLISH news late")
+                .starts_with(':')
+        );
+        assert_eq!(plain.read(), "*3|$8|smessage|$4|news|$4|late");
+    }
     assert_eq!(old.read(), "*3|$12|sunsubscribe|$4|news|:1");
     let moved = format!(
         "-MOVED {} {}",

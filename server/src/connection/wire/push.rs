@@ -54,12 +54,10 @@ impl Connection {
     fn leave_moved_channels(&mut self) {
         let (node, client) = (&self.guard.worker.node, &self.guard.client);
         client.has_moved_channels.store(false, Ordering::Relaxed);
-        let Some(is_moved) = node.moved_channels() else {
-            return;
-        };
         let (kind, subscriptions) = (SubscriptionKind::Shard, &mut self.session.subscriptions);
         let limits = node.settings.load().client_output_buffer_limit;
-        for name in subscriptions.names(kind).iter().filter(|it| is_moved(it)) {
+        let names = subscriptions.names(kind);
+        for name in names.iter().filter(|it| node.is_foreign_channel(it)) {
             subscriptions.remove(kind, name);
             node.pubsub.unsubscribe(kind, name, client.id);
             let mut push = Push::new(|out| {
