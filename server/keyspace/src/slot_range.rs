@@ -92,6 +92,12 @@ pub fn prefix_of(name: &[u8]) -> &[u8] {
     SlotRange::parse(name).map_or(name, |(prefix, _)| prefix)
 }
 
+/// The slots of a range's name, as in `64-127`; `None` for an ordinary prefix.
+#[must_use]
+pub fn slots_of(name: &[u8]) -> Option<String> {
+    SlotRange::parse(name).map(|(_, range)| format!("{}-{}", range.first(), range.last()))
+}
+
 /// Whether a key begins with the prefix, or is in the range, of this name.
 #[must_use]
 pub fn covers(name: &[u8], key: &[u8]) -> bool {

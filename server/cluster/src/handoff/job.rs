@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
@@ -70,7 +71,10 @@ fn hand_over(
     prefix: &[u8],
     progress: &Progress,
 ) -> End {
-    let shown = prefix.escape_ascii().to_string();
+    let (shown, slots) = (
+        prefix_of(prefix).escape_ascii().to_string(),
+        slots_of(prefix),
+    );
     let Some(host) = node.host() else {
         return End::Done;
     };
@@ -137,11 +141,21 @@ fn hand_over(
         End::Done if is_told => {
             tracing::info!(prefix = shown, keys, bytes, ms, "a prefix was handed over")
         }
-        End::Done => tracing::debug!(prefix = shown, keys, bytes, ms, "a range was handed over"),
+        End::Done => {
+            tracing::debug!(
+                prefix = shown,
+                slots,
+                keys,
+                bytes,
+                ms,
+                "a range was handed over"
+            )
+        }
         End::Later => {}
         End::Failed(reason) => {
             tracing::warn!(
                 prefix = shown,
+                slots,
                 reason,
                 "a prefix was not handed over; trying again"
             );
@@ -255,7 +269,8 @@ fn let_go(handoffs: &Handoffs, node: &NodeCore, group: &Group, prefix: &[u8]) ->
     };
     if end == End::Done && was_served && !is_served(&group.state()) {
         tracing::warn!(
-            prefix = %prefix.escape_ascii(),
+            prefix = %prefix_of(prefix).escape_ascii(),
+            slots = slots_of(prefix),
             group = cluster_node.group_name(group.id()),
             owner = cluster_node.group_name(reclaimed.group),
             epoch = reclaimed.epoch,

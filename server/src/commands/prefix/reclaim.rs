@@ -13,7 +13,7 @@ use bailiwick_cluster::directory::record::Record;
 use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
 use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
 use bailiwick_cluster::routing::internal_request::Failure;
-use bailiwick_keyspace::slot_range::{SlotRange, quoted, runs};
+use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
@@ -61,7 +61,8 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         done.map_err(|failure| order::explain(&node.core, &failure))?;
         for takeover in &plan.takeovers {
             tracing::warn!(
-                prefix = %takeover.prefix.escape_ascii(),
+                prefix = %prefix_of(&takeover.prefix).escape_ascii(),
+                slots = slots_of(&takeover.prefix),
                 from = names(&node, &plan.lost),
                 to = node.core.group_name(takeover.heir),
                 keys = ?takeover.keys,
