@@ -8,7 +8,10 @@ use bailiwick_harness::server::{bailiwick_program, wait_until};
 use bailiwick_harness::slots::{keys_by_group, slot_of};
 
 use super::{Redis, assert_same, run, settle};
-use crate::spreading::{PAUSE, await_ranges, await_shares, move_range, order, three_groups};
+use crate::spreading::{
+    PAUSE, await_owner_at, await_ranges, await_reply, await_shares, move_range, order, order_move,
+    three_groups,
+};
 
 #[test]
 fn a_redis_cluster_lands_in_ranges_that_the_planner_moves_meanwhile() {
@@ -69,7 +72,7 @@ fn a_redis_cluster_lands_in_ranges_that_the_planner_moves_meanwhile() {
 
 #[test]
 fn commands_across_ranges_are_applied_and_a_flush_reaches_a_new_group() {
-    let (cluster, redis) = (three_groups(), Redis::start(""));
+    let (mut cluster, redis) = (three_groups(), Redis::start(""));
     order(&cluster, "PREFIX SET '' SPREAD GROUPS a b");
     move_range(&cluster, "", "x", "a");
     move_range(&cluster, "", "y", "b");
@@ -85,10 +88,17 @@ fn commands_across_ranges_are_applied_and_a_flush_reaches_a_new_group() {
     let reads = "MGET x y z {y}a; SMEMBERS {z}s; LRANGE {x}l 0 -1; LRANGE {y}l 0 -1; DBSIZE";
     assert_same(&mut replica, &mut master, reads);
 
-    // Following makes a step each second at least, and this takes less.
-    order(&cluster, "GROUP CREATE new NODES 2");
-    move_range(&cluster, "", "y", "new");
+    // Each step learns the groups from the root group. This one then waits for `a`, so the flush is
+    // the first step after the new group was made.
+    cluster.stop(2).unwrap();
+    run(&mut master, "MSET x held z held");
+    await_reply(&mut replica, "GET z", "$4|held");
+    order(&cluster, "GROUP CREATE new NODES 3");
+    order_move(&cluster, "", "y", "new");
+    await_owner_at(&cluster, 1, "y", "new");
+    await_reply(&mut replica, "LLEN {y}l", ":1");
     run(&mut master, "FLUSHALL; SET y 1");
+    cluster.cont(2).unwrap();
     settle(&mut master);
     assert_same(&mut replica, &mut master, reads);
     let ranges = await_ranges(&cluster, "", |_| true);

@@ -66,7 +66,7 @@ pub(crate) fn order(cluster: &Cluster, line: &str) {
 }
 
 #[track_caller]
-fn await_reply(client: &mut Lines, line: &str, wanted: &str) {
+pub(crate) fn await_reply(client: &mut Lines, line: &str, wanted: &str) {
     let mut reply = String::new();
     let waited = wait_until(line, || {
         reply = client.call(line);
@@ -130,26 +130,38 @@ fn has_no_steps(cluster: &Cluster) -> bool {
 /// Moves the range of a key, and waits until each node knows of it.
 #[track_caller]
 pub(crate) fn move_range(cluster: &Cluster, prefix: &str, key: &str, group: &str) {
+    order_move(cluster, prefix, key, group);
+    await_ranges(cluster, prefix, |it| {
+        holder_of(it, slot_of(key)) == Some(group)
+    });
+    await_owner(cluster, key, group);
+}
+
+#[track_caller]
+pub(crate) fn order_move(cluster: &Cluster, prefix: &str, key: &str, group: &str) {
     let first = slot_of(key) / 64 * 64;
     let slots = format!("{first}-{}", first + 63);
     order(
         cluster,
         &format!("PREFIX MOVE '{prefix}' SLOTS {slots} GROUP {group}"),
     );
-    await_ranges(cluster, prefix, |it| holder_of(it, first) == Some(group));
-    await_owner(cluster, key, group);
 }
 
 #[track_caller]
 fn await_owner(cluster: &Cluster, key: &str, group: &str) {
     for node in cluster.nodes() {
-        let mut client = cluster.connect(node).unwrap();
-        let waited = wait_until("the node knows the owner", || {
-            let owner = client.call(["PREFIX", "OWNER", key]).unwrap();
-            in_map(&owner, "group").is_some_and(|it| it.text() == group)
-        });
-        assert!(waited.is_ok(), "node {node}: {key} is not in {group}");
+        await_owner_at(cluster, node, key, group);
     }
+}
+
+#[track_caller]
+pub(crate) fn await_owner_at(cluster: &Cluster, node: u32, key: &str, group: &str) {
+    let mut client = cluster.connect(node).unwrap();
+    let waited = wait_until("the node knows the owner", || {
+        let owner = client.call(["PREFIX", "OWNER", key]).unwrap();
+        in_map(&owner, "group").is_some_and(|it| it.text() == group)
+    });
+    assert!(waited.is_ok(), "node {node}: {key} is not in {group}");
 }
 
 /// Spreads a prefix with the slots 0-511 in `a` and the next 512 in `b`.
