@@ -261,3 +261,28 @@ fn a_node_alone_and_one_that_has_joined_it_return_to_the_released_build() {
     let second = joiner.program(Some(released())).start().unwrap();
     assert_eq!(second.lines().call("INCR starts"), ":6");
 }
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn a_released_node_cannot_join_while_a_prefix_is_spread() {
+    let founder = Launch::unsynced().unwrap().at(free_address().unwrap());
+    let founder = founder.args(["--found", "test"]).start().unwrap();
+    let mut client = founder.lines();
+    for line in [
+        "CLUSTER PLAN PAUSE",
+        "GROUP CREATE a NODES 1",
+        "PREFIX SET s: SPREAD GROUPS root a",
+    ] {
+        wait_until(line, || client.call(line) == "+OK").unwrap();
+    }
+    let joiner = Launch::bailiwick().unwrap().at(free_address().unwrap());
+    let joiner = joiner.args(["--join", &format!("127.0.0.1:{}", founder.port())]);
+    let mut old = joiner.clone().program(Some(released())).spawn().unwrap();
+    assert_eq!(old.wait_for_end().unwrap(), 2, "{}", old.output());
+    let reason = "has a spread prefix, whose keys this version cannot find; upgrade the node first";
+    assert!(old.output().contains(reason), "{}", old.output());
+    // The advice works, with the same data directory.
+    let upgraded = joiner.start().unwrap();
+    assert_eq!(upgraded.lines().call("SET s:k 1"), "+OK");
+    assert_eq!(client.call("GET s:k"), "$1|1");
+}

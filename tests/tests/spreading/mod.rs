@@ -1,11 +1,12 @@
 //! Prefixes that are spread over groups by hash slot.
 //!
-//! `changes` begins and ends spreading and changes what is around it, `commands` uses keys whose
-//! ranges move, `topology` is what cluster clients see, `messages` what subscribers get, `recovery` has
-//! restarts, backups and lost groups, and `libraries` real clients during a rebalance. `disks` has
-//! moves to small disks and away from full ones.
+//! `changes` begins and ends spreading and changes what is around it, `cluster_file` has it from the
+//! start, `commands` uses keys whose ranges move, `topology` is what cluster clients see, `messages`
+//! what subscribers get, `recovery` has restarts, backups and lost groups, and `libraries` real
+//! clients during a rebalance. `disks` has moves to small disks and away from full ones.
 
 mod changes;
+mod cluster_file;
 mod commands;
 mod disks;
 mod libraries;
