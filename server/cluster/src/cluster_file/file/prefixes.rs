@@ -1,5 +1,6 @@
 //! The prefixes in the cluster's file, and how they are spread.
 
+use bailiwick_keyspace::slot_range::NAME_SUFFIX_MAX_BYTES;
 use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
 
 use super::{PREFIX_KEYS, Reader, rules};
@@ -101,11 +102,16 @@ impl Reader<'_> {
     /// Whether a prefix is valid and was not listed before.
     fn is_good_prefix(&mut self, prefix: &Found<String>, is_spread: bool) -> bool {
         let (value, at) = (&prefix.value, prefix.at);
-        if value.len() > MAX_PREFIX_BYTES || value.is_empty() && !is_spread {
-            let message = format!(
-                "a prefix of {} bytes: expected 1 to {MAX_PREFIX_BYTES}",
-                value.len()
-            );
+        let (kind, lengths) = match is_spread {
+            true => (
+                "spread prefix",
+                0..=MAX_PREFIX_BYTES - NAME_SUFFIX_MAX_BYTES,
+            ),
+            false => ("prefix", 1..=MAX_PREFIX_BYTES),
+        };
+        if !lengths.contains(&value.len()) {
+            let (len, min, max) = (value.len(), lengths.start(), lengths.end());
+            let message = format!("a {kind} of {len} bytes: expected {min} to {max}");
             self.toml.fault(at, message);
             return false;
         }
@@ -155,5 +161,8 @@ mod tests {
             let told = read(&format!("prefix=''\n{keys}")).unwrap_err();
             assert!(told.contains(fault), "{keys}: {told}");
         }
+        let long = |len| read(&format!("prefix='{}'\nspread=['a']", "p".repeat(len)));
+        assert!(long(494).is_ok());
+        assert!(long(495).unwrap_err().contains("expected 0 to 494"));
     }
 }
