@@ -364,9 +364,8 @@ fn start_member(
     let is_loaded = core.group().is_some();
     let is_founder = !is_loaded && host.cluster().root().nodes.contains(&host.me().node);
     // Clients are let in once the node has loaded and knows its users and settings and, on a
-    // founder, the root group can serve. Shards may be waited for too.
-    let has_shards = membership.is_for_shards();
-    let open = opener(node, 2 + usize::from(is_founder) + usize::from(has_shards));
+    // founder, the root group can serve.
+    let open = opener(node, 2 + usize::from(is_founder));
     let keepers = node.cluster_users.get().zip(node.cluster_settings.get());
     let (users, settings) = keepers.expect("the node has a cluster");
     let mut tables = TableThread::new(core.clone());
@@ -416,8 +415,8 @@ fn start_member(
         tables.run(on_ready)
     }));
     node.core.group_replicas.keep(threads);
-    if has_shards {
-        shards::arrange(node, open.clone())?;
+    if membership.is_for_shards() {
+        shards::arrange(node)?;
     }
     open();
     Ok(())

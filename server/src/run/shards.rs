@@ -23,7 +23,6 @@ use bailiwick_cluster::joining::JoinError;
 use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::{planner, threads};
 use bailiwick_keyspace::SlotRange;
-use bailiwick_keyspace::slot_range::RANGES;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::authority::{Placement, SpreadOrder};
 use bailiwick_state_machine::commands::CommandError;
@@ -31,11 +30,10 @@ use bailiwick_state_machine::commands::CommandError;
 use super::own_entry::FIRST_NODE;
 use crate::node::Node;
 
-/// Maximum time for which an empty node keeps clients out while its slots are divided.
+/// Time for which failures are not logged, since the groups are still loading.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Interval between two looks while clients wait, and afterwards.
-const LOOK_SOON: Duration = Duration::from_millis(20);
-const LOOK_LATER: Duration = Duration::from_millis(250);
+/// Interval between two looks at the groups.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The name of the cluster that the node with this key founds for its shards.
 pub(super) fn cluster_name(key: PublicKey) -> String {
@@ -58,14 +56,11 @@ pub(super) fn check_level(core: &NodeCore) -> Result<(), JoinError> {
     }
 }
 
-/// Brings the groups in line with the setting, in a thread that ends when they are. Calls `open`
-/// once, when clients need not wait for that any longer.
-pub(super) fn arrange(
-    node: &Arc<Node>,
-    open: impl FnOnce() + Send + 'static,
-) -> std::io::Result<()> {
+/// Brings the groups in line with the setting, in a thread that ends when they are. Clients work
+/// meanwhile.
+pub(super) fn arrange(node: &Arc<Node>) -> std::io::Result<()> {
     let (wanted, node) = (node.settings.load().joining.shards, Arc::downgrade(node));
-    threads::spawn("shards".to_owned(), move || run(&node, wanted, open)).map(drop)
+    threads::spawn("shards".to_owned(), move || run(&node, wanted)).map(drop)
 }
 
 /// How far the groups are.
@@ -77,8 +72,8 @@ enum ShardProgress {
     Done,
 }
 
-fn run(node: &Weak<Node>, wanted: usize, open: impl FnOnce()) {
-    let (mut open, until, mut is_told) = (Some(open), Instant::now() + PATIENCE, false);
+fn run(node: &Weak<Node>, wanted: usize) {
+    let (until, mut is_told) = (Instant::now() + PATIENCE, false);
     while let Some(node) = node.upgrade() {
         if node.attention.has(Condition::Closing) {
             return;
@@ -90,27 +85,12 @@ fn run(node: &Weak<Node>, wanted: usize, open: impl FnOnce()) {
         {
             tracing::warn!(%error, "the shards are not as the setting says; the node keeps trying");
         }
-        // Keys move while they are used, which may take long.
-        let is_done = progress == Ok(ShardProgress::Done);
-        if let Some(open) = open.take_if(|_| is_done || is_late || has_keys(&node.core)) {
-            open();
-        }
-        if is_done {
+        if progress == Ok(ShardProgress::Done) {
             return;
         }
         drop(node);
-        thread::sleep(if open.is_some() {
-            LOOK_SOON
-        } else {
-            LOOK_LATER
-        });
+        thread::sleep(LOOK_EVERY);
     }
-}
-
-fn has_keys(core: &NodeCore) -> bool {
-    let groups = core.group_replicas.all();
-    let mut groups = groups.values();
-    groups.any(|group| group.glance().is_some_and(|it| !it.keyspace.is_empty()))
 }
 
 /// Does what can be done now.
@@ -155,10 +135,7 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
         return Ok(ShardProgress::Moving);
     }
     let kept = if wanted > 1 { wanted } else { 0 };
-    let is_steered = rule.is_some_and(|rule| !rule.steered.is_empty());
-    let staying = Vec::from_iter(shards.range(..=kept).map(|(_, id)| *id));
-    let mut is_done =
-        wanted == 1 || is_steered || placement.is_paused || are_divided(&view, &staying);
+    let mut is_done = true;
     for (number, id) in shards.range(kept + 1..) {
         is_done &= drop_shard(core, &view, &placement, *number, *id);
     }
@@ -202,12 +179,6 @@ fn set_rule(core: &NodeCore, wanted: usize) -> Result<(), CommandError> {
         }
     }
     planner::order::set_spread(core, b"", Some(SpreadRule::Groups(names)))
-}
-
-/// Whether these groups have all ranges, and each has some.
-fn are_divided(view: &View, groups: &[GroupId]) -> bool {
-    let count = |id: &GroupId| view.ranges_of(b"").filter(|it| it.1.group == *id).count();
-    groups.iter().all(|id| count(id) > 0) && groups.iter().map(count).sum::<usize>() == RANGES
 }
 
 /// Drops a group that is too many. Returns false if that has to be tried again.

@@ -41,7 +41,9 @@ fn the_keys_follow_the_number_of_shards_from_start_to_start() {
     }
     server.kill().unwrap();
     // This one ends while its slots move.
-    launch("3").start().unwrap().kill().unwrap();
+    server = launch("3").start().unwrap();
+    wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
+    server.kill().unwrap();
     for shards in [&["shard-1", "shard-2"][..], &[]] {
         server = launch(&shards.len().max(1).to_string()).start().unwrap();
         assert_has_all_keys(&server);
