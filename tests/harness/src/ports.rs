@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
+use socket2::{Domain, Socket, Type};
 
 /// The lowest port that is chosen.
 const FIRST: u16 = 10_000;
@@ -31,12 +32,20 @@ pub fn free_address() -> Result<SocketAddr> {
     for _ in 0..ATTEMPTS {
         let port = fastrand::u16(FIRST..end);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        if !given.contains(&port) && TcpListener::bind(address).is_ok() {
+        if !given.contains(&port) && is_unused(address)? {
             given.insert(port);
             return Ok(address);
         }
     }
     bail!("there is no free port")
+}
+
+/// Binds the address without listening. A process that another thread starts meanwhile holds a copy
+/// of the socket until it has replaced its program, and a listening one would keep the server out.
+fn is_unused(address: SocketAddr) -> Result<bool> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    Ok(socket.bind(&address.into()).is_ok())
 }
 
 /// This many such addresses.

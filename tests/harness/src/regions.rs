@@ -2,8 +2,8 @@
 //! is its name and a colon.
 //!
 //! Nodes of different regions reach each other through a relay, so that a region can be cut off or
-//! far away. The root group has one node in each region. This module owns the layout, the waiting
-//! for the expected places of groups and prefixes, and the nodes' reports on owners.
+//! far away. By default the root group has one node in each region. This module owns the layout,
+//! the waiting for the expected places of groups and prefixes, and the nodes' reports on owners.
 //!
 //! Failures: a state that is not reached within the deadline is an error with each node's report.
 
@@ -27,6 +27,8 @@ pub struct Layout {
     pub nodes_each: u32,
     /// Additional prefixes, with the regions whose groups own them.
     pub prefixes: Vec<(String, String)>,
+    /// Members of the root group; if it is empty, the first node of each region.
+    pub root: Vec<u32>,
     /// True if nodes have a second port, for clients that follow redirects.
     pub redirects: bool,
     /// True if that port is only given by a flag, and not in the cluster's file.
@@ -46,6 +48,7 @@ impl Layout {
             regions: ["eu", "us", "ap"].map(str::to_owned).to_vec(),
             nodes_each,
             prefixes: Vec::new(),
+            root: Vec::new(),
             redirects: false,
             redirects_by_flag: false,
             http: false,
@@ -73,6 +76,12 @@ impl Layout {
         (first..first + self.nodes_each).collect()
     }
 
+    /// All prefixes, with the groups that own them at the start.
+    fn owners(&self) -> impl Iterator<Item = (String, String)> {
+        let own = self.regions.iter().map(|it| (format!("{it}:"), it.clone()));
+        self.prefixes.iter().cloned().chain(own)
+    }
+
     fn options(&self) -> Result<Options> {
         let count = self.regions.len() as u32 * self.nodes_each;
         let mut options = Options::relayed(count);
@@ -80,7 +89,6 @@ impl Layout {
         options.redirects = self.redirects;
         options.http = self.http;
         options.redirects_by_flag = self.redirects_by_flag;
-        let mut prefixes = self.prefixes.clone();
         for (at, region) in self.regions.iter().enumerate() {
             let nodes = self.nodes(at);
             options.group.push(nodes[0]);
@@ -90,9 +98,11 @@ impl Layout {
                 options.tables,
                 "\n[[group]]\nname = \"{region}\"\nnodes = {nodes:?}"
             )?;
-            prefixes.push((format!("{region}:"), region.clone()));
         }
-        for (prefix, region) in prefixes {
+        if !self.root.is_empty() {
+            options.group.clone_from(&self.root);
+        }
+        for (prefix, region) in self.owners() {
             writeln!(
                 options.tables,
                 "\n[[prefix]]\nprefix = \"{prefix}\"\ngroup = \"{region}\""
@@ -121,7 +131,8 @@ pub struct World {
 }
 
 impl World {
-    /// Starts all nodes and waits until each of them serves every prefix.
+    /// Starts all nodes and waits until each of them serves every prefix, and knows it at its
+    /// owner. Prefixes begin in the root group, and move to their owners.
     ///
     /// # Errors
     /// A node does not start, or does not serve every prefix in time.
@@ -131,6 +142,10 @@ impl World {
             layout: layout.clone(),
         };
         world.wait_until_serving()?;
+        for (prefix, group) in layout.owners() {
+            world.wait_for_owner(&prefix, &group)?;
+            world.wait_until_settled(world.node_in(&group), &prefix)?;
+        }
         Ok(world)
     }
 
@@ -143,7 +158,7 @@ impl World {
         self.layout.nodes(self.place(region))
     }
 
-    /// The first node of a region, which is also in the root group.
+    /// The first node of a region, which by default is also in the root group.
     ///
     /// # Panics
     /// If there is no such region.

@@ -468,6 +468,14 @@ impl Server {
         }
     }
 
+    /// Fails with the end of the server's output if it has ended.
+    pub(crate) fn ensure_running(&mut self) -> Result<()> {
+        match self.has_ended()? {
+            Some(status) => bail!("the server ended ({status}); {}", self.tail()),
+            None => Ok(()),
+        }
+    }
+
     fn has_ended(&mut self) -> Result<Option<ExitStatus>> {
         if self.status.is_none() {
             self.status = self.child.try_wait()?;

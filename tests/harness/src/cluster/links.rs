@@ -34,6 +34,21 @@ impl Cluster {
         })
     }
 
+    /// Waits until no node lacks a link that it needs.
+    pub(super) fn wait_for_links(&self) -> Result<()> {
+        let is_missing =
+            |link: &Value| matches!(field(link, "state").as_deref(), Some("connecting" | "down"));
+        for node in self.nodes() {
+            let mut client = self.connect(node)?;
+            wait_until(&format!("node {node} has its links"), || {
+                let links = client.run("CLUSTER LINKS");
+                links.is_ok_and(|links| !links.list().iter().any(is_missing))
+            })
+            .with_context(|| self.states())?;
+        }
+        Ok(())
+    }
+
     /// Waits until all links are up, with this value of `trust`.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
@@ -39,6 +39,10 @@ const ATTEMPTS: u32 = 8;
 
 /// Size of a disk that can be filled, in MiB. By default, a node keeps 64 MiB of it free.
 const SMALL_DISK_MB: u32 = 256;
+
+/// The `election-period` of [`Options::steady`]. It is longer than the silence that ends a link, so
+/// more would not keep a leader through longer stalls.
+const STEADY_PERIOD: Duration = Duration::from_secs(1);
 
 /// Options of a cluster.
 #[derive(Clone, Debug)]
@@ -74,6 +78,8 @@ pub struct Options {
     pub joined: bool,
     /// True if nodes have a `sentinel-port`.
     pub sentinel: bool,
+    /// True for slow elections: see [`Options::steady`].
+    pub steady: bool,
     /// The program of the nodes until [`Cluster::restart_as`].
     pub program: Option<PathBuf>,
 }
@@ -98,6 +104,7 @@ impl Options {
             http: false,
             joined: false,
             sentinel: false,
+            steady: false,
             program: None,
         }
     }
@@ -118,6 +125,19 @@ impl Options {
         self
     }
 
+    /// Makes leaders stay, for a test that would fail if a node had another role than at its start.
+    /// By default, a leader that does not get the processor or its disk for 125 ms may be replaced.
+    ///
+    /// The start takes three seconds longer, and so does the replacement of a leader. With several
+    /// groups the planner still moves leaders, unless it is paused.
+    #[must_use]
+    pub fn steady(mut self) -> Self {
+        self.steady = true;
+        // Leases are renewed five times a period, and would otherwise run out in between.
+        self.with("--election-period", &STEADY_PERIOD.as_millis().to_string())
+            .with("--lease-duration", &STEADY_PERIOD.as_millis().to_string())
+    }
+
     fn is_in_group(&self, node: u32) -> bool {
         self.group.is_empty() || self.group.contains(&node)
     }
@@ -129,6 +149,7 @@ pub struct Cluster {
     members: BTreeMap<u32, Member>,
     relay: Option<Relay>,
     disks: BTreeMap<u32, Disk>,
+    is_steady: bool,
     _directory: Directory,
 }
 
@@ -146,7 +167,8 @@ struct Member {
 }
 
 impl Cluster {
-    /// Starts all nodes and waits until they agree on a leader.
+    /// Starts all nodes and waits until each is ready, has the links that it needs, and, if it is a
+    /// member, follows the same lasting leader.
     ///
     /// # Errors
     /// A node does not start, or there is no leader.
@@ -173,17 +195,33 @@ impl Cluster {
             let (mut client, order) = (cluster.lines(1), format!("GROUP ADD root {node}"));
             wait_until(&order, || client.call(&order) == "+OK")?;
         }
-        for (node, member) in &mut cluster.members {
-            let server = member.server.as_mut().context("it was just started")?;
-            let started = if member.is_in_group {
-                server.wait_until_ready()
-            } else {
-                server.wait_until_listening()
-            };
-            started.with_context(|| format!("node {node} does not start"))?;
+        cluster.wait_for_founding()?;
+        for node in cluster.nodes() {
+            cluster.wait_until_ready(node)?;
         }
+        cluster.wait_for_links()?;
         cluster.wait_for_lasting_leader()?;
         Ok(cluster)
+    }
+
+    /// Waits for the first leader, and fails as soon as any node ends. The others would wait for
+    /// that node, and could not tell why it is missing.
+    fn wait_for_founding(&mut self) -> Result<()> {
+        let start = Instant::now();
+        while self.leader().is_none() {
+            for (node, member) in &mut self.members {
+                let server = member.server.as_mut().context("it was just started")?;
+                let runs = server.ensure_running();
+                runs.with_context(|| format!("node {node} does not start"))?;
+            }
+            ensure!(
+                start.elapsed() < DEADLINE,
+                "the group is not founded: {}",
+                self.states()
+            );
+            thread::sleep(5 * POLL);
+        }
+        Ok(())
     }
 
     fn prepare(options: &Options) -> Result<Self> {
@@ -252,6 +290,7 @@ impl Cluster {
             members,
             relay,
             disks,
+            is_steady: options.steady,
             _directory: holder,
         })
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 
-use super::Cluster;
+use super::{Cluster, STEADY_PERIOD};
 use crate::client::Value;
 use crate::server::{DEADLINE, POLL};
 
@@ -20,6 +20,10 @@ const ASK: Duration = Duration::from_secs(2);
 
 /// Time after which a leader counts as stable: longer than an election takes.
 const LASTING: Duration = Duration::from_millis(700);
+
+/// The same with [`Options::steady`](super::Options::steady), in election periods.
+const LASTING_PERIODS: f32 = 2.2;
+
 impl Cluster {
     /// The node that a majority of the group names as the leader, if there is one.
     #[must_use]
@@ -55,27 +59,46 @@ impl Cluster {
         }
     }
 
-    /// Waits until the same node has led for a while: in a group that has just been founded the
-    /// first leader may be replaced before it has heard from all members.
+    /// Waits until all running members have followed the same leader in the same ballot for a while:
+    /// in a group that has just been founded the first leader may be replaced before it has heard
+    /// from all members.
     ///
     /// # Errors
     /// No node leads for so long.
     pub fn wait_for_lasting_leader(&self) -> Result<u32> {
+        let lasting = match self.is_steady {
+            true => STEADY_PERIOD.mul_f32(LASTING_PERIODS),
+            false => LASTING,
+        };
         let start = Instant::now();
-        let (mut leader, mut since) = (self.wait_for_leader()?, Instant::now());
-        while since.elapsed() < LASTING {
-            // Every cluster starts with this, and asking more often would keep a core busy.
-            thread::sleep(10 * POLL);
-            if self.leader() != Some(leader) {
-                (leader, since) = (self.wait_for_leader()?, Instant::now());
+        let (mut last, mut since) = (None, start);
+        loop {
+            match self.leadership() {
+                now if now != last => (last, since) = (now, Instant::now()),
+                Some((leader, _)) if since.elapsed() >= lasting => return Ok(leader),
+                _ => {}
             }
             ensure!(
                 start.elapsed() < DEADLINE,
                 "leaders do not last: {}",
                 self.states()
             );
+            // Every cluster starts with this, and asking more often would keep a core busy.
+            thread::sleep(10 * POLL);
         }
-        Ok(leader)
+    }
+
+    /// The running leader and its ballot, if all running members name the same.
+    fn leadership(&self) -> Option<(u32, u32)> {
+        let named_by = |node| {
+            let info = self.ask_group_info(node).ok()?;
+            let number = |name| field(&info, name)?.parse::<u32>().ok();
+            Some((number("leader")?, number("ballot").unwrap_or(0)))
+        };
+        let running = self.group().filter(|node| self.is_running(*node));
+        let named: Vec<_> = running.map(named_by).collect();
+        let (leader, ballot) = (*named.first()?)?;
+        (is_one_value(&named) && leader > 0 && self.is_running(leader)).then_some((leader, ballot))
     }
 
     /// Waits until all nodes have applied the same entries, and compares their data. There must be
