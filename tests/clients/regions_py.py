@@ -14,16 +14,15 @@ kind, protocol, ports = sys.argv[1], int(sys.argv[2]), [int(port) for port in sy
 TAGGED = ["{eu}", "{us}", "{ap}"]
 PREFIXES = [tag + ":" for tag in TAGGED] + ["eu:", "us:", "ap:", "nowhere:"]
 
-redirects = 0
+redirects = []
 
 
 def count_redirects(error):
     made = error.__init__
 
-    def init(self, *args):
-        global redirects
-        redirects += 1
-        made(self, *args)
+    def init(self, *args, **options):
+        redirects.append(args)
+        made(self, *args, **options)
 
     error.__init__ = init
 
@@ -102,7 +101,7 @@ for port in ports:
         keys = [prefix + "k" for prefix in PREFIXES]
         assert r.mget(keys) == [b"vw"] * len(keys)
         assert set(r.keys("*:k")) == {key.encode() for key in keys}
-    assert redirects == 0, f"{redirects} redirects: the slot map and the nodes disagree"
+    assert not redirects, f"the slot map and the nodes disagree: {redirects}"
     if kind == "cluster":
         slots = r.cluster_slots()
         assert sum(last - first + 1 for first, last in slots) == 16384, slots

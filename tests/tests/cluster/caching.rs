@@ -36,7 +36,7 @@ fn a_copy_is_given_up_whoever_is_asked_to_write_and_also_after_the_leader_was_ki
 
 #[test]
 fn who_does_not_want_to_hear_of_its_own_changes_does_not_on_any_member() {
-    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let cluster = Cluster::start(&Options::direct(3).steady()).unwrap();
     let (leader, others) = leader_and_others(&cluster);
     for (here, elsewhere) in [(leader, others[0]), (others[0], others[1])] {
         let place = Place {

@@ -1,17 +1,9 @@
 //! Redis Cluster's protocol: the port for it, what CLUSTER answers, and ROUTE.
-//!
-//! The leader may change while a test runs on a busy machine, so checks that depend on it are
-//! retried.
-
-use std::time::{Duration, Instant};
 
 use bailiwick_harness::cluster::Cluster;
 use bailiwick_harness::server::wait_until;
 
-use super::redirecting;
-
-/// Time after which a leader counts as stable: longer than an election takes.
-const LASTING: Duration = Duration::from_millis(700);
+use super::{leader_and_others, redirecting};
 
 /// The slot of `foo`.
 const SLOT: u16 = 12182;
@@ -39,39 +31,21 @@ fn port(cluster: &Cluster, node: u32) -> String {
     cluster.redirecting_address(node).port().to_string()
 }
 
-/// The nodes once they have agreed for a while on who leads: the leader, and a follower that knows
-/// it.
-fn leader_and_follower(cluster: &Cluster) -> (u32, u32) {
-    let find = || {
-        let targets = cluster.nodes().map(|node| (node, moved(cluster, node)));
-        let targets: Vec<_> = targets.collect();
-        let (leader, _) = targets.iter().find(|(_, target)| target.is_none())?;
-        let port = Some(port(cluster, *leader));
-        let (follower, _) = targets.iter().find(|(_, target)| *target == port)?;
-        Some((*leader, *follower))
-    };
-    let (mut found, mut since) = (None, Instant::now());
-    wait_until("a follower redirects to a leader", || {
-        let now = find();
-        if now != found || now.is_none() {
-            (found, since) = (now, Instant::now());
-        }
-        since.elapsed() > LASTING
-    })
-    .unwrap();
-    found.expect("it was just found")
+/// Three nodes whose leader stays; that leader, and a follower.
+fn leader_and_follower() -> (Cluster, u32, u32) {
+    let cluster = Cluster::start(&redirecting(3).steady()).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    (cluster, leader, others[0])
 }
 
 #[test]
 fn a_redirect_says_what_the_slot_map_says() {
-    let cluster = redirecting(3);
-    leader_and_follower(&cluster);
+    let (cluster, leader, _) = leader_and_follower();
+    let master = port(&cluster, leader);
     for node in cluster.nodes() {
-        wait_until("redirect and slot map agree", || {
-            let target = moved(&cluster, node);
-            target.unwrap_or_else(|| port(&cluster, node)) == master_port(&cluster, node)
-        })
-        .unwrap();
+        assert_eq!(master_port(&cluster, node), master);
+        let target = (node != leader).then(|| master.clone());
+        assert_eq!(moved(&cluster, node), target);
         // Other ports and other clients are never redirected.
         assert_eq!(cluster.lines(node).call("SET foo bar"), "+OK");
     }
@@ -79,8 +53,7 @@ fn a_redirect_says_what_the_slot_map_says() {
 
 #[test]
 fn only_the_cluster_port_is_that_of_a_cluster_node() {
-    let cluster = redirecting(3);
-    let (leader, follower) = leader_and_follower(&cluster);
+    let (cluster, leader, follower) = leader_and_follower();
     assert_eq!(cluster.lines(leader).call("SET foo bar"), "+OK");
     let mut names = Vec::new();
     for node in cluster.nodes() {
@@ -109,23 +82,19 @@ fn only_the_cluster_port_is_that_of_a_cluster_node() {
     let mut client = cluster.redirecting_lines(follower);
     assert_eq!(client.call("READONLY"), "+OK");
     wait_until("the copy has it", || client.call("GET foo") == "$3|bar").unwrap();
-    wait_until("a write is redirected", || {
-        client.call("SET foo baz").starts_with("-MOVED 12182 ")
-            || moved(&cluster, follower).is_none()
-    })
-    .unwrap();
+    let redirect = format!("-MOVED {SLOT} {}", cluster.redirecting_address(leader));
+    assert_eq!(client.call("SET foo baz"), redirect);
     // A transaction is redirected when its first command is queued.
     let mut client = cluster.redirecting_lines(follower);
     client.call("MULTI");
-    if client.call("SET foo baz").starts_with("-MOVED ") {
-        let reply = "-EXECABORT Transaction discarded because of previous errors.";
-        assert_eq!(client.call("EXEC"), reply);
-    }
+    assert_eq!(client.call("SET foo baz"), redirect);
+    let reply = "-EXECABORT Transaction discarded because of previous errors.";
+    assert_eq!(client.call("EXEC"), reply);
 }
 
 #[test]
 fn slots_are_counted_and_cannot_be_ordered_about() {
-    let cluster = redirecting(1);
+    let cluster = Cluster::start(&redirecting(1)).unwrap();
     let mut client = cluster.redirecting_lines(1);
     assert_eq!(client.call("MSET foo 1 {foo}bar 2 other 3"), "+OK");
     assert_eq!(client.call("CLUSTER KEYSLOT {foo}x"), ":12182");
@@ -187,8 +156,7 @@ fn slots_are_counted_and_cannot_be_ordered_about() {
 
 #[test]
 fn a_client_learns_where_a_key_lives_and_may_ask_to_be_sent_there() {
-    let cluster = redirecting(3);
-    let (leader, follower) = leader_and_follower(&cluster);
+    let (cluster, leader, follower) = leader_and_follower();
     let explain = |node| cluster.lines(node).call("ROUTE EXPLAIN foo");
     wait_until("both know who leads", || {
         explain(leader).ends_with("|$4|hops|:0|$4|slot|:12182")
@@ -224,7 +192,7 @@ fn a_client_learns_where_a_key_lives_and_may_ask_to_be_sent_there() {
 
 #[test]
 fn slot_stats_count_the_keys_of_each_slot() {
-    let cluster = super::redirecting(1);
+    let cluster = Cluster::start(&redirecting(1)).unwrap();
     let mut client = cluster.connect(1).unwrap();
     client.run("MSET {a}1 v {a}2 v b v").unwrap();
     for (selection, expected) in [

@@ -152,7 +152,7 @@ fn open_prefixes_share_the_limit_and_are_counted() {
 fn reads_through_any_node_count_on_every_member() {
     let mut options = limited(4, "allkeys-lfu").with("--lfu-log-factor", "0");
     options.group = vec![1, 2, 3];
-    let cluster = Cluster::start(&options.with("--lfu-decay-time", "0")).unwrap();
+    let cluster = Cluster::start(&options.steady().with("--lfu-decay-time", "0")).unwrap();
     leader_and_others(&cluster);
     for reader in cluster.nodes() {
         let mut client = cluster.lines(reader);

@@ -55,11 +55,12 @@ mod users;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 
-/// A cluster whose nodes have a second port, for clients that follow redirects.
-fn redirecting(nodes: u32) -> Cluster {
-    let mut options = Options::direct(nodes);
-    options.redirects = true;
-    Cluster::start(&options).unwrap()
+/// Options for nodes that have a second port, for clients that follow redirects.
+fn redirecting(nodes: u32) -> Options {
+    Options {
+        redirects: true,
+        ..Options::direct(nodes)
+    }
 }
 
 /// The leader, and the others.

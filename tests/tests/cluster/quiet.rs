@@ -39,6 +39,7 @@ fn a_quiet_leader_keeps_its_lease_and_every_member_serves() {
     // Without renewals, the time that is left would only fall.
     let mut left_before = u64::MAX;
     wait_until("the lease is renewed in quiet", || {
+        let leader = cluster.wait_for_leader().unwrap();
         let info = connect(&cluster, leader).run("GROUP INFO").unwrap().text();
         let left = field(&info, "lease_left_ms").unwrap().parse().unwrap();
         let is_quiet = field(&info, "is_quiet") == Some("1");

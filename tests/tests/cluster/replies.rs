@@ -192,8 +192,7 @@ fn a_job_comes_behind_the_invalidations_of_what_was_written_before_it() {
 
 #[test]
 fn cluster_clients_that_subscribe_at_every_node_get_an_event_once() {
-    let cluster = redirecting(3);
-    cluster.wait_for_lasting_leader().unwrap();
+    let cluster = Cluster::start(&redirecting(3).steady()).unwrap();
     let subscribers = cluster.nodes().map(|node| {
         cluster
             .lines(node)

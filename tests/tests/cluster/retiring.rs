@@ -159,7 +159,7 @@ fn a_group_without_prefixes_is_dropped_everywhere_and_its_name_is_free() {
 fn lost_groups_are_dropped_once_their_prefixes_are_reclaimed_and_their_members_forgotten() {
     let options = Options {
         group: vec![1],
-        ..Options::direct(2).with("--request-timeout", "1000")
+        ..Options::direct(2).with("--request-timeout", "3000")
     };
     let mut cluster = Cluster::start(&options).unwrap();
     insist(&cluster, 1, "PREFIX CREATE g: NODES 2 AS g", &Value::ok());

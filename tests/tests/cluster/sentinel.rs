@@ -88,11 +88,9 @@ impl Drop for Sentinel {
     }
 }
 
-/// Three nodes that rarely change their leader by themselves, even on a busy machine: Sentinel
-/// takes 20 seconds and more to notice a change.
+/// Three nodes whose leader stays: Sentinel takes 20 seconds and more to notice a change.
 fn steady() -> Cluster {
-    let options = Options::direct(3).with("--election-period", "500");
-    Cluster::start(&options).unwrap()
+    Cluster::start(&Options::direct(3).steady()).unwrap()
 }
 
 #[test]

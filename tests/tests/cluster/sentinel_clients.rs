@@ -30,7 +30,7 @@ fn libraries_find_the_leader_and_subscribers_hear_of_the_next() {
     let options = options
         .with("--sentinel-master-names", "shop")
         .with("--sentinel-password", "watch");
-    let mut cluster = Cluster::start(&options).unwrap();
+    let mut cluster = Cluster::start(&options.steady()).unwrap();
     let port = |node| {
         cluster
             .connect(node)
@@ -134,7 +134,7 @@ fn a_leader_without_a_majority_names_no_master_and_says_who_is_down() {
         sentinel: true,
         ..Options::direct(3)
     };
-    let mut cluster = Cluster::start(&options).unwrap();
+    let mut cluster = Cluster::start(&options.steady()).unwrap();
     let (leader, others) = super::leader_and_others(&cluster);
     let port = super::connect(&cluster, leader).run("CONFIG GET sentinel-port");
     let address = format!("127.0.0.1:{}", port.unwrap().list()[1].text());

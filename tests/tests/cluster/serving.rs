@@ -225,7 +225,7 @@ fn a_readonly_connection_of_a_follower_reads_what_is_there_and_still_writes() {
 #[test]
 fn the_leaders_maxmemory_counts_through_every_node() {
     const SCRIPT: &str = "return redis.call('SET', KEYS[1], 'v')";
-    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let cluster = Cluster::start(&Options::direct(3).steady()).unwrap();
     // Whether a write and a script are refused for lack of memory, for each node.
     let refused = || {
         let mut refused = Vec::new();
@@ -246,31 +246,18 @@ fn the_leaders_maxmemory_counts_through_every_node() {
         expect(&cluster, node, &order, &Value::ok());
     };
     assert_eq!(refused(), [false; 6]);
-    for _ in 0..20 {
-        let (leader, others) = leader_and_others(&cluster);
-        let ballot = || cluster.group_info::<u32>(leader, "ballot");
-        let led_in = ballot();
-        limit(others[0], 1);
-        let by_another = refused();
-        limit(leader, 1);
-        let by_the_leader = refused();
-        limit(leader, 0);
-        let by_nobody = refused();
-        limit(others[0], 0);
-        // On a busy machine another node may have become leader, whose setting then applied.
-        if cluster.leader() == Some(leader) && ballot() == led_in {
-            assert_eq!(by_another, [false; 6], "only the leader's counts");
-            assert_eq!(by_the_leader, [true; 6], "at once, through all nodes");
-            assert_eq!(by_nobody, [false; 6], "there is room again");
-            return;
-        }
-    }
-    panic!("nobody leads for a moment");
+    let (leader, others) = leader_and_others(&cluster);
+    limit(others[0], 1);
+    assert_eq!(refused(), [false; 6], "only the leader's counts");
+    limit(leader, 1);
+    assert_eq!(refused(), [true; 6], "at once, through all nodes");
+    limit(leader, 0);
+    assert_eq!(refused(), [false; 6], "there is room again");
 }
 
 #[test]
 fn an_idle_group_writes_next_to_nothing() {
-    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let cluster = Cluster::start(&Options::direct(3).steady()).unwrap();
     let (leader, others) = leader_and_others(&cluster);
     let mut client = connect(&cluster, others[0]);
     for n in 0..100 {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_harness::cluster::Cluster;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::wait_until;
 
@@ -16,8 +16,14 @@ struct Spread(Cluster);
 
 impl Spread {
     fn start() -> Self {
-        let spread = Self(redirecting(3));
+        Self::start_with(&redirecting(3))
+    }
+
+    fn start_with(options: &Options) -> Self {
+        let spread = Self(Cluster::start(options).unwrap());
         let mut client = spread.0.lines(1);
+        // It would take the lead of the root group from a node that gets a group of its own.
+        assert_eq!(client.call("CLUSTER PLAN PAUSE"), "+OK");
         for (name, id) in [("eu", 2), ("us", 3)] {
             let order = format!("PREFIX CREATE {name}: NODES {id} AS {name}");
             assert_eq!(client.call(&order), "+OK");
@@ -83,7 +89,7 @@ fn scan(client: &mut Lines, options: &str, mut meanwhile: impl FnMut()) -> BTree
 
 #[test]
 fn every_node_lists_the_keys_of_all_groups() {
-    let spread = Spread::start();
+    let spread = Spread::start_with(&redirecting(3).steady());
     let keys = spread.fill();
     let of = |prefix: &str| -> BTreeSet<String> {
         let mine = keys.iter().filter(|key| key.starts_with(prefix));

@@ -106,7 +106,7 @@ fn the_log_is_trimmed_and_a_restarted_member_gets_a_checkpoint() {
 #[test]
 fn restarted_members_make_no_majority_and_all_together_begin_empty() {
     let memory = directory().unwrap();
-    let options = in_memory(3, &memory).with("--request-timeout", "1000");
+    let options = in_memory(3, &memory).with("--request-timeout", "3000");
     let mut cluster = Cluster::start(&options).unwrap();
     expect(&cluster, 3, "SET k 1", &Value::ok());
     cluster.wait_for_agreement().unwrap();

@@ -19,7 +19,6 @@ fn the_console_works_and_foreign_pages_change_nothing() {
         .with("--request-timeout", "60000");
     layout.http = true;
     let world = World::start(&layout).unwrap();
-    world.wait_until_settled(1, "eu:").unwrap();
     let (_server, single) = start(&[]);
     let in_region = |region| world.cluster.http_address(world.node_in(region));
     let addresses = [in_region("eu"), in_region("us"), single];

@@ -29,8 +29,6 @@ fn a_request_counts_once_for_the_prefix_of_its_first_key() {
     let mut layout = Layout::three(1).owning("us:x:", "us");
     layout.http = true;
     let world = World::start(&layout).unwrap();
-    world.wait_for_owner("us:x:", "us").unwrap();
-    world.wait_until_settled(1, "us:x:").unwrap();
     let mut client = world.connect("eu").unwrap();
     let cases: [(&[&str], &[&str]); 6] = [
         (&["SET eu:a 1", "PING", "GET eu:a"], &["eu: 2 15 12"]),

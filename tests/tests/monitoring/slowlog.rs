@@ -12,8 +12,8 @@ pub(super) fn group_and_outsider(options: Options) -> (Cluster, u32, u32) {
         group: MEMBERS.to_vec(),
         ..options
     };
-    let cluster = Cluster::start(&options.with("--fsync", "never")).unwrap();
-    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let cluster = Cluster::start(&options.steady().with("--fsync", "never")).unwrap();
+    let leader = cluster.wait_for_leader().unwrap();
     (cluster, leader, leader % 3 + 1)
 }
 

@@ -18,12 +18,18 @@ const INSTALLED: &str = env!("CARGO_TARGET_TMPDIR");
 
 const KINDS: [&str; 2] = ["plain", "cluster"];
 
-fn start() -> World {
+/// Starts the regions for clients of a kind.
+fn start(kind: &str) -> World {
     let mut layout = Layout::three(1)
         .owning("{eu}", "eu")
         .owning("{us}", "us")
         .owning("{ap}", "ap");
     layout.redirects = true;
+    if kind == "cluster" {
+        // After an election, a redirect is right, and a group of one has none. The slot map has the
+        // same form: each node is the master of a tag, and so none is shown as a replica.
+        layout.root = vec![2];
+    }
     World::start(&layout).unwrap()
 }
 
@@ -40,8 +46,8 @@ fn ports(world: &World, kind: &str) -> Vec<String> {
 #[test]
 fn redis_py_is_at_home_everywhere() {
     let python = libraries::python(Path::new(INSTALLED)).unwrap();
-    let world = start();
     for kind in KINDS {
+        let world = start(kind);
         for protocol in ["2", "3"] {
             let mut command = Command::new(&python);
             command.arg("-B").arg(format!("{SCRIPTS}/regions_py.py"));
@@ -54,9 +60,9 @@ fn redis_py_is_at_home_everywhere() {
 #[test]
 fn ioredis_and_node_redis_are_at_home_everywhere() {
     let directory = libraries::node(Path::new(INSTALLED)).unwrap();
-    let world = start();
-    for library in ["ioredis", "node-redis"] {
-        for kind in KINDS {
+    for kind in KINDS {
+        let world = start(kind);
+        for library in ["ioredis", "node-redis"] {
             let mut command = Command::new("node");
             command
                 .current_dir(&directory)
@@ -69,11 +75,13 @@ fn ioredis_and_node_redis_are_at_home_everywhere() {
 
 #[test]
 fn redis_rs_is_at_home_everywhere() {
-    let world = start();
+    let world = start("plain");
     for port in ports(&world, "plain") {
         let client = redis::Client::open(format!("redis://127.0.0.1:{port}/")).unwrap();
         use_keys(&mut client.get_connection().unwrap()).unwrap();
     }
+    drop(world);
+    let world = start("cluster");
     for port in ports(&world, "cluster") {
         let nodes = vec![format!("redis://127.0.0.1:{port}/")];
         // The library must not hide an error by trying again.

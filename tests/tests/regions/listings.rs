@@ -16,13 +16,12 @@ const PREFIXES: [&str; 5] = ["eu:", "us:", "ap:", "us:shop:", ""];
 
 const KEYS_EACH: usize = 200;
 
-/// A short timeout, so that a region that is cut off is soon given up.
-const REQUEST_TIMEOUT_MS: &str = "1500";
-
 fn filled() -> (World, BTreeSet<String>) {
-    let layout = Layout::three(1)
-        .owning("us:shop:", "ap")
-        .with("--request-timeout", REQUEST_TIMEOUT_MS);
+    fill(Layout::three(1))
+}
+
+fn fill(layout: Layout) -> (World, BTreeSet<String>) {
+    let layout = layout.owning("us:shop:", "ap");
     let world = World::start(&layout).unwrap();
     let mut client = world.connect("ap").unwrap();
     let mut keys = BTreeSet::new();
@@ -133,7 +132,9 @@ fn a_scan_returns_every_key_although_a_prefix_moves_meanwhile() {
 
 #[test]
 fn a_listing_that_cannot_reach_an_owner_is_an_error_that_names_the_prefix() {
-    let (world, keys) = filled();
+    // A region that is cut off is soon given up. The other requests must not wait for a disk.
+    let layout = Layout::three(1).with("--request-timeout", "2000");
+    let (world, keys) = fill(layout.with("--fsync", "never"));
     world.set_around("us", Rule::HELD);
     for line in ["DBSIZE", "KEYS *", "SCAN 0", "SCAN 0 MATCH us:* COUNT 10"] {
         let text = expect_error(&world, "eu", line, "CLUSTERDOWN");

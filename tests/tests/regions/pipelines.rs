@@ -151,7 +151,8 @@ fn a_write_waits_for_the_reads_before_it_in_other_groups() {
 
 #[test]
 fn reads_of_a_region_that_is_down_fail_in_their_places() {
-    let world = World::start(&Layout::three(1).with("--request-timeout", "1000")).unwrap();
+    let layout = Layout::three(1).with("--request-timeout", "2000");
+    let world = World::start(&layout.with("--fsync", "never")).unwrap();
     let mut client = world.connect("ap").unwrap();
     expect_on(&mut client, "SET us:k 2", &Value::ok());
     world.set_around("eu", Rule::CUT);

@@ -50,7 +50,11 @@ fn three_groups_with(options: Options) -> Cluster {
 
 /// Four nodes of the region `here`, of which three are the root group.
 fn four_nodes() -> Cluster {
-    let mut options = Options::direct(4).with("--fsync", "never");
+    four_nodes_with(Options::direct(4))
+}
+
+fn four_nodes_with(options: Options) -> Cluster {
+    let mut options = options.with("--fsync", "never");
     (options.group, options.redirects) = (vec![1, 2, 3], true);
     let cluster = Cluster::start(&options).unwrap();
     await_reply(

@@ -4,12 +4,12 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use bailiwick_harness::client::{Address, Client, Value};
-use bailiwick_harness::cluster::{Cluster, field};
+use bailiwick_harness::cluster::{Cluster, Options, field};
 use bailiwick_harness::regions::in_map;
 use bailiwick_harness::server::wait_until;
 use bailiwick_harness::slots::{HeldSlots, SLOTS, masters, slot_of};
 
-use super::{await_shares, fill, four_nodes, order};
+use super::{await_shares, fill, four_nodes_with, order};
 
 fn connect(cluster: &Cluster, node: u32) -> Client {
     Client::connect(&Address::Tcp(cluster.redirecting_address(node))).unwrap()
@@ -67,11 +67,16 @@ fn ports_by_shards(client: &mut Client) -> Vec<u16> {
 
 #[test]
 fn every_node_shows_the_leaders_of_the_ranges_as_masters() {
-    let cluster = four_nodes();
+    let cluster = four_nodes_with(Options::direct(4).steady());
     let keys = fill(&cluster, "key:", 400);
     order(&cluster, "PREFIX SET '' SPREAD REGION here");
     let ranges = await_shares(&cluster, "", 4);
     order(&cluster, "CLUSTER PLAN PAUSE");
+    wait_until("no step moves a leader any more", || {
+        let plan = cluster.lines(1).call("CLUSTER PLAN");
+        plan.contains("|paused|") && !plan.contains("|running|")
+    })
+    .unwrap();
     let expected = await_masters(&cluster, &ranges);
     let mut counted = 0;
     for node in cluster.nodes() {

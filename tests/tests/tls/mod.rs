@@ -302,7 +302,7 @@ fn cluster_clients_are_sent_to_ports_with_tls() {
     options.tls = true;
     options.arguments = identity.arguments(&authority.file());
     options.arguments.extend(OPEN.map(str::to_owned));
-    let cluster = Cluster::start(&options).unwrap();
+    let cluster = Cluster::start(&options.steady()).unwrap();
     let config = authority.client(None).unwrap();
     let ports = |which: usize| {
         let mut ports: Vec<_> = (1..=3)

@@ -1,7 +1,5 @@
 //! The ways that differ in the node, or the port, that a client connects to.
 
-use std::time::{Duration, Instant};
-
 use anyhow::{Context, Result, ensure};
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Address, Client, Value};
@@ -12,10 +10,6 @@ use super::{Connection, Deployment, speaking};
 
 /// Settings of all nodes.
 const FLAGS: [&str; 4] = ["--fsync", "never", "--threads", "1"];
-/// So long that a busy machine causes no election, after which a node would have another role.
-const ELECTION_PERIOD_MS: &str = "1000";
-/// Time after which a leader stays: longer than an election takes.
-const LASTING: Duration = Duration::from_secs(5);
 
 /// Options of a cluster with the settings of all nodes.
 pub(super) fn options(nodes: u32) -> Options {
@@ -90,7 +84,7 @@ pub(super) fn cluster_port() -> Result<Box<dyn Deployment>> {
 impl OneGroup {
     fn start(role: Role) -> Result<Box<dyn Deployment>> {
         let nodes = 2 + u32::from(role == Role::Outside);
-        let mut options = options(nodes).with("--election-period", ELECTION_PERIOD_MS);
+        let mut options = options(nodes).steady();
         options.group = vec![1, 2];
         options.redirects = role == Role::Master;
         let cluster = Cluster::start(&options)?;
@@ -100,17 +94,7 @@ impl OneGroup {
                 matches!(reply, Ok(Value::Null))
             })?;
         }
-        // The lead can change during the first election periods of a group.
-        let (mut last, mut since) = (None, Instant::now());
-        wait_until("a leader stays", || {
-            std::thread::sleep(Duration::from_millis(100));
-            let leader = cluster.leader();
-            if leader.is_none() || leader != last {
-                (last, since) = (leader, Instant::now());
-            }
-            since.elapsed() >= LASTING
-        })?;
-        let leader = last.context("there is no leader")?;
+        let leader = cluster.wait_for_leader()?;
         let follower = cluster.group().find(|node| *node != leader);
         let follower = follower.context("the group has one member")?;
         Ok(Box::new(Self {

@@ -124,17 +124,16 @@ fn group_commands_work_through_a_node_that_is_in_no_group() {
     assert_eq!(column(&plan(&cluster, 4), "steps", "state"), ["waiting"]);
     order(&cluster, 4, "CLUSTER PLAN RESUME");
     await_members(&cluster, 1, "g", &[2, 3, 4]);
-    let listed = &groups(&cluster, 1)["g"];
-    assert_eq!(
-        (&*listed.regions, &*listed.rule),
-        ("eu:2 us:1", "REGIONS eu:2 us:1")
-    );
+    eventually(&cluster, 1, "the rule is listed as met", || {
+        let listed = &groups(&cluster, 1)["g"];
+        (&*listed.regions, &*listed.rule) == ("eu:2 us:1", "REGIONS eu:2 us:1")
+    });
     expect(&cluster, 4, "GET g:key", &Value::bytes("kept"));
 
     for _ in 0..2 {
         order(&cluster, 4, "GROUP CREATE h REGIONS eu:1 us:1");
     }
-    assert_eq!(groups(&cluster, 4)["h"].members, [1, 4]);
+    await_members(&cluster, 4, "h", &[1, 4]);
     expect_error(&cluster, 4, "GROUP CREATE h REGIONS eu:2", "EXISTS");
 }
 
@@ -160,7 +159,7 @@ fn a_drained_node_hands_over_everything_and_clients_notice_nothing() {
     order(&cluster, 1, "GROUP TRANSFER root 3");
     await_drained(3);
     order(&cluster, 1, "CLUSTER FORGET 3");
-    assert_eq!(groups(&cluster, 1)["root"].members, [1, 2, 4]);
+    await_members(&cluster, 1, "root", &[1, 2, 4]);
     assert_eq!(column(&plan(&cluster, 1), "draining", "node"), [""; 0]);
     for clients in clients {
         clients.wait_for(10).unwrap();
