@@ -2,7 +2,7 @@
 //!
 //! [`group`] puts a replicated log under a state. [`directory`] says which group owns which prefix,
 //! and [`handoff`] moves prefixes. [`routing`] decides where a request runs, and [`proxy`] runs it
-//! on other nodes. [`cluster_node`] joins them with links and threads. [`NodeCore`] gives the code
+//! on other nodes, and [`transaction`] in several groups at once. [`cluster_node`] joins them with links and threads. [`NodeCore`] gives the code
 //! that serves clients access to all of it. [`joining`] adds and removes nodes, and
 //! [`planner`] places members and leaders on them.
 //! [`overlay`] reaches those to which there is no link. [`client_memory`] bounds the buffers of
@@ -43,6 +43,7 @@ pub mod text_file;
 pub mod threads;
 pub mod thresholds;
 pub mod trace;
+pub mod transaction;
 pub mod upgrade;
 pub mod upgrade_notices;
 

@@ -94,7 +94,7 @@ impl Awaited {
 
     /// Records that the key was set.
     #[inline]
-    pub(super) fn note_set(&mut self, database: usize, key: &[u8]) {
+    pub fn note_set(&mut self, database: usize, key: &[u8]) {
         if !self.keys.is_empty() {
             self.mark(database, key, true);
         }

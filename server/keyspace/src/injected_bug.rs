@@ -74,6 +74,20 @@ pub enum InjectedBug {
     CopiesNotLimited,
     /// A leader carries out the planner's steps whatever has changed.
     GuardNotChecked,
+    /// The decider of a transaction uses keys that another transaction has locked.
+    DeciderIgnoresLocks,
+    /// A decider commits an attempt after it has told a participant to abort it.
+    CommittedAfterAbort,
+    /// A decider forgets a commit as soon as one participant has applied it.
+    CommitForgottenEarly,
+    /// Reads see keys that a transaction has locked.
+    LockedKeysRead,
+    /// The reads of several groups are not checked for writes between them.
+    SnapshotNotValidated,
+    /// A prefix is frozen and moved although a transaction has locked one of its keys.
+    FrozenWhileLocked,
+    /// A coordinator aborts an attempt whose decider has not answered.
+    AbortedWhenUncertain,
 }
 
 #[cfg(debug_assertions)]

@@ -220,6 +220,7 @@ pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
     session.reply_mode = ReplyMode::On;
     session.no_touch = false;
     session.redirects_all = false;
+    session.is_atomic = true;
     *session.client.traceparent.lock() = None;
     let user = context.node.users.default_user().clone();
     session.is_authenticated = user.needs_no_password();

@@ -63,8 +63,8 @@ pub enum Pending {
     },
     /// Long work, which runs on a thread of its own and writes the reply.
     Blocking(Work),
-    /// The state of the keys, as this group reports it; they are then watched.
-    Watch(Target),
+    /// The state of the keys, as their groups report it; they are then watched.
+    Watch,
     /// A script that goes to its group separately, with the rights of its client.
     Limited,
     /// The parts of a request that concerns several groups.
@@ -238,6 +238,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::ClusterStatus => cluster::status::status(context),
         C::Sentinel => sentinel::sentinel(context),
         C::RouteExplain => route::explain(context),
+        C::RouteAtomic => route::atomic(context),
         C::RouteMode => route::mode(context),
         C::GroupList => group::list::list(context),
         C::GroupInfo => group::info::info(context),

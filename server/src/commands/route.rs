@@ -1,4 +1,4 @@
-//! ROUTE: where a key lives, and whether this connection is redirected there.
+//! ROUTE: where a key lives, and what becomes of this connection's requests for other groups.
 
 use std::time::Duration;
 
@@ -173,5 +173,20 @@ pub(super) fn mode(context: &mut NodeContext<'_>) -> NodeOutcome {
         ));
     };
     context.session.redirects_all = redirects;
+    context.ok()
+}
+
+/// `ROUTE ATOMIC ON|OFF`.
+pub(super) fn atomic(context: &mut NodeContext<'_>) -> NodeOutcome {
+    context.session.is_atomic = match &*context.args.arg(2).to_ascii_lowercase() {
+        b"on" => true,
+        b"off" => false,
+        _ => {
+            return Err(CommandError::text(
+                "ERR expected on (keys of several groups are used in one transaction) or off (such \
+                 requests are split or refused)",
+            ));
+        }
+    };
     context.ok()
 }

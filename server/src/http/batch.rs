@@ -110,7 +110,10 @@ impl CommandBatch {
                     return Err(HttpError::bad_request(text));
                 }
                 self.changes_session |= command.parent == "client"
-                    || matches!(which, C::Select | C::Readonly | C::RouteMode | C::Debug);
+                    || matches!(
+                        which,
+                        C::Select | C::Readonly | C::RouteMode | C::RouteAtomic | C::Debug
+                    );
             }
             self.may_block |= command.has(Flag::Blocking) || command.name.starts_with("wait");
         }

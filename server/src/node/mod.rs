@@ -10,6 +10,7 @@ mod entrance;
 mod error_counts;
 mod following;
 pub mod key_sizes;
+mod key_turns;
 mod monitor;
 mod pause;
 pub mod prefix_stats;
@@ -47,6 +48,7 @@ use tokio::sync::watch;
 pub use cluster_settings::ClusterSettings;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
+pub use key_turns::KeyTurns;
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
 
@@ -126,6 +128,8 @@ pub struct Node {
     pub notifications: Arc<Notifications>,
     /// `CLIENT PAUSE`.
     pub pause: Pause,
+    /// The order of this node's transactions across groups.
+    pub key_turns: KeyTurns,
     /// Following Redis servers.
     pub following: Following,
     /// The last count of keys by size.
@@ -310,6 +314,7 @@ impl Node {
             notifications,
             pubsub,
             pause: Pause::default(),
+            key_turns: KeyTurns::default(),
             following: Following::default(),
             status_reports: Mutex::default(),
             latency: Mutex::default(),

@@ -106,8 +106,8 @@ pub struct Session {
     pub queued: Option<Queued>,
     /// Keys watched by WATCH.
     pub watched: Vec<Watched>,
-    /// The group that reported the state of the watched keys.
-    pub watched_in: Option<Target>,
+    /// The group that reported the state of each watched key.
+    pub watched_in: Vec<Target>,
     /// Replies to send.
     pub reply_mode: ReplyMode,
     /// True if reads do not count as accesses: `CLIENT NO-TOUCH`.
@@ -118,6 +118,8 @@ pub struct Session {
     pub port: Port,
     /// True if the client is redirected to where keys belong: `ROUTE MODE redirect`.
     pub redirects_all: bool,
+    /// False if requests for keys of several groups are split or refused: `ROUTE ATOMIC OFF`.
+    pub is_atomic: bool,
     /// Number of keys that each group reported when this client last listed keys.
     pub weights: Weights,
     /// What the client has announced with REPLCONF.
@@ -146,12 +148,13 @@ impl Session {
             user,
             queued: None,
             watched: Vec::new(),
-            watched_in: None,
+            watched_in: Vec::new(),
             reply_mode: ReplyMode::On,
             no_touch: false,
             has_timed_out: false,
             port,
             redirects_all: false,
+            is_atomic: true,
             replica: None,
             weights: Weights::new(),
             marks: Marks::default(),
@@ -228,7 +231,7 @@ impl Session {
     /// Drops the watched keys.
     pub fn unwatch(&mut self) {
         self.watched.clear();
-        self.watched_in = None;
+        self.watched_in.clear();
         self.client.watched.store(0, Ordering::Relaxed);
         self.client.set(ClientFlag::Watching, false);
     }

@@ -8,7 +8,7 @@
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 
 use crate::authority::{Authority, NotServed};
-use crate::commands::{Command, Keys, lookup_logged, not_served_of};
+use crate::commands::{Command, Keys, lookup_logged, misplaced_key};
 use crate::state::{ItemReader, LoggedItem, LoggedStep, ProposalWriter, ProxiedStep, Watched};
 
 /// The reason why a request with these watched keys and commands is not to be logged: it names a
@@ -22,7 +22,7 @@ pub fn unserved_keys<'a>(
     let commands = commands.into_iter();
     let mut keyed = commands.filter(|(command, _)| command.keys != Keys::None);
     let of_watched = watched.find_map(|it| NotServed::of(authority.place(&it.key)));
-    of_watched.or_else(|| keyed.find_map(|(command, args)| not_served_of(authority, command, args)))
+    of_watched.or_else(|| keyed.find_map(|(command, args)| misplaced_key(authority, command, args)))
 }
 
 /// What to log in place of a proxied proposal that has passed

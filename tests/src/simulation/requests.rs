@@ -92,6 +92,7 @@ pub(super) fn transaction(
         .request
         .items
         .push(Item::Transaction(Box::new(Transaction {
+            across: None,
             watched,
             steps,
             arguments,

@@ -10,10 +10,12 @@ use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
 use super::room::{self, RoomScope};
-use super::source::{COMMITTED, Stage};
-use super::step::{Answer, End, Step};
+use super::source::{COMMITTED, LOCKED, Stage};
+use super::step::{Answer, End, Step, code};
 use super::turns::Lane;
-use super::{Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Source, Yield, bootstrap};
+use super::{
+    Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Source, Yield, bootstrap, settlements,
+};
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::routing::internal_request::{self, Failure};
@@ -23,6 +25,11 @@ use crate::routing::libraries;
 const POLL: Duration = Duration::from_millis(10);
 /// Maximum time for one delegation before others have their turn.
 const TURN: Duration = Duration::from_secs(2);
+
+/// Maximum number of transactions that one job settles.
+const SETTLED_AT_ONCE: usize = 1024;
+/// Pause before a prefix whose keys were locked is frozen again.
+const LOCKS_POLL: Duration = Duration::from_millis(2);
 
 /// Runs a job, as far as possible.
 pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Progress) -> End {
@@ -44,8 +51,44 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
             &group,
             Reshaper::sorter(key.group, SORT_STEP_KEYS),
         ),
+        (JobKind::Settle(other), Some(group)) => settle(node, &group, other),
         (JobKind::Yield, Some(group)) => let_go(handoffs, node, &group, &key.prefix),
     }
+}
+
+/// Settles overdue transactions with another group, many in one round trip.
+fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
+    let state = group.state();
+    let due = settlements(&state, group.time_ms(&state)).filter(|it| it.other == other);
+    let due: Vec<_> = due.take(SETTLED_AT_ONCE).collect();
+    drop(state);
+    let asked: Vec<_> = due
+        .iter()
+        .map(|it| send(node, other, &it.request()))
+        .collect();
+    let (mut concluded, mut failure) = (Vec::new(), None);
+    for (settlement, asked) in due.iter().zip(asked) {
+        let answer = asked.wait();
+        concluded.extend(
+            settlement
+                .conclusion(&answer)
+                .map(|it| send(node, group.id(), &it)),
+        );
+        failure = failure.or(answer.err());
+    }
+    for sent in concluded {
+        failure = failure.or(sent.wait().err());
+    }
+    let Some(reason) = failure.map(|it| it.to_string()) else {
+        return End::Done;
+    };
+    tracing::warn!(
+        group = group.name(),
+        transactions = due.len(),
+        reason,
+        "transactions across groups were not settled; trying again"
+    );
+    End::Failed(reason)
 }
 
 /// Has the functions arrive before the keys: the destination may have been created a moment ago. A
@@ -97,6 +140,9 @@ fn hand_over(
     let mut answer = None;
     let end = loop {
         if !may_go_on(handoffs, group) {
+            break End::Later;
+        }
+        if answer.as_ref().is_some_and(|it| code(it) == LOCKED) && !handoffs.pause(LOCKS_POLL) {
             break End::Later;
         }
         let step = source.next(&group.state(), answer.take());

@@ -15,7 +15,8 @@
 //! once, because a job waits for remote groups. Jobs take turns by the groups that they need
 //! (`turns`), so those that wait for a lost group hold up no others. [`order`] carries out operators' orders, and
 //! [`bootstrap`] the cluster's file. The root group's leader also has jobs that give other groups
-//! its function libraries (`supplies`).
+//! its function libraries (`supplies`), and each leader settles the transactions across groups that
+//! their coordinators have left ([`Settlement`]).
 //!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
@@ -32,6 +33,7 @@ pub mod ranges;
 mod reclaim;
 mod reshaper;
 pub mod room;
+mod settling;
 mod source;
 mod step;
 mod supplies;
@@ -55,6 +57,7 @@ pub use parent::Parent;
 pub use progress::{Progress, Sample};
 pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};
 pub use reshaper::Reshaper;
+pub use settling::{Settlement, settlements};
 pub use source::{Source, Stage};
 pub use step::{Answer, End, Step};
 pub use yielding::{Reclaimed, Yield, reclaimed};
@@ -132,6 +135,8 @@ enum JobKind {
     Yield,
     /// Gives a group the function libraries of the root group.
     Supply,
+    /// Settles the transactions with this other group that their coordinators have left.
+    Settle(GroupId),
 }
 
 /// The prefixes that a group lost while it was away, as of the given versions of its authority and
@@ -322,6 +327,12 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
         }
         let lost = lost(handoffs, node, group);
         let state = group.state();
+        for Settlement { other, .. } in settlements(&state, group.time_ms(&state)) {
+            wanted.insert(
+                Key::new(JobKind::Settle(other), id, b""),
+                Lane::within(other),
+            );
+        }
         for (duty, prefix) in duties(&state) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,

@@ -39,6 +39,8 @@ use super::step::{Answer, End, Order, Step, code, failed};
 /// The error code when an attempt cannot be aborted because it was committed.
 pub(super) const COMMITTED: &str = "COMMITTED";
 
+/// The error code when a prefix cannot be frozen yet, because transactions have locked keys of it.
+pub(super) const LOCKED: &str = "LOCKED";
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
 const MAX_PENDING: usize = 4;
 
@@ -148,7 +150,9 @@ impl Source {
     #[must_use]
     pub fn is_ready(state: &State, prefix: &[u8]) -> bool {
         matches!(leaving(state, prefix), Some((_, Phase::Frozen { .. })))
-            || !state.keyspace.is_being_sorted(prefix) && !state.authority.is_reshaping(prefix)
+            || !state.keyspace.is_being_sorted(prefix)
+                && !state.authority.is_reshaping(prefix)
+                && !is_in_doubt(state, prefix)
     }
 
     /// The current stage.
@@ -213,6 +217,11 @@ impl Source {
                 if answer.is_err() =>
             {
                 failed(answer)
+            }
+            // The refusal keeps new locks away, so the present ones soon are the last.
+            Stage::Freezing if code(answer) == LOCKED && !is_in_doubt(state, &self.prefix) => {
+                self.stage = Stage::Copying;
+                self.copy(state)
             }
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
@@ -408,6 +417,12 @@ fn leaving(state: &State, prefix: &[u8]) -> Option<(HandoffTarget, Phase)> {
             Some((HandoffTarget { to, epoch }, owned.phase))
         }
     }
+}
+
+/// Whether a key of the prefix is locked by a transaction whose decider does not answer.
+fn is_in_doubt(state: &State, prefix: &[u8]) -> bool {
+    let mut parts = state.authority.transactions.prepared_under(prefix);
+    parts.any(|it| it.is_in_doubt(state.time_ms))
 }
 
 /// The number is unique: a node begins each attempt behind a new entry of the log.

@@ -1,6 +1,7 @@
 //! The parts of a proposal that are run one after the other.
 
 use bailiwick_frame::{Args, RequestBuf};
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandRef;
 use bailiwick_state_machine::state::Watched;
 
@@ -75,6 +76,9 @@ pub struct Transaction {
     /// Index of its MULTI among the proposal's requests, if that and the steps have not been
     /// answered yet: the item's reply then begins with [confirmations](Transaction::confirm).
     pub multi: Option<usize>,
+    /// If its keys are known to belong to several groups: the one that has reported the state of
+    /// each watched key.
+    pub across: Option<Vec<GroupId>>,
 }
 
 /// One queued request.

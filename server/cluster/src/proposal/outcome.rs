@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, DeniedCalls};
 
@@ -33,6 +34,8 @@ pub struct ProposalOutcome {
     pub is_uncertain: bool,
     /// True if this node ran it, and so knows what its scripts have read.
     pub ran_here: bool,
+    /// The groups of its keys, if it ran as a transaction across groups.
+    pub involved: Vec<GroupId>,
     /// The calls that its scripts were denied, if this node ran it.
     pub denied: DeniedCalls,
     /// Commands that were refused or failed, for statistics.

@@ -42,6 +42,8 @@ pub struct ProposalRequest {
     pub runs_script: bool,
     /// True if its client accepts this node's state, even if others are ahead.
     pub may_be_stale: bool,
+    /// True if an item whose keys turn out to belong to several groups runs as a transaction.
+    pub is_atomic: bool,
     /// The answers that this node has given to its scripts, and whether a script may ask for more;
     /// in that case it is the only item. Requires that the group's log supports such answers
     /// ([`Level::V6`]).
@@ -68,6 +70,7 @@ impl Default for ProposalRequest {
             listener: 0,
             runs_script: false,
             may_be_stale: false,
+            is_atomic: false,
             given: None,
             trace: None,
         }

@@ -1,9 +1,9 @@
 //! Commands that are split because their keys belong to several groups: the part for each group,
 //! and the merged reply. Pure; the connection does the asking.
 //!
-//! Only commands whose parts make sense by themselves are split: their guarantee for one key says
-//! nothing about another ([`FanOut`] in the command table lists them). The parts run at the same
-//! time, so a command that fails in one group may have been executed in others.
+//! Only commands whose parts make sense by themselves are split ([`FanOut`] in the command table
+//! lists them). Outside a transaction, the parts run independently, so a command that fails in one
+//! group may have been executed in others.
 
 use std::collections::BTreeMap;
 
@@ -23,11 +23,11 @@ pub struct Part {
 
 /// A part's reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartReply {
+pub struct PartReply<B = Vec<u8>> {
     /// Indexes of the request's arguments that it is about, in the order of the part.
     pub keys: Vec<usize>,
     /// The reply, as the group gave it.
-    pub reply: Vec<u8>,
+    pub reply: B,
 }
 
 /// Divides the keys among their groups. Parts and their keys are in the order of the request.
@@ -57,12 +57,12 @@ pub fn divide(
 pub fn merge(
     how: FanOut,
     keys: usize,
-    pieces: &[PartReply],
+    pieces: &[PartReply<impl AsRef<[u8]>>],
     out: &mut Encoder<'_>,
 ) -> Result<(), CommandError> {
     let failed = pieces
         .iter()
-        .filter_map(|piece| Some((piece.keys.first()?, error_of(&piece.reply)?)))
+        .filter_map(|piece| Some((piece.keys.first()?, error_of(piece.reply.as_ref())?)))
         .min_by_key(|(first, _)| **first);
     if let Some((_, error)) = failed {
         return Err(error);
@@ -70,7 +70,9 @@ pub fn merge(
     match how {
         FanOut::Each => merge_each(keys, pieces, out),
         _ => {
-            let sums = pieces.iter().map(|piece| ReplyRef::integer(&piece.reply));
+            let sums = pieces
+                .iter()
+                .map(|piece| ReplyRef::integer(piece.reply.as_ref()));
             let sum = sums.sum::<Option<i64>>().ok_or(UNEXPECTED_REPLY)?;
             out.integer(sum);
             Ok(())
@@ -105,12 +107,12 @@ pub fn common(replies: &[Vec<u8>]) -> Option<Vec<u8>> {
 
 fn merge_each(
     keys: usize,
-    pieces: &[PartReply],
+    pieces: &[PartReply<impl AsRef<[u8]>>],
     out: &mut Encoder<'_>,
 ) -> Result<(), CommandError> {
     let mut by_key: Vec<Option<&[u8]>> = vec![None; keys];
     for piece in pieces {
-        let elements = ReplyRef::elements(&piece.reply).ok_or(UNEXPECTED_REPLY)?;
+        let elements = ReplyRef::elements(piece.reply.as_ref()).ok_or(UNEXPECTED_REPLY)?;
         if elements.len() != piece.keys.len() {
             return Err(UNEXPECTED_REPLY);
         }

@@ -5,8 +5,8 @@
 //! serves (`authority`).
 //!
 //! A command whose keys belong to one group runs there. A command that names no key concerns the
-//! whole keyspace, and one whose keys belong to several groups is split if its parts make sense by
-//! themselves; `fan_out` handles both. Anything else is refused.
+//! whole keyspace (`listing`). One whose keys belong to several groups runs as a transaction across
+//! groups; where that is not possible or not wanted, it is split (`fan_out`) or refused.
 
 pub mod abandoned_waiter;
 pub mod blocked_request;
@@ -153,16 +153,15 @@ impl Routes {
         }
     }
 
-    /// Where a transaction runs: all its keys, watched ones included, must belong to one group.
-    /// `None` if it names no key.
+    /// Where a transaction runs, by all its keys, watched ones included.
     ///
     /// # Errors
-    /// The keys belong to several groups, or one of the commands concerns a keyspace that is divided.
+    /// One of the commands concerns a keyspace that is divided.
     pub fn of_transaction<'t>(
         &self,
         watched: &[Watched],
         commands: impl IntoIterator<Item = (CommandRef, Args<'t>)>,
-    ) -> Result<Option<Target>, CommandError> {
+    ) -> Result<Route, CommandError> {
         let mut all = self.of_keys(watched.iter().map(|watched| &*watched.key));
         for (command, args) in commands {
             let names_keys = command.keys.indexes(args).next().is_some();
@@ -178,11 +177,7 @@ impl Routes {
             let agrees = all == Route::Keyless || all == route;
             all = if agrees { route } else { Route::Several };
         }
-        match all {
-            Route::To(target) => Ok(Some(target)),
-            Route::Keyless => Ok(None),
-            Route::Several => Err(CommandError::CROSSSLOT),
-        }
+        Ok(all)
     }
 }
 
@@ -225,6 +220,22 @@ impl NodeCore {
         routes.view().group(group).is_none_or(|record| {
             let mut members = record.members.iter();
             members.any(|it| region_of(it.node) != region_of(host.me().node))
+        })
+    }
+
+    /// Whether a majority of a group's members is in this node's region, as far as it knows.
+    #[must_use]
+    pub fn is_in_region(&self, group: GroupId) -> bool {
+        let Some(cluster_node) = self.cluster_node() else {
+            return true;
+        };
+        let (host, view) = (cluster_node.host(), cluster_node.directory.view());
+        let cluster = host.cluster();
+        let region_of = |node| cluster.node(node).map(|it| &it.region);
+        let own = region_of(host.me().node);
+        view.group(group).is_some_and(|record| {
+            let near = record.members.iter().filter(|it| region_of(it.node) == own);
+            2 * near.count() > record.members.len()
         })
     }
 

@@ -25,7 +25,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 /// Number of groups that are asked on each other's hints before there is a pause.
 const MAX_HOPS: u32 = 3;
 
-const SCRIPT_IN_OPEN: CommandError =
+pub(crate) const SCRIPT_IN_OPEN: CommandError =
     CommandError::text("ERR a script cannot use the keys of an open prefix. Nothing was done");
 
 /// One request on its way from group to group.
@@ -49,9 +49,9 @@ pub enum Next {
     /// The transaction does not run, as if a watched key had changed.
     Changed,
     /// No single group can execute it any more, so it is handled like a new request that concerns
-    /// several groups: it is split, sent to all of them, or refused.
+    /// several groups: it runs as a transaction, or is split, sent to all of them, or refused.
     FanOut,
-    /// The keys of a transaction now belong to several groups, or a script uses an open key.
+    /// A transaction has a command about all keys, which are divided by now, or a script uses an open key.
     Refused(CommandError),
 }
 
@@ -98,6 +98,9 @@ impl RetryPolicy {
             // The home group holds these keys for as long as they are open.
             return Next::Refused(SCRIPT_IN_OPEN);
         }
+        if let NotServed::Scattered { .. } = not_served {
+            return Next::FanOut;
+        }
         let route = match routes.map(|routes| (route_of(routes, proposal), routes)) {
             Some((Ok(Route::To(target)), routes)) => {
                 Some((target, knows_better(routes, not_served)))
@@ -139,19 +142,17 @@ impl RetryPolicy {
 fn hint(not_served: &NotServed) -> Option<GroupId> {
     match not_served {
         NotServed::Gone { group, .. } => *group,
-        NotServed::Held { .. } | NotServed::Asks { .. } => None,
+        _ => None,
     }
 }
 
 /// Whether the directory has a newer record of the prefix than the group that was asked.
-fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
-    match not_served {
-        NotServed::Held { .. } | NotServed::Asks { .. } => false,
-        NotServed::Gone { prefix, epoch, .. } => {
-            let known = routes.view().owner_of_prefix(prefix);
-            known.is_some_and(|owner| owner.epoch > *epoch)
-        }
-    }
+pub(crate) fn knows_better(routes: &Routes, not_served: &NotServed) -> bool {
+    let NotServed::Gone { prefix, epoch, .. } = not_served else {
+        return false;
+    };
+    let known = routes.view().owner_of_prefix(prefix);
+    known.is_some_and(|owner| owner.epoch > *epoch)
 }
 
 fn route_of(routes: &Routes, proposal: &Proposal) -> Result<Route, CommandError> {
@@ -165,8 +166,7 @@ fn route_of(routes: &Routes, proposal: &Proposal) -> Result<Route, CommandError>
         Item::Transaction(transaction) => {
             let commands = transaction.commands();
             let commands = commands.map(|(command, _, args)| (command, args));
-            let group = routes.of_transaction(&transaction.watched, commands)?;
-            Ok(group.map_or(Route::Keyless, Route::To))
+            routes.of_transaction(&transaction.watched, commands)
         }
         Item::Expire(_) => Ok(Route::Keyless),
     }

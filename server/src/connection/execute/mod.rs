@@ -10,7 +10,7 @@
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
 //! group begins the next proposal once this one is answered, so nothing is overtaken. Only
 //! consecutive reads go to their groups at the same time (`scatter`). Requests that concern several
-//! groups run separately (`fan_out`).
+//! groups run separately (`across`, `fan_out`).
 //!
 //! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
 //! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
@@ -31,6 +31,7 @@ mod renaming;
 mod scatter;
 mod track;
 mod transaction;
+mod watch;
 mod whole_transaction;
 
 use std::sync::atomic::Ordering;
@@ -57,7 +58,7 @@ use crate::session::ReplyMode;
 use crate::worker::Stream;
 use admission::Admission;
 use overtaking::TiedKeys;
-use reads::Reads;
+pub(super) use reads::Reads;
 use scatter::Scatter;
 use whole_transaction::is_multi;
 
@@ -206,6 +207,7 @@ impl Connection {
         proposal.request.client = self.guard.client.id;
         proposal.request.times_each = self.guard.worker.node.hotkeys.is_on();
         proposal.request.listener = self.listener();
+        proposal.request.is_atomic = self.session.is_atomic;
         match self.session.reply_mode {
             ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
             // What is skipped depends on the number of replies.
@@ -217,10 +219,16 @@ impl Connection {
         let worker = self.guard.worker.clone();
         let mut before = proposal.outcome.replies.len();
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
-        let mut proposal = worker.submit(proposal).await;
-        let mut ended_ns = worker.answered_ns();
-        if has_items {
-            self.note_marks(&proposal);
+        let mut ended_ns;
+        if matches!(&proposal.request.items[..], [Item::Transaction(it)] if it.across.is_some()) {
+            Box::pin(self.exec_across(&mut proposal)).await;
+            ended_ns = boot_ns();
+        } else {
+            proposal = worker.submit(proposal).await;
+            ended_ns = worker.answered_ns();
+            if has_items {
+                self.note_marks(&proposal);
+            }
         }
         if let Some(meter) = &mut self.meter {
             meter.count_items(&worker, &proposal, before);
@@ -567,7 +575,7 @@ impl Connection {
             (command, handler),
             database,
             args,
-            (client, reader),
+            (Some(client), reader),
             &mut encoder,
         );
         let Some(mut outcome) = outcome else {

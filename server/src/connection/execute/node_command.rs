@@ -2,17 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::proposal::{ProposalOutcome, Target};
-use bailiwick_cluster::routing::internal_request::{self, Reply};
-use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
-use bailiwick_keyspace::WatchState;
+use bailiwick_cluster::proposal::ProposalOutcome;
+use bailiwick_frame::{Args, Encoder};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, NodeCommand, lookup};
 use bailiwick_state_machine::state::replace_reply;
 
 use crate::clients::{ClientFlag, bump};
 use crate::clock;
 use crate::commands::{self, Flow, NodeContext, Pending, Work};
-use crate::connection::routing::ask::{ask_on, prepared};
 use crate::connection::{Connection, End};
 use crate::pubsub::HEARD_WITHIN;
 use crate::session::ReplyMode;
@@ -67,7 +64,7 @@ impl Connection {
         // These reply later, and are timed and suppressed there.
         let waits = matches!(
             flow,
-            Flow::Pending(Pending::Blocking(_) | Pending::Watch(_) | Pending::Copies(_))
+            Flow::Pending(Pending::Blocking(_) | Pending::Watch | Pending::Copies(_))
         );
         let replies_later =
             waits || matches!(flow, Flow::Propose(..) | Flow::Pending(Pending::Migrate));
@@ -147,7 +144,7 @@ impl Connection {
             Pending::Keys { .. }
                 | Pending::Limited
                 | Pending::FanOut
-                | Pending::Watch(_)
+                | Pending::Watch
                 | Pending::Migrate
         ) {
             // Any node may answer these requests.
@@ -167,7 +164,7 @@ impl Connection {
         match pending {
             Pending::Pause { until_ms } => self.wait_for_pause(until_ms).await,
             Pending::Blocking(run) => self.wait_for_work(run, request).await?,
-            Pending::Watch(target) => self.watch_by_asking(target, request).await,
+            Pending::Watch => Box::pin(self.watch_by_asking(request)).await,
             Pending::Limited => {
                 self.run_limited(request).await;
                 self.count_separate(request);
@@ -186,39 +183,6 @@ impl Connection {
         }
         self.guard.client.set(ClientFlag::Blocked, false);
         Ok(())
-    }
-
-    /// Asks the group for the state of the watched keys. This node's own copy may be out of date;
-    /// EXEC would then find them changed although nobody changed them.
-    async fn watch_by_asking(&mut self, target: Target, request: usize) {
-        let started = Instant::now();
-        let worker = self.guard.worker.clone();
-        let proposal = self.proposal.take().expect("nothing is under way");
-        let args = proposal.request.args(request);
-        let mut internal_request = RequestBuf::default();
-        internal_request.push(std::iter::once(&b"_WATCH"[..]).chain(args.from(1).iter()));
-        let (ticket, mut asking, _) = prepared(
-            &worker,
-            internal_request.get(0),
-            self.session.database,
-            Protocol::Resp2,
-        );
-        asking.request.target = target;
-        let answered = ask_on(&worker, (ticket, asking)).await;
-        let outcome = watch_states(&answered.outcome.replies, args.len() - 1);
-        let mut reply = Vec::new();
-        if let Ok(command) = lookup(args) {
-            self.note_asked(command, args, started);
-            match outcome {
-                Ok(states) => {
-                    self.note_watched(answered.request.target, args.from(1), &states);
-                    Encoder::new(&mut reply, self.session.protocol).ok();
-                }
-                Err(error) => self.note_failure(command, &error, &mut reply),
-            }
-        }
-        self.proposal = Some(proposal);
-        self.reply_later(&reply);
     }
 
     /// Adds a reply that was not written at once.
@@ -301,17 +265,4 @@ fn confirms(which: NodeCommand) -> bool {
             | NodeCommand::Ssubscribe
             | NodeCommand::Sunsubscribe
     )
-}
-
-/// Parses the reply of `_WATCH` for this number of keys.
-fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandError> {
-    match internal_request::parse(reply) {
-        Ok(Reply::Bulk(Some(bytes))) if bytes.len() == 8 * keys => {
-            let states = bytes.chunks_exact(8);
-            let state = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or(0);
-            Ok(states.map(|bytes| WatchState(state(bytes))).collect())
-        }
-        Ok(_) => Err(CommandError::text("ERR unexpected reply from a group")),
-        Err(failure) => Err(CommandError::composed(failure.to_string())),
-    }
 }

@@ -92,6 +92,24 @@ impl<'a> Reads<'a> {
         }
     }
 
+    /// Starts without a lock, for reads of the latest state that no client has sent as they are.
+    pub(crate) fn latest(
+        worker: &'a Worker,
+        group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
+    ) -> Self {
+        Self {
+            worker,
+            group_replicas,
+            touch: true,
+            may_be_stale: false,
+            ahead: BTreeSet::new(),
+            watches_fast: false,
+            last_nanos: 0,
+            prefetched: 0,
+            view: None,
+        }
+    }
+
     /// Whether each command has to be timed by itself.
     pub(super) fn watches_fast(&self) -> bool {
         self.watches_fast
@@ -191,7 +209,7 @@ impl<'a> Reads<'a> {
         (command, handler): (CommandRef, ReadHandler),
         database: usize,
         args: Args<'_>,
-        (client, reader): (&Client, u64),
+        (client, reader): (Option<&Client>, u64),
         encoder: &mut Encoder<'_>,
     ) -> Option<Outcome> {
         let touch = self.touch;
@@ -223,7 +241,7 @@ impl<'a> Reads<'a> {
             return None;
         }
         if self.watches_fast || !command.has(Flag::Fast) {
-            self.finish_timed(Some((args, client)));
+            self.finish_timed(client.map(|client| (args, client)));
         }
         Some(outcome)
     }

@@ -175,6 +175,7 @@ impl Connection {
             part.request.target = target;
             part.request.protocol = whole.request.protocol;
             part.request.repeatable_from = 0;
+            part.request.is_atomic = self.session.is_atomic;
             part.request.client = self.guard.client.id;
             part.request.times_each = self.guard.worker.node.hotkeys.is_on();
             part.request.may_be_stale = self.accepts_copy(target);

@@ -92,16 +92,20 @@ impl Connection {
         }
     }
 
-    /// Remembers the keys of a transaction that is about to run in a group.
+    /// Remembers the keys of a transaction that is about to run in a group, or across groups.
     pub(super) fn remember_steps(
         &self,
-        target: Target,
+        target: Option<Target>,
         steps: &[QueuedStep],
         arguments: &RequestBuf,
     ) {
         if self.session.tracking.is_some() {
             for step in steps {
-                self.remember(target, step.command, arguments.get(step.request));
+                let args = arguments.get(step.request);
+                match target {
+                    Some(target) => self.remember(target, step.command, args),
+                    None => self.remember_fan_out(step.command, args),
+                }
             }
         }
     }

@@ -1,16 +1,16 @@
-//! MULTI, EXEC, DISCARD, WATCH and UNWATCH.
+//! MULTI, EXEC and DISCARD.
 //!
 //! Requests between MULTI and EXEC are copied and answered with QUEUED. EXEC makes them one item of
 //! one proposal, so they run with nothing in between, and either all of them are logged or none.
 //! The state that WATCH saw travels along and is compared when the item is applied, so the log
-//! decides, not this connection.
+//! decides, not this connection. If the keys belong to several groups, the item runs as a transaction
+//! across them (`across`).
 //!
 //! Commands that concern the connection or the node run when EXEC arrives, before the proposal, and
 //! their replies are inserted in their places.
 //!
 //! Most transactions of a pipeline need none of this, and are left to `whole_transaction`.
 
-use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::attention::Condition;
@@ -20,13 +20,13 @@ use bailiwick_cluster::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::WatchState;
-use bailiwick_state_machine::authority::Place;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
 use bailiwick_state_machine::state::{State, Watched};
 
 use crate::clients::ClientFlag;
 use crate::commands::{Flow, Pending};
 use crate::connection::Connection;
+use crate::connection::routing::across::can_span;
 use crate::session::{Queued, QueuedStep};
 
 /// Maximum size of a transaction's requests. The log would refuse more, and offsets into the queued
@@ -141,7 +141,7 @@ impl Connection {
             return Err(CommandError::text("ERR EXEC without MULTI"));
         };
         let watched = std::mem::take(&mut self.session.watched);
-        let watched_in = self.session.watched_in;
+        let watched_in = std::mem::take(&mut self.session.watched_in);
         self.session.discard();
         if queued.is_broken {
             let text = "EXECABORT Transaction discarded because of previous errors.";
@@ -152,6 +152,7 @@ impl Connection {
             steps: Vec::new(),
             arguments: queued.arguments,
             multi: None,
+            across: None,
         });
         // A wrapped script carries the user's rights, which are checked when it runs.
         let is_public = |step: &&QueuedStep| !step.command.has(Flag::Internal);
@@ -162,16 +163,33 @@ impl Connection {
                 return Err(self.deny(denied, step.command, args).aborting_exec());
             }
         }
-        let target = self.target_of_transaction(&transaction, &queued.steps)?;
-        if let Some(busy) = self.busy_group(target) {
+        let only = self.target_of_transaction(&transaction, &queued.steps)?;
+        if let Some(busy) = only.and_then(|target| self.busy_group(target)) {
             return Err(busy.aborting_exec());
         }
         self.database_before_exec = self.session.database;
-        // States that were recorded in another group could equal this one's by chance.
-        let is_same_group = watched_in.is_none_or(|watched_in| watched_in == target);
-        if is_same_group && self.may_be_unchanged(target, &transaction.watched) {
+        let is_unchanged = match only {
+            // States that were recorded in another group could equal this one's by chance.
+            Some(target) => {
+                watched_in.iter().all(|it| *it == target)
+                    && self.may_be_unchanged(target, &transaction.watched)
+            }
+            None => {
+                transaction.across = Some(
+                    watched_in
+                        .iter()
+                        .map(|it| it.group().unwrap_or(ROOT_GROUP))
+                        .collect(),
+                );
+                let mut watched = watched_in.iter().zip(transaction.watched.chunks(1));
+                watched.all(|(target, key)| {
+                    target.group().is_some() && self.may_be_unchanged(*target, key)
+                })
+            }
+        };
+        if is_unchanged {
             self.show_queued(&queued.steps, &transaction.arguments);
-            self.remember_steps(target, &queued.steps, &transaction.arguments);
+            self.remember_steps(only, &queued.steps, &transaction.arguments);
             self.session.runs_transaction = true;
             transaction.steps = self.resolve_steps(&queued.steps, &transaction.arguments);
             self.session.runs_transaction = false;
@@ -182,18 +200,19 @@ impl Connection {
             let watched = transaction.watched.iter_mut();
             watched.for_each(|watched| watched.state = WatchState::CHANGED);
         }
+        let target = only.unwrap_or(ROOT_GROUP.into());
         Ok(Flow::Propose(target, Item::Transaction(transaction)))
     }
 
-    /// Returns the group that runs a transaction: all its keys belong to it.
+    /// Returns the group that has all keys of a transaction; `None` if it runs across groups.
     fn target_of_transaction(
         &self,
         transaction: &Transaction,
         steps: &[QueuedStep],
-    ) -> Result<Target, CommandError> {
+    ) -> Result<Option<Target>, CommandError> {
         let node = &self.guard.worker.node;
         let Some(routes) = node.core.routes() else {
-            return Ok(ROOT_GROUP.into());
+            return Ok(Some(ROOT_GROUP.into()));
         };
         let commands = steps
             .iter()
@@ -202,16 +221,25 @@ impl Connection {
             let args = transaction.arguments.get(step.request);
             (step.command, args)
         });
-        let target = routes.of_transaction(&transaction.watched, commands)?;
-        // There are only commands about the connection: any group will do, preferably one that is
-        // here.
-        let here = || {
-            node.core
-                .group_replicas
-                .first()
-                .map(|group| group.id().into())
-        };
-        Ok(target.or_else(here).unwrap_or(ROOT_GROUP.into()))
+        match routes.of_transaction(&transaction.watched, commands.clone())? {
+            Route::To(target) => Ok(Some(target)),
+            // There are only commands about the connection: any group will do, preferably one that
+            // is here.
+            Route::Keyless => {
+                let here = node.core.group_replicas.first();
+                Ok(Some(here.map_or(ROOT_GROUP, |group| group.id()).into()))
+            }
+            Route::Several => {
+                let named = commands.flat_map(|(command, args)| {
+                    command.keys.indexes(args).map(move |at| args.arg(at))
+                });
+                let keys = named.chain(transaction.watched.iter().map(|it| &*it.key));
+                match self.session.is_atomic && can_span(&self.guard.worker, keys) {
+                    true => Ok(None),
+                    false => Err(CommandError::CROSSSLOT),
+                }
+            }
+        }
     }
 
     /// False if a watched key has changed, as far as this node can tell.
@@ -308,83 +336,6 @@ impl Connection {
         }
         self.session.discard();
         Ok(())
-    }
-
-    /// WATCH, if this node's copy of the keys' group is up to date. Otherwise the group has to be
-    /// asked, and [`Connection::note_watched`] called with its answer.
-    pub(super) fn watch(&mut self, args: Args<'_>) -> Result<Flow, CommandError> {
-        if self.session.queued.is_some() {
-            return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
-        }
-        let node = &self.guard.worker.node;
-        let keys = args.from(1);
-        let target = match node.core.routes() {
-            None => ROOT_GROUP.into(),
-            Some(routes) => match routes.of_keys(keys.iter()) {
-                Route::To(target) => target,
-                Route::Keyless | Route::Several => return Err(CommandError::CROSSSLOT),
-            },
-        };
-        if self.session.watched_in.is_some_and(|other| other != target) {
-            return Err(CommandError::CROSSSLOT);
-        }
-        let group_replica = node.core.group_replicas.get(target);
-        if group_replica
-            .as_ref()
-            .is_some_and(|group_replica| group_replica.busy().is_some())
-        {
-            // While a script runs, the state of the keys is unknown, so EXEC will not run.
-            self.note_watched(target, keys, &vec![WatchState::CHANGED; keys.len()]);
-            return Ok(Flow::Continue);
-        }
-        let readable = group_replica.as_ref().and_then(|group_replica| {
-            let state = group_replica.readable(false)?;
-            Some((group_replica.time_ms(&state), state))
-        });
-        let Some((now_ms, state)) = readable else {
-            return Ok(Flow::Pending(Pending::Watch(target)));
-        };
-        if keys
-            .iter()
-            .any(|key| state.authority.place(key) != Place::Here)
-        {
-            return Ok(Flow::Pending(Pending::Watch(target)));
-        }
-        let database = self.session.database;
-        let states: Vec<WatchState> = keys
-            .iter()
-            .map(|key| state.keyspace.watch_state(database, key, now_ms))
-            .collect();
-        drop(state);
-        self.note_watched(target, keys, &states);
-        Ok(Flow::Continue)
-    }
-
-    /// Remembers the current state of a group's keys, unless they are already watched.
-    pub(super) fn note_watched(&mut self, target: Target, keys: Args<'_>, states: &[WatchState]) {
-        let database = self.session.database;
-        let watched = &mut self.session.watched;
-        // Comparing each key with each would take minutes for one large request.
-        let mut unwatched: HashSet<&[u8]> = keys.iter().collect();
-        for held in watched.iter().filter(|held| held.database == database) {
-            unwatched.remove(&*held.key);
-        }
-        for (key, &state) in keys.iter().zip(states) {
-            if unwatched.remove(key) {
-                watched.push(Watched {
-                    database,
-                    key: key.into(),
-                    state,
-                });
-            }
-        }
-        self.session.watched_in = Some(target);
-        let count = self.session.watched.len();
-        self.guard
-            .client
-            .watched
-            .store(count as u32, Ordering::Relaxed);
-        self.guard.client.set(ClientFlag::Watching, true);
     }
 }
 

@@ -13,6 +13,7 @@ use std::cell::RefCell;
 
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::proposal::{Item, ProposalRequest, Target, Transaction, TransactionStep};
+use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
 use bailiwick_state_machine::commands::{self, CommandRef, Flag, Handler, NodeCommand};
 
@@ -154,8 +155,10 @@ fn group_of(run: &Run<'_>, transaction: &Transaction) -> Option<Target> {
     };
     let commands = transaction.commands();
     let commands = commands.map(|(command, _, args)| (command, args));
-    let target = routes.of_transaction(&[], commands).ok()??;
-    target.group().map(Target::Group)
+    match routes.of_transaction(&[], commands) {
+        Ok(Route::To(target @ Target::Group(_))) => Some(target),
+        _ => None,
+    }
 }
 
 fn keep_spare(mut transaction: Box<Transaction>) {

@@ -51,7 +51,8 @@ impl Connection {
             let nanos = timing.nanos + waited * timing.calls;
             worker.stats.ran(timing.command.id(), timing.calls, nanos);
         }
-        if !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
+        let is_across = !std::mem::take(&mut proposal.outcome.involved).is_empty();
+        if is_across || !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
             self.note_run_elsewhere(&proposal.request.items, waited);
         }
         let settings = worker.node.settings.load();

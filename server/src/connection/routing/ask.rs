@@ -8,7 +8,7 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::commands::{CommandError, CommandRef, lookup_logged};
 
-use super::reroute;
+use super::{across, reroute};
 use crate::worker::{Ticket, Worker};
 
 /// Prepares a proposal of one request. Returns its ticket, the proposal and the command.
@@ -47,14 +47,14 @@ pub(crate) async fn ask_for(
     (ticket, mut asking, command): (Ticket, Box<Proposal>, CommandRef),
     args: Args<'_>,
 ) -> Box<Proposal> {
-    asking.request.target = match worker
-        .node
-        .core
-        .routes()
-        .map(|routes| routes.of(&command, args))
-    {
+    let route = (worker.node.core.routes()).map(|routes| routes.of(&command, args));
+    asking.request.target = match route {
         None | Some(Route::Keyless) => ROOT_GROUP.into(),
         Some(Route::To(target)) => target,
+        Some(Route::Several) if across::applies(worker, &asking.request) => {
+            Box::pin(across::run(worker, &mut asking, None)).await;
+            return asking;
+        }
         Some(Route::Several) => {
             asking.fail(&CommandError::CROSSSLOT);
             return asking;

@@ -40,8 +40,21 @@ impl Connection {
         let command = lookup(args).ok();
         if let Some(command) = command {
             self.remember_fan_out(command, args);
-            let asked = self.ask_several(command, args, &mut weights, &mut reply);
-            let outcome = asked.await;
+            let mut involved = Vec::new();
+            let outcome = if self.runs_across(command, args) {
+                let mut answered = Box::pin(self.ask_across(command, args)).await;
+                involved = std::mem::take(&mut answered.outcome.involved);
+                match answered.outcome.failures.pop() {
+                    Some((_, error)) => Err(error),
+                    None => {
+                        reply = std::mem::take(&mut answered.outcome.replies);
+                        Ok(())
+                    }
+                }
+            } else {
+                self.ask_several(command, args, &mut weights, &mut reply)
+                    .await
+            };
             self.note_asked(command, args, started);
             if let Err(error) = outcome {
                 self.note_failure(command, &error, &mut reply);
@@ -52,6 +65,7 @@ impl Connection {
                     self.session.marks.note_write(target);
                 }
             }
+            self.note_involved(&involved, command.is_write());
         }
         if let Some(command) = command {
             self.end_caching(command);

@@ -1,10 +1,13 @@
 //! Requests that one known group cannot answer: they are redirected, rerouted after "not served",
-//! or divided among several groups.
+//! run as transactions across groups, or divided among several groups.
 
+pub(super) mod across;
 pub(super) mod ask;
 pub(super) mod fan_out;
 pub(super) mod join;
 mod listing;
+mod lock_wait;
+mod node_groups;
 mod open_listing;
 mod redirect;
 pub(super) mod reroute;

@@ -4,12 +4,14 @@
 //! whereabouts. The connection then asks there, or where the directory points by now; while a
 //! prefix is being moved, it waits ([`RetryPolicy`] decides). So a move costs a client time but no
 //! error, unless it takes longer than the request timeout, which all unserved requests of a
-//! pipeline share. Requests that concern several groups by now run as such
-//! ([`fan_out`](super::fan_out)).
+//! pipeline share. Requests that concern several groups by now run as such ([`across`],
+//! [`fan_out`](super::fan_out)). A key that a transaction across groups has locked is waited for in
+//! the same way, and reserved if other transactions keep coming first.
 //!
 //! Invariant: a request that was not served gets exactly one reply in the end, in the place that
 //! was kept for it ([`Proposal::answered`]).
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
@@ -18,6 +20,8 @@ use bailiwick_frame::Encoder;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::across;
+use super::lock_wait::LockWait;
 use crate::connection::Connection;
 use crate::session::Weights;
 use crate::worker::{Ticket, Worker};
@@ -85,6 +89,7 @@ impl Connection {
                 .marks
                 .note_answer(found.request.target, found.outcome.ran_here);
             self.session.marks.note_write(found.request.target);
+            self.note_involved(&found.outcome.involved, true);
             if !proposal.add_reply(lost.item, &found.outcome.replies) {
                 return;
             }
@@ -130,6 +135,7 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
     proposal.request.protocol = of.request.protocol;
     proposal.request.author = of.request.author;
     proposal.request.client = of.request.client;
+    proposal.request.is_atomic = of.request.is_atomic;
     let item = match item {
         Item::Command {
             request,
@@ -169,7 +175,7 @@ pub(super) fn take_lost(proposal: &mut Proposal) -> Option<NotServed> {
 /// Keeps asking until a group has executed the proposal's only item, or time is up; then the error
 /// of the last attempt is the reply. A request that no single group can run any more is refused.
 pub(crate) async fn reroute(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     internal_request: (Ticket, Box<Proposal>),
     not_served: NotServed,
     deadline: Instant,
@@ -182,15 +188,15 @@ pub(crate) async fn reroute(
         })
 }
 
-/// Like [`reroute`], but a request that no single group can run any more is returned as an error,
-/// unanswered.
+/// Like [`reroute`], but a request that would be refused is returned as an error, unanswered.
 async fn pursue(
-    worker: &Worker,
+    worker: &Rc<Worker>,
     (ticket, mut proposal): (Ticket, Box<Proposal>),
     mut not_served: NotServed,
     deadline: Instant,
 ) -> Result<Box<Proposal>, Box<Proposal>> {
     let mut retry_policy = RetryPolicy::new(&proposal);
+    let mut waiting: Option<LockWait> = None;
     loop {
         let next = {
             let routes = worker.node.core.routes();
@@ -206,12 +212,25 @@ async fn pursue(
                 proposal.outcome.answered = 1;
                 return Ok(proposal);
             }
+            Next::FanOut if across::applies(worker, &proposal.request) => {
+                drop(waiting);
+                let met = match not_served {
+                    NotServed::Scattered { key } => Some(key),
+                    _ => None,
+                };
+                Box::pin(across::run(worker, &mut proposal, met)).await;
+                return Ok(proposal);
+            }
             Next::FanOut => return Err(proposal),
             Next::Refused(error) => {
                 proposal.fail(&error);
                 return Ok(proposal);
             }
         };
+        if let NotServed::Locked { key } = not_served {
+            let waiting = waiting.get_or_insert_with(|| LockWait::new(worker, &proposal.request));
+            waiting.note_locked(&proposal.request, key);
+        }
         if !pause.is_zero() {
             tokio::time::sleep(pause).await;
         }

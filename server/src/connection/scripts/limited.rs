@@ -134,6 +134,7 @@ impl Connection {
             let proposal = &mut asking.1;
             proposal.request.author = self.guard.client.author();
             proposal.request.client = self.guard.client.id;
+            proposal.request.is_atomic = self.session.is_atomic;
             proposal.request.reader = self.reader();
             proposal.request.note_scripts();
             proposal.request.target = target_of(&worker, wrapped);
@@ -167,6 +168,7 @@ impl Connection {
         self.count_keys((command, args), nanos_of(&answered), reply_bytes, read_in);
         self.note_denied_calls(&mut answered, command);
         self.session.marks.note_write(answered.request.target);
+        self.note_involved(&answered.outcome.involved, true);
         self.note_reader(&mut answered);
         self.note_blocking(command, request, &answered.outcome.replies, nanos);
         self.reply_later(&answered.outcome.replies);

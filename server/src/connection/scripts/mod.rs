@@ -163,24 +163,33 @@ impl Connection {
                 return None;
             };
             let place: ScriptPlace = (group, args.arg(1).try_into().ok()?);
-            let is_there = match core
-                .group_replicas
-                .get(group)
-                .filter(|it| it.standing().serves())
-            {
-                Some(replica) => replica
-                    .state_unless_held()?
-                    .scripts
-                    .script_may_ask(&place.1)
-                    .is_some(),
-                None => PLACED.with_borrow(|placed| placed.contains(&place)),
-            };
+            let is_there = is_placed(core, &place)?;
             let may_run = || self.session.user.denies(command, args).is_none();
             (!is_there && may_run()).then_some(place)
         };
         (0..proposal.request.requests.len())
             .filter_map(place_of)
             .collect()
+    }
+}
+
+/// Whether a group is known to have a script; `None` while a script runs in it.
+fn is_placed(core: &NodeCore, place: &ScriptPlace) -> Option<bool> {
+    let replica = core.group_replicas.get(place.0);
+    Some(match replica.filter(|it| it.standing().serves()) {
+        Some(replica) => (replica.state_unless_held()?.scripts)
+            .script_may_ask(&place.1)
+            .is_some(),
+        None => PLACED.with_borrow(|placed| placed.contains(place)),
+    })
+}
+
+/// Gives a group the script with this name, unless it is known to have it.
+pub(super) async fn supply_script(worker: &Worker, group: GroupId, name: &[u8]) {
+    if let Ok(name) = name.try_into()
+        && is_placed(&worker.node.core, &(group, name)) != Some(true)
+    {
+        supply(worker, (group, name)).await;
     }
 }
 

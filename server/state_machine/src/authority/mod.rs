@@ -59,10 +59,12 @@ use bailiwick_replication::{GroupId, LogIndex};
 
 use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 
+use crate::transactions::Transactions;
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
 pub use domain::{Arriving, Delegated, Departed, Domain, Moving, Owned, Phase, Staged};
 pub use holdings::Holdings;
+pub(crate) use not_served::CROSSSLOT;
 pub use not_served::NotServed;
 pub use open::{AfterClosing, OPEN_RECORD_MAX_BYTES, OpenRecord, OpenStage};
 pub use place::Place;
@@ -120,6 +122,8 @@ pub struct Authority {
     /// True once the contents of the cluster file have been created; only in the root group.
     is_founded: bool,
     fence: Fence,
+    /// The keys that transactions across groups keep from other requests, and what else they need.
+    pub transactions: Transactions,
     /// Counter that rises with each change. Not part of the replicated state.
     changes: u64,
 }
@@ -287,7 +291,7 @@ impl Authority {
     #[must_use]
     #[inline]
     pub fn serves_all(&self) -> bool {
-        self.fence == Fence::All
+        self.fence == Fence::All && !self.transactions.has_locks()
     }
 
     /// Returns a frozen prefix, if there is one. While there is, commands about all keys of the
@@ -329,6 +333,7 @@ impl Authority {
         for prefix in self.holes.keys() {
             assert!(self.held_ranges(prefix).next().is_some());
         }
+        self.transactions.check_invariants();
         assert_eq!(self.frozen, frozen);
         assert_eq!(self.unsettled, unsettled);
         assert_eq!(self.fence, self.present_fence());
@@ -352,6 +357,7 @@ impl Authority {
             unsettled: BTreeSet::new(),
             is_founded: false,
             fence: Fence::Domains,
+            transactions: Transactions::default(),
             changes: 0,
         }
     }

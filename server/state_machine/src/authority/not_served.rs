@@ -25,6 +25,10 @@ pub enum NotServed {
         /// Epoch at which it does; 0 if nothing is known.
         epoch: u64,
     },
+    /// A transaction across groups has locked the key.
+    Locked { key: Vec<u8> },
+    /// A script or SORT has met a key of another group after one of this group.
+    Scattered { key: Vec<u8> },
     /// A script needs the answer of the client's node to this
     /// [`Question`](crate::commands::Question).
     Asks {
@@ -59,7 +63,7 @@ impl NotServed {
     pub fn prefix(&self) -> &[u8] {
         match self {
             Self::Held { prefix } | Self::Gone { prefix, .. } => prefix,
-            Self::Asks { .. } => b"",
+            Self::Locked { .. } | Self::Scattered { .. } | Self::Asks { .. } => b"",
         }
     }
 
@@ -80,6 +84,14 @@ impl NotServed {
                 put_varint(out, group.map_or(0, |group| u64::from(group.0) + 1));
                 put_varint(out, *epoch);
             }
+            Self::Locked { key } => {
+                out.push(HELD);
+                put_bytes(out, &[LOCKED, key].concat());
+            }
+            Self::Scattered { key } => {
+                out.push(HELD);
+                put_bytes(out, &[SCATTERED, key].concat());
+            }
             Self::Asks { question } => {
                 out.push(ASKS);
                 put_bytes(out, question);
@@ -93,6 +105,12 @@ impl NotServed {
         let [tag] = reader.array()?;
         let bytes = reader.string()?.to_vec();
         let not_served = match tag {
+            HELD if bytes.starts_with(LOCKED) => Self::Locked {
+                key: bytes[LOCKED.len()..].to_vec(),
+            },
+            HELD if bytes.starts_with(SCATTERED) => Self::Scattered {
+                key: bytes[SCATTERED.len()..].to_vec(),
+            },
             HELD => Self::Held { prefix: bytes },
             GONE => {
                 let malformed = DecodeError::Malformed(reader.at());
@@ -122,6 +140,17 @@ const HELD: u8 = 0;
 const GONE: u8 = 1;
 const ASKS: u8 = 2;
 
+/// These reasons travel as held prefixes, so that a node of an earlier build asks again.
+const LOCKED: &[u8] = b"\xff\0locked:";
+const SCATTERED: &[u8] = b"\xff\0scattered:";
+
+/// The error for keys of several groups where they cannot be used together.
+pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: they \
+    belong to different groups, and cannot run atomically; see ROUTE EXPLAIN";
+
+/// Number of bytes of a key that an error shows.
+const SHOWN_KEY_BYTES: usize = 128;
+
 impl fmt::Display for NotServed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let prefix = quoted(self.prefix());
@@ -132,6 +161,13 @@ impl fmt::Display for NotServed {
                 "TRYAGAIN Prefix {prefix} has gone to another group, which was not found in time; \
                  try again"
             ),
+            Self::Locked { key } => write!(
+                f,
+                "TRYAGAIN Key '{}' is locked by a transaction across groups that has not ended in \
+                 time; see CLUSTER TRANSACTIONS. Nothing was done",
+                key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii()
+            ),
+            Self::Scattered { .. } => f.write_str(CROSSSLOT),
             Self::Asks { .. } => f.write_str(
                 "TRYAGAIN The script asks for what this node knows, and was not run again in time",
             ),

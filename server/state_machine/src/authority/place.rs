@@ -4,7 +4,7 @@ use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 
-use super::{Authority, Departed, Domain, Fence, OpenStage, Owned, Phase};
+use super::{Authority, Departed, Domain, Fence, NotServed, OpenStage, Owned, Phase};
 
 /// Whether a key is served by the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +37,19 @@ impl Authority {
             Fence::One(prefix) if key.starts_with(prefix) => Place::Here,
             _ => self.look_up(key),
         }
+    }
+
+    /// Returns the reason why an ordinary request cannot use this key now.
+    #[must_use]
+    pub fn not_served(&self, key: &[u8]) -> Option<NotServed> {
+        NotServed::of(self.place(key)).or_else(|| self.lock_on(key))
+    }
+
+    /// Returns the reason if a transaction across groups keeps this key from ordinary requests.
+    #[must_use]
+    pub fn lock_on(&self, key: &[u8]) -> Option<NotServed> {
+        let is_locked = self.transactions.is_locked(key);
+        is_locked.then(|| NotServed::Locked { key: key.to_vec() })
     }
 
     /// Returns the longest prefix served here that `key` begins with, frozen ones included.

@@ -59,6 +59,9 @@ pub enum Refusal {
     /// Another order to create or drop a group has come between the steps of this one.
     #[error("TRYAGAIN Groups were created or dropped meanwhile; try again")]
     GroupsChanged,
+    /// Transactions across groups have locked keys of the prefix.
+    #[error("LOCKED Prefix {} has keys that transactions have locked", quoted(.0))]
+    Locked(Vec<u8>),
     /// The arguments are invalid.
     #[error("ERR {0}")]
     Invalid(&'static str),

@@ -192,6 +192,10 @@ fn leave(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 
 fn freeze(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let attempt = attempt_or(args, 0)?;
+    // Without an attempt, the prefix was reclaimed, and its keys are given up with their locks.
+    if attempt > 0 && !injected_bug::is_on(InjectedBug::FrozenWhileLocked) {
+        drain_locks(ctx, args.arg(1))?;
+    }
     let effect = ctx
         .authority
         .freeze(args.arg(1), number(args, 2)?, attempt)?;
@@ -283,6 +287,15 @@ fn abort(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let (epoch, attempt) = (number(args, 2)?, number(args, 3)?);
     let effect = ctx.authority.abort(args.arg(1), epoch, attempt)?;
     carry_out(ctx, args, effect, out)
+}
+
+/// Refuses a step while transactions have locked keys of a prefix or range, and keeps new ones away
+/// until the step is repeated.
+pub(super) fn drain_locks(ctx: &mut WriteContext<'_>, name: &[u8]) -> Outcome {
+    match ctx.authority.transactions.drain(name, ctx.now_ms) {
+        true => Ok(()),
+        false => Err(Refusal::Locked(name.to_vec()).into()),
+    }
 }
 
 pub(super) const MALFORMED: CommandError =

@@ -466,6 +466,18 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
 
 static ROUTE_SUBCOMMANDS: &[Command] = &[
     Command {
+        name: "atomic",
+        arity: 3,
+        flags: ANYTIME | Flag::Noscript as u32,
+        group: Group::Cluster,
+        since: "0.2.0",
+        summary: "Chooses whether this connection's requests for keys of several groups run as transactions, or are split or refused.",
+        syntax: "<ON | OFF>",
+        parent: "route",
+        handler: Handler::Node(NodeCommand::RouteAtomic),
+        ..DEFAULT
+    },
+    Command {
         name: "explain",
         arity: 3,
         flags: ANYTIME,

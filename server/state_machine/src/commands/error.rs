@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use crate::authority::NotServed;
+use crate::authority::{CROSSSLOT, NotServed};
 use crate::waiters::Awaits;
 
 /// A refusal. The client gets it as an error reply, and the connection stays open. The display form
@@ -69,10 +69,7 @@ impl CommandError {
         Self::text("OOM command not allowed when used memory > 'maxmemory'.");
 
     /// The command would have to be atomic across several groups.
-    pub const CROSSSLOT: Self = Self::text(
-        "CROSSSLOT Keys in request don't hash to the same slot: they belong to different groups, \
-         and cannot run atomically; see ROUTE EXPLAIN",
-    );
+    pub const CROSSSLOT: Self = Self::text(CROSSSLOT);
 
     /// It is unknown whether the command was executed.
     pub const UNCERTAIN: Self = Self::text(

@@ -8,6 +8,8 @@
 //! *Invariant: a claim is computed from arguments and content only,* never from the size of
 //! allocations, which differs between replicas.
 
+use super::CommandRef;
+use super::cross_group::handles_locks;
 use super::{CommandError, Outcome, WriteContext, find};
 
 /// The commands that claim, beside those that run scripts. A leader lets only one entry with any of
@@ -59,7 +61,8 @@ impl MemoryBudget {
 /// Whether the command of this name may take memory from its entry's budget.
 #[must_use]
 pub fn may_claim(name: &str) -> bool {
-    CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(|it| it.runs_script())
+    let has_steps = |it: CommandRef| it.runs_script() || handles_locks(&it);
+    CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(has_steps)
 }
 
 impl Default for MemoryBudget {

@@ -232,6 +232,20 @@ impl KeyChanges {
         self.list.take()
     }
 
+    /// Returns the records of `work`, whether recording is on or not, and keeps none of them.
+    pub(super) fn apart<R>(&self, work: impl FnOnce() -> R) -> (R, Vec<KeyChange>) {
+        let (was_on, before) = (self.is_on.replace(true), self.list.take());
+        let result = work();
+        self.is_on.set(was_on);
+        (result, self.list.replace(before))
+    }
+
+    /// Adds a record that was made [apart](KeyChanges::apart).
+    pub(super) fn repeat(&self, change: KeyChange) {
+        let author = self.author.get();
+        self.list.borrow_mut().push(KeyChange { author, ..change });
+    }
+
     /// Calls `work` with the list of records.
     pub(super) fn with_list<R>(&self, work: impl FnOnce(&mut Vec<KeyChange>) -> R) -> R {
         work(&mut self.list.borrow_mut())

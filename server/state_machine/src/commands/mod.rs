@@ -27,6 +27,7 @@ mod command;
 mod comparison;
 mod connection;
 mod context;
+mod cross_group;
 mod decimal;
 mod diagnostics;
 pub mod docs;
@@ -113,6 +114,7 @@ pub use command::{
     Timeout, WriteHandler,
 };
 pub use context::{Counters, Published, ReadContext};
+pub use cross_group::{PartCommand, finds_keys};
 pub use dump::restored_entry;
 pub use error::CommandError;
 pub(crate) use follow::check_writable;
@@ -125,7 +127,7 @@ pub use levels::{FINISH_UPGRADE, names_new_command};
 pub use migrate::MigrateOptions;
 pub(crate) use migrate::NO_MIGRATE;
 pub use node_command::NodeCommand;
-pub(crate) use not_served::not_served_of;
+pub(crate) use not_served::{misplaced_key, not_served_of};
 pub use parse::{int32, is_option};
 pub use registry::{
     CommandRef, all, by_id, check_arity, count, find, lookup, lookup_logged, lookup_simple,

@@ -93,6 +93,7 @@ pub enum NodeCommand {
     ClusterCountfailurereports,
     /// Redis's commands for managing slots and nodes.
     ClusterRefused,
+    RouteAtomic,
     RouteExplain,
     RouteMode,
     GroupList,

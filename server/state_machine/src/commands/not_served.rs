@@ -1,13 +1,40 @@
 //! Whether a group may run a command.
 
 use bailiwick_frame::Args;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 
+use super::cross_group::handles_locks;
 use super::{Command, FanOut, Flag, Keys};
 use crate::authority::{Authority, NotServed};
 
 /// Returns the reason why a group with this authority must not run a command: one of its keys is
-/// not served by the group.
+/// not served by the group, or is locked.
+#[inline]
 pub(crate) fn not_served_of(
+    authority: &Authority,
+    command: &Command,
+    args: Args<'_>,
+) -> Option<NotServed> {
+    let misplaced = misplaced_key(authority, command, args);
+    match misplaced.is_none() && authority.transactions.has_locks() {
+        true => locked_key(authority, command, args),
+        false => misplaced,
+    }
+}
+
+#[inline(never)]
+fn locked_key(authority: &Authority, command: &Command, args: Args<'_>) -> Option<NotServed> {
+    if handles_locks(command)
+        || !command.is_write() && injected_bug::is_on(InjectedBug::LockedKeysRead)
+    {
+        return None;
+    }
+    let mut keys = command.keys.indexes(args);
+    keys.find_map(|index| authority.lock_on(args.arg(index)))
+}
+
+/// Like [`not_served_of`], whatever is locked.
+pub(crate) fn misplaced_key(
     authority: &Authority,
     command: &Command,
     args: Args<'_>,

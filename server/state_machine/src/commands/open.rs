@@ -4,7 +4,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Layout;
 
-use super::authority::{MALFORMED, carry_out, number};
+use super::authority::{MALFORMED, carry_out, drain_locks, number};
 use super::cluster::SINCE;
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
@@ -68,6 +68,7 @@ fn change(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let next = next
         .filter(|next| next.prefix == args.arg(1))
         .ok_or(MALFORMED)?;
+    drain_locks(ctx, &next.prefix)?;
     ctx.keyspace.finish_sorting_of(&next.prefix);
     let has_keys = ctx.keyspace.partition_len(&next.prefix) > 0;
     let effect = ctx.authority.change_open(next, has_keys)?;

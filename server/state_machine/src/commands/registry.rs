@@ -65,6 +65,7 @@ static TABLES: &[&[Command]] = &[
     super::connection::COMMANDS,
     super::client::COMMANDS,
     super::transaction::COMMANDS,
+    super::cross_group::COMMANDS,
     super::wait::COMMANDS,
     super::pubsub::COMMANDS,
     super::cluster::COMMANDS,

@@ -341,17 +341,25 @@ fn look_up<'a>(
     })
 }
 
-/// Refuses a key that the group does not serve. The command cannot be sent to another group for
-/// this, so the client gets the error.
+/// Refuses a key that the group does not serve. Nothing has changed yet, so from [`Level::V7`] on the
+/// command can be repeated as a transaction across groups.
 fn check_place(ctx: &ReadContext<'_>, key: &[u8]) -> Outcome {
+    if let Some(scope) = ctx.script.scope {
+        return scope.admits(key).then_some(()).ok_or(CROSSSLOT);
+    }
     if ctx.authority.serves_all() {
         return Ok(());
     }
-    match NotServed::of(ctx.authority.place(key)) {
-        None => Ok(()),
-        Some(NotServed::Gone { .. }) => Err(CROSSSLOT),
-        Some(held) => Err(CommandError::composed(held.to_string())),
-    }
+    let not_served = match ctx.authority.not_served(key) {
+        None => return Ok(()),
+        Some(NotServed::Gone { .. }) if ctx.level < Level::V7 => return Err(CROSSSLOT),
+        Some(held) if ctx.level < Level::V7 => {
+            return Err(CommandError::composed(held.to_string()));
+        }
+        Some(NotServed::Gone { .. }) => NotServed::Scattered { key: key.to_vec() },
+        Some(other) => other,
+    };
+    Err(CommandError::NotServed(Box::new(not_served)))
 }
 
 /// The value whose elements are sorted.

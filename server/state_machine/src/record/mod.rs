@@ -93,6 +93,33 @@ pub(crate) fn put_record(entry: &Entry, database: usize, stamp: Stamp, out: &mut
     }
 }
 
+/// Like [`put_record`], but gives up soon after `out` has grown beyond `max_bytes`.
+pub(crate) fn put_record_within(
+    entry: &Entry,
+    (database, stamp): (usize, Stamp),
+    max_bytes: usize,
+    out: &mut Vec<u8>,
+) -> Option<()> {
+    let value = entry.value();
+    if let ValueRef::Object(object) = value
+        && object.as_string().is_some_and(|it| it.len() > max_bytes)
+    {
+        return None;
+    }
+    put_head(entry, database, stamp, out);
+    if let Some(elements) = value.elements() {
+        let mut scratch = Vec::new();
+        for from in (0..elements.pieces()).step_by(elements.pieces_at_once()) {
+            if out.len() > max_bytes {
+                return None;
+            }
+            put_chunk(elements, from, &mut scratch, out);
+        }
+        put_end(out);
+    }
+    (out.len() <= max_bytes).then_some(())
+}
+
 /// Writes the start of an item that stands in place of a key's record.
 pub(crate) fn put_key_item(item: u8, database: usize, key: &[u8], out: &mut Vec<u8>) {
     out.push(item);

@@ -9,7 +9,7 @@ use super::{
     ReadView, State, digest, empty_keyspace, end_reply, not_served_by,
 };
 use crate::author::Author;
-use crate::authority::{Authority, Place};
+use crate::authority::Authority;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, WriteContext,
@@ -233,9 +233,9 @@ impl<'a> Applier<'a> {
         expired.set(expired.get() + removed as u64);
     }
 
-    /// Removes a key to make room, unless it has been frozen since it was chosen.
+    /// Removes a key to make room, unless it has been frozen or locked since it was chosen.
     pub(super) fn evict(&mut self, database: usize, key: &[u8]) {
-        if self.state.authority.place(key) == Place::Here
+        if self.state.authority.not_served(key).is_none()
             && !self.state.upstream.is_following()
             && self.state.keyspace.remove(database, key).is_some()
         {

@@ -7,7 +7,8 @@
 //!         | [LAST_ENTRY u8 | mark of the last entry u64] | [THRESHOLDS u8 | threshold i64 *]
 //!         | [UPSTREAM u8 | upstream]
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
-//!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting] | record* | staged*
+//!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
+//!         | [TRANSACTIONS u8 | locks and decisions] | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -53,6 +54,7 @@ use crate::record::{
     LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, take, take_bytes,
     take_record,
 };
+use crate::transactions::Transactions;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;
 use writer::BLOCK_BYTES;
@@ -65,6 +67,9 @@ pub const CONTENT_VERSION: u32 = Level::CURRENT.0 as u32;
 /// First byte of the item that says which partitions have arrived, or wait for their keys. No record
 /// begins with it.
 const PARTITIONS: u8 = 0x70;
+
+/// First byte of the item with the transactions across groups. No record begins with it.
+const TRANSACTIONS: u8 = 0x6f;
 
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
@@ -209,6 +214,10 @@ impl FrozenState {
         if !self.partitions.is_empty() {
             out.push(PARTITIONS);
             put_bytes(&mut out, &self.partitions);
+        }
+        if !self.authority.transactions.is_empty() {
+            out.push(TRANSACTIONS);
+            put_bytes(&mut out, &self.authority.transactions.encode());
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
@@ -537,6 +546,12 @@ fn read_record(
         let [_] = take(rest)?;
         let restored = keyspace.restore_partitions(take_bytes(rest)?);
         return restored.map_err(|_| Stop::Malformed);
+    }
+    if rest.first() == Some(&TRANSACTIONS) {
+        let [_] = take(rest)?;
+        let all = Transactions::decode(take_bytes(rest)?, keyspace.seed(), keyspace.databases());
+        state.authority.transactions = all.map_err(|_| Stop::Malformed)?;
+        return Ok(());
     }
     if rest.first() == Some(&NODES) {
         let [_] = take(rest)?;

@@ -144,6 +144,9 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
         let thresholds = state.keyspace.thresholds.iter();
         thresholds.for_each(|(_, value)| out.extend_from_slice(&value.to_le_bytes()));
     }
+    if !state.authority.transactions.is_empty() {
+        out.extend(state.authority.transactions.encode_for_digest());
+    }
     if !state.nodes.is_empty() {
         out.extend(state.nodes.encode());
     }

@@ -93,12 +93,14 @@ impl ReadView<'_> {
         if !state.authority.serves_all() {
             // If a watched key is served elsewhere by now, this group cannot tell whether it has
             // changed.
-            let mut places = watched.iter().map(|it| state.authority.place(&it.key));
-            let not_served = places.find_map(NotServed::of).or_else(|| {
-                commands.find_map(|(command, args)| {
-                    not_served_by(&state.authority, level, command, args)
-                })
-            });
+            let mut keys = watched.iter().map(|it| &it.key);
+            let not_served = keys
+                .find_map(|key| state.authority.not_served(key))
+                .or_else(|| {
+                    commands.find_map(|(command, args)| {
+                        not_served_by(&state.authority, level, command, args)
+                    })
+                });
             not_served.map_or(Ok(()), |it| Err(TransactionRefusal::NotServed(it)))?;
         }
         let present = |it: &Watched| {
@@ -120,10 +122,10 @@ pub fn as_step(out: &mut Encoder<'_>, run: impl FnOnce(&mut Encoder<'_>) -> Outc
     let start = out.position();
     let error = match run(out) {
         Err(CommandError::NotServed(not_served)) => match *not_served {
-            NotServed::Held { .. } | NotServed::Asks { .. } => {
+            NotServed::Held { .. } | NotServed::Locked { .. } | NotServed::Asks { .. } => {
                 CommandError::composed(not_served.to_string())
             }
-            NotServed::Gone { .. } => CommandError::CROSSSLOT,
+            NotServed::Gone { .. } | NotServed::Scattered { .. } => CommandError::CROSSSLOT,
         },
         outcome => return outcome,
     };

@@ -137,6 +137,16 @@ impl Waiters {
         next.map(|(place, id)| (*place, *id))
     }
 
+    /// Has the waiters of a key look at all their keys: they were passed over while it was locked.
+    pub(crate) fn recheck(&self, key: &[u8], awaited: &mut Awaited) {
+        let queues = self.queues.values().filter_map(|it| it.get(key));
+        for waiter in queues.flatten().filter_map(|(_, id)| self.get(*id)) {
+            for key in &waiter.keys {
+                awaited.note_set(waiter.database, key);
+            }
+        }
+    }
+
     /// Returns the number of keys with waiters, and the number of those whose waiters also check
     /// them after removal. Excludes waiters whose clients have gone, but whose end is not in the
     /// log yet. `others` are keys awaited outside the state, each with its [`Waiter::or_absent`].

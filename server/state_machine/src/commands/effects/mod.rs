@@ -82,6 +82,21 @@ fn run_recorded(
     outcome
 }
 
+/// Records the whole value of a key that has been replaced by one counted change.
+pub(super) fn replaced(ctx: &WriteContext<'_>, key: &[u8]) {
+    if ctx.counters.effects.is_on() {
+        ctx.counters.effects.account_for(1);
+        let executed = Executed {
+            ctx,
+            command: &super::DEFAULT,
+            args: Args::new(&[], &[]),
+            reply: &[],
+            changes: 1,
+        };
+        executed.value(key);
+    }
+}
+
 /// A replica lets its master's commands see expired keys, whereas here they count as absent.
 fn delete_expired(ctx: &WriteContext<'_>, key: &[u8]) {
     let entry = ctx.keyspace.entry(ctx.database, key);

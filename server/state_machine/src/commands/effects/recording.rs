@@ -73,6 +73,14 @@ impl Effects {
         self.is_on.get()
     }
 
+    /// Records nothing of `work`, which changes no key of the group.
+    pub(crate) fn paused<R>(&self, work: impl FnOnce() -> R) -> R {
+        let was_on = self.is_on.replace(false);
+        let result = work();
+        self.is_on.set(was_on);
+        result
+    }
+
     /// Records that a key was removed.
     pub(crate) fn delete(&self, database: usize, key: &[u8]) {
         self.push(database, &[b"UNLINK", key]);

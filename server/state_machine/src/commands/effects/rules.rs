@@ -90,7 +90,7 @@ impl<'a> Executed<'a> {
         self.keys().for_each(|key| self.value(key));
     }
 
-    fn value(&self, key: &[u8]) {
+    pub(super) fn value(&self, key: &[u8]) {
         let Some(entry) = self.ctx.peek(key) else {
             return self.ctx.counters.effects.delete(self.ctx.database, key);
         };

@@ -29,7 +29,7 @@ use super::node_calls::{answer_to, belongs_into_log, end_by_question, is_debug, 
 use super::raw::text_at;
 use super::run::calls_of;
 use super::{engine, listing, released, stock};
-use crate::authority::{Authority, NotServed};
+use crate::authority::{Authority, NotServed, Place};
 use crate::commands::block::asks_to_wait;
 use crate::commands::growth::ELEMENT_BYTES;
 use crate::commands::levels;
@@ -290,6 +290,11 @@ fn execute(
         Some(calls) => calls.run(command, run),
         None => run(),
     };
+    // SORT finds keys by itself.
+    if let Err(CommandError::NotServed(not_served)) = outcome {
+        running.ended = Some(Ended::NotServed(*not_served));
+        return Err(Failure::End);
+    }
     Ok(outcome?)
 }
 
@@ -403,7 +408,9 @@ fn end_by_keys(
         Access::Read(context) => context.authority,
         Access::Nothing => return Err(NOT_ALLOWED),
     };
-    if authority.serves_all() || command.keys.are_hidden_at(running.level, args) {
+    let scope = running.input.scope;
+    if authority.serves_all() && scope.is_none() || command.keys.are_hidden_at(running.level, args)
+    {
         return Ok(None);
     }
     if command.keys == Keys::None {
@@ -412,8 +419,19 @@ fn end_by_keys(
             command.name
         )));
     }
+    let mut keys = command.keys.indexes(args).map(|index| args.arg(index));
+    if let Some(scope) = scope {
+        return Ok((!keys.all(|key| scope.admits(key))).then_some(Ended::Several));
+    }
     Ok(match not_served_of(authority, command, args) {
-        Some(NotServed::Gone { .. }) if running.is_at_home => Some(Ended::Several),
+        Some(NotServed::Gone { .. }) if running.is_at_home && running.level < Level::V7 => {
+            Some(Ended::Several)
+        }
+        Some(NotServed::Gone { .. }) if running.is_at_home => {
+            let key = keys.find(|key| authority.place(key) != Place::Here);
+            let key = key.unwrap_or_default().to_vec();
+            Some(Ended::NotServed(NotServed::Scattered { key }))
+        }
         Some(not_served) => Some(Ended::NotServed(not_served)),
         None => {
             running.is_at_home |= command.keys.indexes(args).next().is_some();

@@ -1,7 +1,7 @@
 //! What a script gets from its caller, beside its request and the state.
 //!
 //! *Invariant: what a logged script does to the state depends only on those inputs that come from
-//! its log entry:* `memory_bytes`, `answers` and `limits`. The others decide who watches it, and on which thread it
+//! its log entry:* `memory_bytes`, `answers`, `limits` and `scope`. The others decide who watches it, and on which thread it
 //! runs.
 
 use std::cell::Cell;
@@ -9,6 +9,7 @@ use std::cell::Cell;
 use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
+use crate::commands::cross_group::KeyScope;
 
 /// Step budget of a read-only script on a thread that serves other clients: at most a few
 /// milliseconds. A script that exceeds it is restarted on a thread of its group, so this work is
@@ -30,6 +31,8 @@ pub struct ScriptInput<'a> {
     pub answers: Option<GivenAnswers<'a>>,
     /// Permissions of the script's user, if they are restricted.
     pub limits: Option<&'a Limits>,
+    /// The keys at hand, in a transaction across groups.
+    pub scope: Option<&'a KeyScope<'a>>,
 }
 
 impl<'a> ScriptInput<'a> {
@@ -41,6 +44,7 @@ impl<'a> ScriptInput<'a> {
         memory_bytes: u64::MAX,
         answers: None,
         limits: None,
+        scope: None,
     };
 
     /// Returns these inputs for a thread that must not block, and so needs no observer.

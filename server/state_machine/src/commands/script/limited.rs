@@ -91,7 +91,10 @@ pub(super) fn run_wrapped(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let command = lookup_logged(request)?;
-    ctx.with_script(script, |ctx| match command.handler {
+    let handler = script
+        .scope
+        .map_or(command.handler, |it| it.handler_of(&command));
+    ctx.with_script(script, |ctx| match handler {
         Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),

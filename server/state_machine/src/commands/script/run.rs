@@ -355,7 +355,8 @@ impl<'a, 'b> Running<'a, 'b> {
             access,
             input,
             level,
-            may_write: terms.is_some_and(|terms| terms.may_write),
+            may_write: terms.is_some_and(|terms| terms.may_write)
+                && input.scope.is_none_or(|scope| scope.may_write()),
             may_grow: terms.is_none_or(|terms| terms.may_grow),
             protocol: Protocol::Resp2,
             database,

@@ -1,0 +1,199 @@
+//! What both kinds of attempts share: the commands for the groups, and what their answers mean.
+
+use std::collections::BTreeSet;
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::{CommandError, PartCommand};
+use bailiwick_state_machine::transactions::{
+    Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
+};
+
+use super::Groups;
+use super::plan::{Assignment, TransactionPlan};
+use super::reply::PartAnswer;
+use super::request::TransactionRequest;
+use crate::proposal::ProposalOutcome;
+use crate::routing::fan_out::{UNEXPECTED_REPLY, error_of};
+
+/// Maximum size of all values that a decider borrows.
+const MAX_BORROWED_BYTES: usize = 64 << 20;
+
+/// One attempt of a transaction.
+pub(super) struct TransactionAttempt<'a, G> {
+    pub(super) groups: &'a G,
+    pub(super) request: &'a TransactionRequest<'a>,
+    pub(super) plan: &'a TransactionPlan<'a>,
+    /// What the parts of all groups have in common.
+    pub(super) head: TransactionPart<'a>,
+}
+
+/// The reason why an attempt has had no effect, unless that is uncertain.
+#[derive(Debug)]
+pub(super) enum Setback {
+    /// This key is locked, or reserved for an older transaction.
+    Conflict(Box<[u8]>),
+    /// A key was written between the rounds of a snapshot, or a participant has given up waiting.
+    Overtaken,
+    /// Keys are moving or elsewhere; these are the ones that may be meant.
+    NotServed(NotServed, BTreeSet<Box<[u8]>>),
+    /// The steps use these keys, too.
+    Missing(Vec<Box<[u8]>>),
+    /// This group's keys are too large to be lent, or the decider's changes to be sent back.
+    TooLarge(GroupId),
+    /// A watched key has changed.
+    Changed,
+    /// The client's error.
+    Failed(CommandError),
+}
+
+/// The answers of the decider and of the participants, in that order.
+pub(super) type AttemptResult = Result<Vec<PartAnswer>, Vec<Setback>>;
+
+impl<'a, G: Groups> TransactionAttempt<'a, G> {
+    /// Sends a group its part. `answers` are those of the participants, for the decider.
+    pub(super) fn send(
+        &self,
+        command: PartCommand,
+        to: &Assignment<'a>,
+        answers: &[PartAnswer],
+    ) -> G::Sent {
+        let mut part = self.head_for(to);
+        for (participant, answer) in self.plan.participants.iter().zip(answers) {
+            if let PartReport::Ready {
+                values,
+                lacks_memory,
+                ..
+            } = answer.report()
+            {
+                part.lacks_memory |= lacks_memory;
+                let (group, keys) = (participant.group, participant.lent.clone());
+                part.loans.push(Loan {
+                    group,
+                    keys,
+                    values,
+                });
+            }
+        }
+        let mut words = Vec::new();
+        for planned in &to.steps {
+            let before = words.len();
+            planned.put_words(self.request, &mut words);
+            let database = self.request.steps[planned.step].database;
+            part.steps.push((database, words.len() - before));
+        }
+        part.lent = to.lent.len();
+        self.groups
+            .send(to.group, &part_command(command, &part, to.keys(), &words))
+    }
+
+    /// Asks a group only for the versions of its keys.
+    pub(super) fn send_probe(&self, to: &Assignment<'a>) -> G::Sent {
+        let words = part_command(PartCommand::Peek, &self.head_for(to), to.keys(), &[]);
+        self.groups.send(to.group, &words)
+    }
+
+    fn head_for(&self, to: &Assignment<'a>) -> TransactionPart<'a> {
+        let watched = self.request.watched.iter().filter(|it| it.0 == to.group);
+        TransactionPart {
+            watched: watched
+                .map(|(_, it)| (it.database, &*it.key, it.state))
+                .collect(),
+            ..self.head.clone()
+        }
+    }
+
+    /// Returns a group's answer if the attempt may go on.
+    pub(super) fn judge(
+        &self,
+        from: &Assignment<'_>,
+        mut outcome: ProposalOutcome,
+    ) -> Result<PartAnswer, Setback> {
+        match outcome.unserved.pop().map(|it| it.not_served) {
+            Some(NotServed::Locked { key }) => return Err(Setback::Conflict(key.into())),
+            Some(not_served) => {
+                let keys = from.keys_gone(&not_served);
+                return Err(Setback::NotServed(not_served, keys));
+            }
+            None => {}
+        }
+        if let Some(error) = error_of(&outcome.replies) {
+            return Err(Setback::Failed(error));
+        }
+        let answer = PartAnswer::parse(outcome, self.request.protocol);
+        let answer = answer.ok_or(Setback::Failed(UNEXPECTED_REPLY))?;
+        Err(match answer.report() {
+            PartReport::Ready { .. } | PartReport::Committed(_) => return Ok(answer),
+            PartReport::Conflict(key) => Setback::Conflict(key.into()),
+            PartReport::Changed => Setback::Changed,
+            PartReport::Missing(keys) => {
+                Setback::Missing(keys.into_iter().map(Box::from).collect())
+            }
+            PartReport::TooLarge => Setback::TooLarge(from.group),
+            PartReport::Aborted => Setback::Overtaken,
+        })
+    }
+
+    /// Waits for the answers of these groups.
+    pub(super) async fn gather(
+        &self,
+        from: &[Assignment<'_>],
+        sent: Vec<G::Sent>,
+    ) -> AttemptResult {
+        let (mut answers, mut setbacks) = (Vec::with_capacity(sent.len()), Vec::new());
+        for (from, sent) in from.iter().zip(sent) {
+            match self.judge(from, sent.await) {
+                Ok(answer) => answers.push(answer),
+                Err(setback) => setbacks.push(setback),
+            }
+        }
+        let loans = from
+            .iter()
+            .zip(&answers)
+            .map(|(from, it)| (it.loan_bytes(), from.group));
+        if setbacks.is_empty() && loans.clone().map(|it| it.0).sum::<usize>() > MAX_BORROWED_BYTES {
+            setbacks.extend(loans.max().map(|(_, group)| Setback::TooLarge(group)));
+        }
+        if setbacks.is_empty() {
+            Ok(answers)
+        } else {
+            Err(setbacks)
+        }
+    }
+}
+
+fn part_command<'k>(
+    command: PartCommand,
+    part: &TransactionPart<'_>,
+    keys: impl Iterator<Item = &'k [u8]>,
+    words: &[&[u8]],
+) -> RequestBuf {
+    let keys: Vec<&[u8]> = keys.collect();
+    let (part, count) = (part.encode(), keys.len().to_string());
+    let head = [command.name(), &part, count.as_bytes()];
+    RequestBuf::of(head.iter().chain(&keys).chain(words).copied())
+}
+
+/// The command that ends an attempt in a participant.
+pub(super) fn release(id: TransactionId, verdict: &[u8]) -> RequestBuf {
+    RequestBuf::of([&b"_RELEASE"[..], id.to_string().as_bytes(), verdict])
+}
+
+/// The command that keeps younger transactions away from keys of one group for a moment, so that a
+/// request that has found them locked gets its turn.
+#[must_use]
+pub fn reservation<'k>(priority: Priority, keys: impl Iterator<Item = &'k [u8]>) -> RequestBuf {
+    let part = TransactionPart {
+        priority,
+        ..TransactionPart::default()
+    };
+    part_command(PartCommand::Reserve, &part, keys, &[])
+}
+
+/// The command that ends the reservations with this priority. It releases no locks, since no attempt
+/// has the default id.
+#[must_use]
+pub fn withdrawal(priority: Priority) -> RequestBuf {
+    release(TransactionId::default(), &Verdict::Abort(priority).encode())
+}

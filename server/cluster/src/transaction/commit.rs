@@ -1,0 +1,136 @@
+//! An attempt that takes locks: the participants prepare, the decider commits, and the participants
+//! are released.
+//!
+//! *Invariant: a participant is told to abort only if the decider was never asked, or has said that
+//! it has not committed.*
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, PartCommand};
+use bailiwick_state_machine::transactions::{PartReport, TransactionId, Verdict};
+
+use super::Groups;
+use super::attempt::{Setback, TransactionAttempt, release};
+use super::reply::PartAnswer;
+use crate::proposal::ProposalOutcome;
+
+/// The errors after which a command is known not to have run.
+const REFUSALS: [&str; 5] = ["CLUSTERDOWN ", "BUSY ", "LOADING ", "MISCONF ", "OOM "];
+
+const UNPREPARED: CommandError = CommandError::text(
+    "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",
+);
+
+/// The verdicts of a committed transaction, on their way to the participants.
+#[must_use]
+pub struct Releases<S> {
+    id: TransactionId,
+    decider: GroupId,
+    sent: Vec<(GroupId, S)>,
+}
+
+impl<S: Future<Output = ProposalOutcome>> Releases<S> {
+    /// Lets the decider forget the verdicts that arrive. The client need not wait for this.
+    pub async fn finish(self, groups: &impl Groups<Sent = S>) {
+        let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
+        for (group, sent) in self.sent {
+            if sent.await.replies == b"+OK\r\n" {
+                words.push(group.0.to_string());
+            }
+        }
+        if words.len() > 2 {
+            drop(groups.send(
+                self.decider,
+                &RequestBuf::of(words.iter().map(String::as_bytes)),
+            ));
+        }
+    }
+}
+
+impl<G: Groups> TransactionAttempt<'_, G> {
+    /// Returns the answers of the decider and the participants. `is_firm` says that the names of some
+    /// keys follow from the values of others.
+    pub(super) async fn commit(
+        &self,
+        is_firm: bool,
+    ) -> Result<(Vec<PartAnswer>, Releases<G::Sent>), Vec<Setback>> {
+        let (decider, participants) = (&self.plan.decider, &self.plan.participants);
+        for name in self.request.steps.iter().filter_map(|it| it.script_name()) {
+            self.groups.supply_script(decider.group, name).await;
+        }
+        let (prepare, decide) = match (self.request.runs_script(), self.request.only_removes()) {
+            (true, _) => (PartCommand::Prepare, PartCommand::DecideScript),
+            (false, true) => (PartCommand::PrepareRemoval, PartCommand::DecideRemoval),
+            (false, false) => (PartCommand::Prepare, PartCommand::Decide),
+        };
+        let sent = participants.iter().map(|it| self.send(prepare, it, &[]));
+        let mut answers = match self.gather(participants, sent.collect()).await {
+            Ok(answers) => answers,
+            Err(setbacks) => {
+                self.abort(&setbacks, is_firm);
+                return Err(setbacks.into_iter().map(undecided).collect());
+            }
+        };
+        let decided = self.judge(decider, self.send(decide, decider, &answers).await);
+        let decided = decided.map_err(|setback| {
+            let setbacks = vec![setback];
+            if !may_have_committed(&setbacks[0])
+                || injected_bug::is_on(InjectedBug::AbortedWhenUncertain)
+            {
+                self.abort(&setbacks, is_firm);
+            }
+            setbacks
+        })?;
+        let mut sent = Vec::new();
+        if let PartReport::Committed(verdicts) = decided.report() {
+            for (to, verdict) in participants.iter().zip(verdicts) {
+                sent.push((
+                    to.group,
+                    self.groups.send(to.group, &release(self.head.id, verdict)),
+                ));
+            }
+        }
+        answers.insert(0, decided);
+        Ok((
+            answers,
+            Releases {
+                id: self.head.id,
+                decider: decider.group,
+                sent,
+            },
+        ))
+    }
+
+    /// Ends the locks. If another attempt follows, the keys are reserved for it.
+    fn abort(&self, setbacks: &[Setback], is_firm: bool) {
+        let is_last = |it: &Setback| matches!(it, Setback::Changed | Setback::Failed(_));
+        let verdict = match setbacks.iter().any(is_last) {
+            true => Verdict::Abort(self.head.priority),
+            false => Verdict::Retry {
+                is_firm: is_firm || matches!(setbacks, [Setback::Missing(_)]),
+            },
+        };
+        let words = release(self.head.id, &verdict.encode());
+        for participant in &self.plan.participants {
+            drop(self.groups.send(participant.group, &words));
+        }
+    }
+}
+
+fn may_have_committed(setback: &Setback) -> bool {
+    matches!(setback, Setback::Failed(error) if !REFUSALS.iter().any(|it| error.to_string().starts_with(it)))
+}
+
+/// Whatever a participant has done, the transaction has not happened if the decider was not asked.
+fn undecided(setback: Setback) -> Setback {
+    match setback {
+        Setback::Failed(error) if error.to_string() == CommandError::REPLY_DROPPED.to_string() => {
+            Setback::Failed(CommandError::REPLY_TOO_LONG)
+        }
+        Setback::Failed(error) if error.to_string().starts_with("UNCERTAIN") => {
+            Setback::Failed(UNPREPARED)
+        }
+        other => other,
+    }
+}

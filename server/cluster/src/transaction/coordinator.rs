@@ -1,0 +1,321 @@
+//! Makes attempts of a transaction until one succeeds, and learns from those that do not.
+//!
+//! An attempt never waits while it holds locks, so there is no deadlock. It keeps its priority, and
+//! the oldest transaction that has met a conflict keeps the younger ones away, so none starves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bailiwick_frame::Encoder;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::transactions::{MAX_LOAN_BYTES, Priority, TransactionPart};
+
+use super::attempt::{Setback, TransactionAttempt, withdrawal};
+use super::commit::Releases;
+use super::plan::{Findings, TransactionPlan};
+use super::reply::write_reply;
+use super::request::TransactionRequest;
+use super::{Distance, Groups};
+use crate::proposal::{Item, Proposal, ProposalOutcome};
+
+/// Maximum size of the arguments and watched keys.
+pub const MAX_TRANSACTION_BYTES: usize = 256 << 20;
+/// Maximum number of times that a transaction runs again because it has met further keys.
+pub const MAX_DISCOVERIES: u32 = 32;
+
+/// A group that has more to lend becomes the decider, if that helps.
+const SMALL_LOAN_BYTES: usize = 256 << 10;
+/// Number of snapshots of near groups that may fail before a read takes locks.
+const MAX_SNAPSHOTS: u32 = 3;
+/// Number of hints that are followed without a pause, and before the directory is asked again.
+const QUICK_HOPS: u32 = 3;
+const MAX_HOPS: u32 = 32;
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(10);
+/// Time for which the groups leave an attempt to its coordinator. It doubles each time that was too
+/// short, and is longer by a millisecond for so many bytes of the request.
+const PATIENCE_MS: u64 = 1000;
+const MAX_DOUBLINGS: u32 = 3;
+const BYTES_PER_MS: usize = 2048;
+
+const TOO_LONG: CommandError = CommandError::text(
+    "CROSSSLOT The keys belong to different groups, and a transaction across groups has at most 256 \
+     MiB of arguments. Nothing was done",
+);
+const TOO_LARGE: CommandError = CommandError::text(
+    "CROSSSLOT The keys belong to different groups, and their values are too large to be brought \
+     together (16 MiB of each group); keep them under one prefix or hash tag. Nothing was done",
+);
+const ELUSIVE: CommandError = CommandError::text(
+    "CROSSSLOT The script uses keys of different groups that it has not declared, and others each \
+     time it is run; pass them as KEYS. Nothing was done",
+);
+const SLOW: CommandError = CommandError::text(
+    "TRYAGAIN The groups of the keys answer too slowly for a transaction. Nothing was done",
+);
+
+/// What a transaction has taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Effort {
+    pub attempts: u32,
+    /// Attempts that have met another transaction or a write.
+    pub conflicts: u32,
+    /// Attempts that have met keys that were not named.
+    pub discoveries: u32,
+    /// Attempts that have not found keys where they were expected.
+    pub detours: u32,
+    /// True if the last attempt was made without the log.
+    pub is_snapshot: bool,
+    /// True if it has ended with an error of its own; one of a step does not count.
+    pub has_failed: bool,
+}
+
+/// What is left when the client has its reply.
+pub struct Conclusion<S> {
+    pub effort: Effort,
+    pub releases: Option<Releases<S>>,
+}
+
+/// The end of a transaction that has no effect, unless the error says otherwise.
+enum Ending {
+    Changed,
+    Failed(CommandError),
+}
+
+struct Coordinator<'a, G> {
+    groups: &'a G,
+    request: TransactionRequest<'a>,
+    priority: Priority,
+    findings: Findings,
+    effort: Effort,
+    loan_bytes: usize,
+    /// Groups that were made the decider because of their large values.
+    tried: BTreeSet<GroupId>,
+    /// Groups in which keys may be reserved.
+    reserved: BTreeSet<GroupId>,
+    snapshots_left: u32,
+    doublings: u32,
+    pause: Duration,
+}
+
+/// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
+/// was found to use without naming it. The item has no command about all keys, and does not block.
+pub async fn run<G: Groups>(
+    groups: &G,
+    proposal: &mut Proposal,
+    priority: Priority,
+    met: Option<Vec<u8>>,
+) -> Conclusion<G::Sent> {
+    let request = TransactionRequest::of(&proposal.request);
+    let mut coordinator = Coordinator {
+        groups,
+        snapshots_left: if request.only_reads() {
+            MAX_SNAPSHOTS
+        } else {
+            0
+        },
+        request,
+        priority,
+        findings: Findings {
+            keys: met.into_iter().map(Box::from).collect(),
+            ..Findings::default()
+        },
+        effort: Effort::default(),
+        loan_bytes: SMALL_LOAN_BYTES,
+        tried: BTreeSet::new(),
+        reserved: BTreeSet::new(),
+        doublings: 0,
+        pause: FIRST_PAUSE,
+    };
+    let ended = coordinator
+        .run(&proposal.request.items[0], &mut proposal.outcome)
+        .await;
+    for group in coordinator.reserved {
+        drop(groups.send(group, &withdrawal(priority)));
+    }
+    let mut conclusion = Conclusion {
+        effort: coordinator.effort,
+        releases: None,
+    };
+    match ended {
+        Ok(releases) => conclusion.releases = releases,
+        Err(Ending::Changed) => {
+            Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
+            proposal.outcome.is_discarded = true;
+        }
+        Err(Ending::Failed(error)) => {
+            conclusion.effort.has_failed = true;
+            proposal.fail(&error);
+        }
+    }
+    proposal.outcome.answered = 1;
+    conclusion
+}
+
+impl<G: Groups> Coordinator<'_, G> {
+    async fn run(
+        &mut self,
+        item: &Item,
+        outcome: &mut ProposalOutcome,
+    ) -> Result<Option<Releases<G::Sent>>, Ending> {
+        let bytes = self.request.bytes();
+        if bytes > MAX_TRANSACTION_BYTES {
+            return Err(Ending::Failed(TOO_LONG));
+        }
+        if self.request.has_changed() {
+            return Err(Ending::Changed);
+        }
+        loop {
+            let (groups, request) = (self.groups, &self.request);
+            let plan =
+                TransactionPlan::new(groups, request, &self.findings).map_err(Ending::Failed)?;
+            outcome.involved = plan.groups();
+            self.effort.attempts += 1;
+            self.effort.is_snapshot = self.snapshots_left > 0;
+            let head = TransactionPart {
+                id: groups.next_id(),
+                priority: self.priority,
+                decider: plan.decider.group.0,
+                patience_ms: (PATIENCE_MS << self.doublings) + (bytes / BYTES_PER_MS) as u64,
+                database: request.database(),
+                loan_bytes: self.loan_bytes,
+                ..TransactionPart::default()
+            };
+            let attempt = TransactionAttempt {
+                groups,
+                request,
+                plan: &plan,
+                head,
+            };
+            let tried = match self.effort.is_snapshot {
+                true => attempt.snapshot().await.map(|it| (it, None)),
+                false => {
+                    let committed = attempt.commit(!self.findings.keys.is_empty()).await;
+                    committed.map(|(answers, releases)| (answers, Some(releases)))
+                }
+            };
+            let setbacks = match tried {
+                Ok((answers, releases)) => {
+                    write_reply((item, request), &plan, answers, outcome);
+                    self.reserved.retain(|it| !outcome.involved.contains(it));
+                    return Ok(releases);
+                }
+                Err(setbacks) => setbacks,
+            };
+            let lenders = plan.participants.iter().filter(|it| !it.lent.is_empty());
+            let lenders: Vec<_> = lenders.map(|it| it.group).collect();
+            self.learn(setbacks, &outcome.involved, &lenders).await?;
+        }
+    }
+
+    /// Prepares the next attempt, and waits if that is of use.
+    async fn learn(
+        &mut self,
+        setbacks: Vec<Setback>,
+        involved: &[GroupId],
+        lenders: &[GroupId],
+    ) -> Result<(), Ending> {
+        let ending = setbacks.iter().find_map(|setback| match setback {
+            Setback::Changed => Some(Ending::Changed),
+            Setback::Failed(error) => Some(Ending::Failed(error.clone())),
+            _ => None,
+        });
+        // After the last attempt, the participants are told so; the decider reserves only for another.
+        if let Some(ending) = ending {
+            return Err(ending);
+        }
+        self.reserved
+            .extend(involved.iter().filter(|_| !self.effort.is_snapshot));
+        let (before, mut waits, mut reason) = (self.effort, false, SLOW);
+        let mut large = Vec::new();
+        for setback in setbacks {
+            match setback {
+                Setback::Conflict(key) => {
+                    (self.effort.conflicts, waits) = (before.conflicts + 1, true);
+                    reason =
+                        CommandError::composed(NotServed::Locked { key: key.into() }.to_string());
+                }
+                Setback::Overtaken if before.is_snapshot => {
+                    self.effort.conflicts = before.conflicts + 1
+                }
+                Setback::Overtaken => self.doublings = MAX_DOUBLINGS.min(self.doublings + 1),
+                Setback::NotServed(not_served, keys) => {
+                    self.effort.detours = before.detours + 1;
+                    reason = CommandError::composed(not_served.to_string());
+                    waits |= !self.follow(keys, &not_served)?;
+                }
+                Setback::Missing(keys) => {
+                    self.effort.discoveries += 1;
+                    self.findings.keys.extend(keys);
+                }
+                Setback::TooLarge(group) => large.push(group),
+                Setback::Changed | Setback::Failed(_) => unreachable!("these end the transaction"),
+            }
+        }
+        if !large.is_empty() {
+            self.make_room(&large, involved[0], lenders)?;
+        }
+        if before.is_snapshot && self.effort.conflicts > before.conflicts {
+            // Keys that change within one round trip between regions will do so again.
+            let is_far = involved
+                .iter()
+                .any(|it| self.groups.distance(*it) == Distance::Far);
+            self.snapshots_left = if is_far { 0 } else { self.snapshots_left - 1 };
+        }
+        if self.effort.discoveries > MAX_DISCOVERIES {
+            return Err(Ending::Failed(ELUSIVE));
+        }
+        if self.groups.is_late() {
+            return Err(Ending::Failed(reason));
+        }
+        if waits {
+            self.groups.pause(self.pause).await;
+            self.pause = LONGEST_PAUSE.min(self.pause * 2);
+        }
+        Ok(())
+    }
+
+    /// Looks for keys elsewhere. False if it is better to wait first.
+    fn follow(
+        &mut self,
+        keys: BTreeSet<Box<[u8]>>,
+        not_served: &NotServed,
+    ) -> Result<bool, Ending> {
+        // The state that WATCH saw means nothing to another group.
+        let is_gone = |key: &[u8]| keys.contains(key);
+        if self.request.watched.iter().any(|(_, it)| is_gone(&it.key)) {
+            return Err(Ending::Changed);
+        }
+        // Groups with outdated knowledge could name each other for long.
+        if self.effort.detours.is_multiple_of(MAX_HOPS) {
+            self.findings.hints.clear();
+        }
+        Ok(
+            self.findings.follow(self.groups, keys, not_served)
+                && self.effort.detours <= QUICK_HOPS,
+        )
+    }
+
+    /// Lets a group with large values decide, or else lend them.
+    fn make_room(
+        &mut self,
+        large: &[GroupId],
+        decider: GroupId,
+        lenders: &[GroupId],
+    ) -> Result<(), Ending> {
+        let is_first = self.findings.decider.is_none() && large.len() == 1;
+        if !is_first && self.loan_bytes < MAX_LOAN_BYTES {
+            self.loan_bytes = MAX_LOAN_BYTES;
+            return Ok(());
+        }
+        self.tried
+            .extend((self.loan_bytes == MAX_LOAN_BYTES).then_some(decider));
+        // What is too large for the decider are the changes of borrowed keys.
+        let candidates = if large == [decider] { lenders } else { large };
+        let next = candidates.iter().find(|it| !self.tried.contains(it));
+        self.findings.decider = Some(*next.ok_or(Ending::Failed(TOO_LARGE))?);
+        Ok(())
+    }
+}

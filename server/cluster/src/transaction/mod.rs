@@ -1,0 +1,72 @@
+//! Transactions across groups: the part of the node whose client has asked for one.
+//!
+//! A request is divided among the groups of its keys (`plan`). One of them is the *decider*, the
+//! others are *participants*. An attempt that writes locks its keys in the participants, and is
+//! committed by one entry of the decider's log (`commit`). One that only reads takes no locks
+//! (`snapshot`). `coordinator` makes attempts until one succeeds. `docs/internals/transactions.md`
+//! has the protocol.
+//!
+//! *Invariant: the coordinator has no essential state.* It may stop at any point; the leaders of the
+//! groups settle what it leaves (`handoff::settling`).
+//!
+//! There are no threads, clocks or links here, only [`Groups`], so the simulator runs this code, too.
+
+mod attempt;
+mod commit;
+mod coordinator;
+mod plan;
+mod reply;
+mod request;
+mod snapshot;
+
+use std::time::Duration;
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::transactions::TransactionId;
+
+pub use attempt::{reservation, withdrawal};
+pub use commit::Releases;
+pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
+pub use request::named_keys;
+
+use crate::proposal::ProposalOutcome;
+use crate::routing::Routes;
+
+/// What it costs to ask a group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Distance {
+    /// This node leads it.
+    Here,
+    /// A majority of its members is in this node's region.
+    Near,
+    Far,
+}
+
+/// The groups of a cluster, as the coordinator of one transaction sees them.
+pub trait Groups {
+    /// A request that is under way. It is executed even if this is dropped.
+    type Sent: Future<Output = ProposalOutcome>;
+
+    /// Sends an internal command at once. It is executed at most once, and answered in the protocol
+    /// of the transaction's client. Commands for one group usually arrive in order.
+    fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent;
+
+    /// A snapshot of the directory; `None` if the root group seems to have all keys.
+    fn routes(&self) -> Option<Routes>;
+
+    /// How far a group is.
+    fn distance(&self, group: GroupId) -> Distance;
+
+    /// An id that is higher than all that this node has used.
+    fn next_id(&self) -> TransactionId;
+
+    /// Whether it is too late for another attempt.
+    fn is_late(&self) -> bool;
+
+    /// Waits.
+    fn pause(&self, pause: Duration) -> impl Future<Output = ()>;
+
+    /// Gives a group the script with this SHA-1, if it lacks it and another group has it.
+    fn supply_script(&self, group: GroupId, name: &[u8]) -> impl Future<Output = ()>;
+}

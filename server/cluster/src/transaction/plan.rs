@@ -1,0 +1,296 @@
+//! Divides a transaction among the groups of its keys.
+//!
+//! A step runs in the group that has all its keys. MGET, MSET, DEL and their like are split into such
+//! steps. What is left is *central*: commands with keys of several groups, scripts, and SORT with
+//! patterns. Central steps run in the decider, which borrows the values of their keys.
+//!
+//! *Invariant: all steps that use a key run in one group, in their order.* So a step that shares a
+//! key with a central one is central, too.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_keyspace::slot_range::covers;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::commands::{CommandError, FanOut, finds_keys};
+
+use super::request::{RequestStep, TransactionRequest};
+use super::{Distance, Groups};
+use crate::group::ROOT_GROUP;
+use crate::routing::fan_out::divide;
+use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
+
+/// What earlier attempts have found out.
+#[derive(Default)]
+pub(super) struct Findings {
+    /// Keys that steps use without naming them.
+    pub(super) keys: BTreeSet<Box<[u8]>>,
+    /// Keys that are not where the directory has them.
+    pub(super) hints: BTreeMap<Box<[u8]>, GroupId>,
+    /// A group whose keys are too large to be lent.
+    pub(super) decider: Option<GroupId>,
+}
+
+/// A step, or what one group does of a step that is split.
+pub(super) struct PlannedStep {
+    /// Index into the request's steps.
+    pub(super) step: usize,
+    /// Indexes of the arguments that are its keys, if the step is split.
+    pub(super) keys: Option<Vec<usize>>,
+    /// `None` if it is central.
+    home: Option<GroupId>,
+}
+
+/// What one group does.
+pub(super) struct Assignment<'a> {
+    pub(super) group: GroupId,
+    /// The keys that it serves and keeps.
+    pub(super) kept: Vec<&'a [u8]>,
+    /// Those that it lends to the decider.
+    pub(super) lent: Vec<&'a [u8]>,
+    pub(super) steps: Vec<PlannedStep>,
+}
+
+/// Who does what in one attempt.
+pub(super) struct TransactionPlan<'a> {
+    pub(super) decider: Assignment<'a>,
+    pub(super) participants: Vec<Assignment<'a>>,
+}
+
+type Homes<'a> = BTreeMap<&'a [u8], GroupId>;
+
+impl Findings {
+    /// Notes where keys are that a group has not served. False if it does not know.
+    pub(super) fn follow(
+        &mut self,
+        groups: &impl Groups,
+        keys: BTreeSet<Box<[u8]>>,
+        not_served: &NotServed,
+    ) -> bool {
+        let is_outdated = groups
+            .routes()
+            .is_some_and(|it| knows_better(&it, not_served));
+        let NotServed::Gone { group, .. } = not_served else {
+            return false;
+        };
+        for key in keys {
+            match group.filter(|_| !is_outdated) {
+                Some(group) => self.hints.insert(key, group),
+                None => self.hints.remove(&key),
+            };
+        }
+        group.is_some() || is_outdated
+    }
+}
+
+impl PlannedStep {
+    fn key_names<'a>(&self, request: &TransactionRequest<'a>) -> Vec<&'a [u8]> {
+        let step = request.steps[self.step];
+        match &self.keys {
+            Some(keys) => keys.iter().map(|at| step.args.arg(*at)).collect(),
+            None => step.keys().collect(),
+        }
+    }
+
+    /// Appends its command and arguments.
+    pub(super) fn put_words<'a>(
+        &self,
+        request: &TransactionRequest<'a>,
+        words: &mut Vec<&'a [u8]>,
+    ) {
+        let step = request.steps[self.step];
+        let Some(keys) = &self.keys else {
+            return words.extend(step.args.iter());
+        };
+        let width = 1 + usize::from(is_mset(step));
+        words.push(step.args.arg(0));
+        words.extend((keys.iter().flat_map(|at| *at..at + width)).map(|at| step.args.arg(at)));
+    }
+}
+
+impl<'a> Assignment<'a> {
+    fn new(group: GroupId) -> Self {
+        Self {
+            group,
+            kept: Vec::new(),
+            lent: Vec::new(),
+            steps: Vec::new(),
+        }
+    }
+
+    /// Its keys; the lent ones come last.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &'a [u8]> {
+        self.kept.iter().chain(&self.lent).copied()
+    }
+
+    /// Its keys that a refusal may be about.
+    pub(super) fn keys_gone(&self, not_served: &NotServed) -> BTreeSet<Box<[u8]>> {
+        let NotServed::Gone { prefix, .. } = not_served else {
+            return BTreeSet::new();
+        };
+        self.keys()
+            .filter(|key| covers(prefix, key))
+            .map(Box::from)
+            .collect()
+    }
+}
+
+impl<'a> TransactionPlan<'a> {
+    /// # Errors
+    /// A key belongs to an open prefix.
+    pub(super) fn new(
+        groups: &impl Groups,
+        request: &TransactionRequest<'a>,
+        findings: &'a Findings,
+    ) -> Result<Self, CommandError> {
+        let homes = locate(groups, request, findings)?;
+        let mut steps = split(request, &homes);
+        let central = steps.iter().filter(|it| it.home.is_none());
+        let mut central: BTreeSet<&[u8]> = central.flat_map(|it| it.key_names(request)).collect();
+        central.extend(findings.keys.iter().map(|key| &**key));
+        let mut all = BTreeMap::<GroupId, usize>::new();
+        for (key, group) in &homes {
+            *all.entry(*group).or_default() += usize::from(central.contains(key));
+        }
+        let forced = findings.decider.filter(|it| all.contains_key(it));
+        let decider = forced.unwrap_or_else(|| choose_decider(groups, &all, request.only_reads()));
+        if !central.is_empty() {
+            widen(request, &mut steps, &mut central);
+        }
+        let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
+            .map(|it| (it, Assignment::new(it)))
+            .collect();
+        for (key, group) in homes {
+            let assignment = all.get_mut(&group).expect("each group was counted");
+            match group != decider && central.contains(key) {
+                true => assignment.lent.push(key),
+                false => assignment.kept.push(key),
+            }
+        }
+        for step in steps {
+            let assignment = all.get_mut(&step.home.unwrap_or(decider));
+            assignment.expect("each group was counted").steps.push(step);
+        }
+        Ok(Self {
+            decider: all.remove(&decider).expect("it was added"),
+            participants: all.into_values().collect(),
+        })
+    }
+
+    /// All its groups, the decider first.
+    pub(super) fn groups(&self) -> Vec<GroupId> {
+        let all = std::iter::once(&self.decider).chain(&self.participants);
+        all.map(|it| it.group).collect()
+    }
+}
+
+fn is_mset(step: RequestStep<'_>) -> bool {
+    step.command.name == "mset" && step.args.len() % 2 == 1
+}
+
+/// The group of each key. A watched key stays with the group that has reported its state.
+fn locate<'a>(
+    groups: &impl Groups,
+    request: &TransactionRequest<'a>,
+    findings: &'a Findings,
+) -> Result<Homes<'a>, CommandError> {
+    let routes = groups.routes();
+    let group_of = |key: &[u8]| {
+        let known = (routes.as_ref()).map_or(Some(ROOT_GROUP), |it| it.target_of(key).group())?;
+        Some(findings.hints.get(key).copied().unwrap_or(known))
+    };
+    let mut homes: Homes<'a> =
+        (request.watched.iter().map(|(group, it)| (&*it.key, *group))).collect();
+    let named = request.steps.iter().flat_map(|it| it.keys());
+    for key in named.chain(findings.keys.iter().map(|key| &**key)) {
+        let Some(group) = homes.get(key).copied().or_else(|| group_of(key)) else {
+            let is_of_script = request.runs_script() && findings.keys.contains(key);
+            return Err(if is_of_script {
+                SCRIPT_IN_OPEN
+            } else {
+                CommandError::CROSSSLOT
+            });
+        };
+        homes.insert(key, group);
+    }
+    Ok(homes)
+}
+
+fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>) -> Vec<PlannedStep> {
+    let mut planned = Vec::with_capacity(request.steps.len());
+    for (at, &step) in request.steps.iter().enumerate() {
+        let (command, args) = (step.command, step.args);
+        let parts = divide(command.keys.indexes(args), |key| {
+            homes[args.arg(key)].into()
+        });
+        let is_divisible = matches!(command.fan_out, FanOut::Sum | FanOut::Each) || is_mset(step);
+        if parts.len() > 1 && is_divisible {
+            planned.extend(parts.into_iter().map(|part| PlannedStep {
+                step: at,
+                keys: Some(part.keys),
+                home: part.target.group(),
+            }));
+            continue;
+        }
+        let is_local = parts.len() == 1 && !command.runs_script() && !finds_keys(&command, args);
+        let home = parts
+            .first()
+            .filter(|_| is_local)
+            .and_then(|it| it.target.group());
+        planned.push(PlannedStep {
+            step: at,
+            keys: None,
+            home,
+        });
+    }
+    planned
+}
+
+/// Chooses among the groups, which come with their numbers of central keys.
+///
+/// A write asks the decider after all others, so a near one saves a round trip. A read asks all others
+/// twice, so it saves one if the decider is the only far group, and some work if it is another node's.
+fn choose_decider(
+    groups: &impl Groups,
+    all: &BTreeMap<GroupId, usize>,
+    only_reads: bool,
+) -> GroupId {
+    let all: Vec<_> = (all
+        .iter()
+        .map(|(group, central)| (*group, *central, groups.distance(*group))))
+    .collect();
+    let far = all.iter().filter(|it| it.2 == Distance::Far).count();
+    let best = all.into_iter().min_by_key(|&(_, central, distance)| {
+        let is_costly = (distance == Distance::Far) != (only_reads && far == 1);
+        (
+            is_costly,
+            Reverse(central),
+            (distance == Distance::Here) == only_reads,
+        )
+    });
+    best.map_or(ROOT_GROUP, |it| it.0)
+}
+
+/// Makes the steps central that share a key with a central one.
+fn widen<'a>(
+    request: &TransactionRequest<'a>,
+    steps: &mut [PlannedStep],
+    central: &mut BTreeSet<&'a [u8]>,
+) {
+    let mut users = BTreeMap::<&[u8], Vec<usize>>::new();
+    for (at, step) in steps.iter().enumerate().filter(|it| it.1.home.is_some()) {
+        for key in step.key_names(request) {
+            users.entry(key).or_default().push(at);
+        }
+    }
+    let mut unvisited: Vec<&[u8]> = central.iter().copied().collect();
+    while let Some(key) = unvisited.pop() {
+        for at in users.remove(key).unwrap_or_default() {
+            if steps[at].home.take().is_some() {
+                let keys = steps[at].key_names(request).into_iter();
+                unvisited.extend(keys.filter(|key| central.insert(key)));
+            }
+        }
+    }
+}

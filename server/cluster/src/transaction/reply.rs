@@ -1,0 +1,137 @@
+//! The answers of the groups, and the client's reply that is made of them.
+
+use std::ops::Range;
+
+use bailiwick_frame::{Encoder, Protocol, ReplyRef, reply};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
+use bailiwick_state_machine::state::replace_reply;
+use bailiwick_state_machine::transactions::PartReport;
+
+use super::plan::TransactionPlan;
+use super::request::{RequestStep, TransactionRequest};
+use crate::proposal::{Item, ProposalOutcome, TransactionStep};
+use crate::routing::fan_out::{PartReply, UNEXPECTED_REPLY, error_of, merge};
+
+/// A group's answer to its part: the replies of its steps, and a report that can be decoded.
+pub(super) struct PartAnswer {
+    /// Keeps the memory of the replies counted.
+    outcome: ProposalOutcome,
+    steps: Vec<Range<usize>>,
+    report_at: usize,
+}
+
+impl PartAnswer {
+    pub(super) fn parse(outcome: ProposalOutcome, protocol: Protocol) -> Option<Self> {
+        let bytes = &outcome.replies;
+        let mut at = bytes.iter().position(|byte| *byte == b'\n')? + 1;
+        let mut steps = Vec::new();
+        while at < bytes.len() {
+            let end = at + reply::extent(&bytes[at..], protocol).ok()??;
+            steps.push(std::mem::replace(&mut at, end)..end);
+        }
+        let report_at = steps.pop()?.start;
+        PartReport::decode(ReplyRef::bulk(&bytes[report_at..])?)?;
+        Some(Self {
+            outcome,
+            steps,
+            report_at,
+        })
+    }
+
+    pub(super) fn report(&self) -> PartReport<'_> {
+        let bytes = ReplyRef::bulk(&self.outcome.replies[self.report_at..]);
+        bytes
+            .and_then(PartReport::decode)
+            .expect("it was decoded before")
+    }
+
+    /// The size of the values that the group has lent.
+    pub(super) fn loan_bytes(&self) -> usize {
+        match self.report() {
+            PartReport::Ready { values, .. } => values.len(),
+            _ => 0,
+        }
+    }
+
+    /// Stays the same while none of the group's keys is written.
+    pub(super) fn versions(&self) -> Option<u64> {
+        match self.report() {
+            PartReport::Ready { versions, .. } => Some(versions),
+            _ => None,
+        }
+    }
+}
+
+/// Writes the reply to an item from the answers of the decider and the participants.
+pub(super) fn write_reply(
+    (item, request): (&Item, &TransactionRequest<'_>),
+    plan: &TransactionPlan<'_>,
+    mut answers: Vec<PartAnswer>,
+    outcome: &mut ProposalOutcome,
+) {
+    outcome.denied = std::mem::take(&mut answers[0].outcome.denied);
+    let mut by_step = vec![Vec::new(); request.steps.len()];
+    for (assignment, answer) in std::iter::once(&plan.decider)
+        .chain(&plan.participants)
+        .zip(&answers)
+    {
+        for (planned, range) in assignment.steps.iter().zip(&answer.steps) {
+            by_step[planned.step].push(PartReply {
+                keys: planned.keys.clone().unwrap_or_default(),
+                reply: &answer.outcome.replies[range.clone()],
+            });
+        }
+    }
+    let (start, quota) = (outcome.replies.len(), outcome.room.quota(false));
+    let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
+    let mut steps = request.steps.iter().zip(&by_step);
+    let mut write_next = |out: &mut Encoder<'_>| {
+        let failure = steps
+            .next()
+            .and_then(|(step, parts)| write_step(*step, parts, out));
+        outcome.failures.extend(failure);
+    };
+    match item {
+        Item::Transaction(transaction) => {
+            out.array(transaction.steps.len());
+            for step in &transaction.steps {
+                match step {
+                    TransactionStep::Answered(reply) => out.raw(reply),
+                    TransactionStep::Command { .. } => write_next(out),
+                }
+            }
+        }
+        _ => write_next(out),
+    }
+    if out.is_cut() {
+        let error = match request.only_reads() {
+            true => CommandError::REPLY_TOO_LONG,
+            false => CommandError::REPLY_DROPPED,
+        };
+        replace_reply(out, start, &error);
+    }
+}
+
+/// Writes the reply to a step, and returns its error if it has one.
+fn write_step(
+    step: RequestStep<'_>,
+    parts: &[PartReply<&[u8]>],
+    out: &mut Encoder<'_>,
+) -> Option<(CommandRef, CommandError)> {
+    let how = step.command.fan_out;
+    let written = match (parts.iter().find_map(|it| error_of(it.reply)), parts) {
+        (Some(error), [_, _, ..]) => Err(error),
+        (_, [_, _, ..]) if matches!(how, FanOut::Sum | FanOut::Each) => {
+            merge(how, step.args.len() - 1, parts, out)
+        }
+        // The parts of MSET all have the same reply.
+        (error, [first, ..]) => {
+            out.raw(first.reply);
+            return error.map(|error| (step.command, error));
+        }
+        (_, []) => Err(UNEXPECTED_REPLY),
+    };
+    let error = written.err()?;
+    out.error(&error.to_string());
+    Some((step.command, error))
+}

@@ -1,0 +1,189 @@
+//! WATCH: each key's group reports its state, which EXEC brings back to that group.
+
+use std::collections::HashSet;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::proposal::Target;
+use bailiwick_cluster::routing::Route;
+use bailiwick_cluster::routing::fan_out::{Part, divide};
+use bailiwick_cluster::routing::internal_request::{self, Reply};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_keyspace::WatchState;
+use bailiwick_state_machine::commands::{CommandError, lookup};
+use bailiwick_state_machine::state::Watched;
+
+use crate::clients::ClientFlag;
+use crate::commands::{Flow, Pending};
+use crate::connection::Connection;
+use crate::connection::routing::across::can_span;
+use crate::connection::routing::ask::{ask_on, prepared};
+use crate::connection::routing::join::all;
+use crate::connection::routing::reroute::deadline;
+
+/// A key, the group that has reported its state, and that state.
+type KeyState<'a> = (&'a [u8], Target, WatchState);
+
+impl Connection {
+    /// WATCH, if this node's copy of the keys' group is up to date. Otherwise the groups have to be
+    /// asked ([`Connection::watch_by_asking`]).
+    pub(super) fn watch(&mut self, args: Args<'_>) -> Result<Flow, CommandError> {
+        if self.session.queued.is_some() {
+            return Err(CommandError::text("ERR WATCH inside MULTI is not allowed"));
+        }
+        let node = &self.guard.worker.node;
+        let keys = args.from(1);
+        let route = node.core.routes().map(|routes| routes.of_keys(keys.iter()));
+        let route = route.unwrap_or(Route::To(ROOT_GROUP.into()));
+        let last = self.session.watched_in.last().map(|it| Route::To(*it));
+        if (route == Route::Several || last.is_some_and(|it| it != route))
+            && !self.may_watch_across(keys)
+        {
+            return Err(CommandError::CROSSSLOT);
+        }
+        let Route::To(target) = route else {
+            return Ok(Flow::Pending(Pending::Watch));
+        };
+        let group_replica = node.core.group_replicas.get(target);
+        if group_replica.as_ref().is_some_and(|it| it.busy().is_some()) {
+            // While a script runs, the state of the keys is unknown, so EXEC will not run.
+            self.note_watched(
+                keys.iter()
+                    .map(|key| (key, target, WatchState::CHANGED))
+                    .collect(),
+            );
+            return Ok(Flow::Continue);
+        }
+        let readable = group_replica.as_ref().and_then(|group_replica| {
+            let state = group_replica.readable(false)?;
+            Some((group_replica.time_ms(&state), state))
+        });
+        let Some((now_ms, state)) = readable else {
+            return Ok(Flow::Pending(Pending::Watch));
+        };
+        // A locked key may have a write that was acknowledged before this request.
+        if keys
+            .iter()
+            .any(|key| state.authority.not_served(key).is_some())
+        {
+            return Ok(Flow::Pending(Pending::Watch));
+        }
+        let state_of = |key| {
+            state
+                .keyspace
+                .watch_state(self.session.database, key, now_ms)
+        };
+        let states = keys
+            .iter()
+            .map(|key| (key, target, state_of(key)))
+            .collect();
+        drop(state);
+        self.note_watched(states);
+        Ok(Flow::Continue)
+    }
+
+    fn may_watch_across(&self, keys: Args<'_>) -> bool {
+        self.session.is_atomic
+            && self
+                .session
+                .watched_in
+                .last()
+                .is_none_or(|it| it.group().is_some())
+            && can_span(&self.guard.worker, keys.iter())
+    }
+
+    /// Asks the groups for the state of the watched keys. This node's own copy may be out of date;
+    /// EXEC would then find them changed although nobody changed them.
+    pub(super) async fn watch_by_asking(&mut self, request: usize) {
+        let (started, deadline) = (Instant::now(), deadline(&self.guard.worker));
+        let proposal = self.proposal.take().expect("nothing is under way");
+        let args = proposal.request.args(request);
+        let outcome = loop {
+            let routes = self.guard.worker.node.core.routes();
+            let target_of =
+                |at| (routes.as_ref()).map_or(ROOT_GROUP.into(), |it| it.target_of(args.arg(at)));
+            let parts = divide(1..args.len(), target_of);
+            drop(routes);
+            if parts.len() > 1 && !self.may_watch_across(args.from(1)) {
+                break Err(CommandError::CROSSSLOT);
+            }
+            let asked = all(parts.iter().map(|part| self.ask_states(args, part))).await;
+            match asked.into_iter().collect::<Result<Vec<_>, _>>() {
+                // The keys of a part have been divided meanwhile, and the directory knows it.
+                Err(error)
+                    if error.to_string().starts_with("CROSSSLOT") && Instant::now() < deadline => {}
+                outcome => break outcome,
+            }
+        };
+        let mut reply = Vec::new();
+        if let Ok(command) = lookup(args) {
+            self.note_asked(command, args, started);
+            match outcome {
+                Ok(states) => {
+                    self.note_watched(states.concat());
+                    Encoder::new(&mut reply, self.session.protocol).ok();
+                }
+                Err(error) => self.note_failure(command, &error, &mut reply),
+            }
+        }
+        self.proposal = Some(proposal);
+        self.reply_later(&reply);
+    }
+
+    async fn ask_states<'a>(
+        &self,
+        args: Args<'a>,
+        part: &Part,
+    ) -> Result<Vec<KeyState<'a>>, CommandError> {
+        let (worker, keys) = (&self.guard.worker, part.keys.iter().map(|at| args.arg(*at)));
+        let words = RequestBuf::of(std::iter::once(&b"_WATCH"[..]).chain(keys.clone()));
+        let (ticket, mut asking, _) =
+            prepared(worker, words.get(0), self.session.database, Protocol::Resp2);
+        asking.request.target = part.target;
+        let answered = ask_on(worker, (ticket, asking)).await;
+        let states = watch_states(&answered.outcome.replies, part.keys.len())?;
+        Ok((keys
+            .zip(states)
+            .map(|(key, state)| (key, answered.request.target, state)))
+        .collect())
+    }
+
+    /// Remembers the current state of keys, unless they are already watched.
+    fn note_watched(&mut self, states: Vec<KeyState<'_>>) {
+        let (database, session) = (self.session.database, &mut self.session);
+        // Comparing each key with each would take minutes for one large request.
+        let mut unwatched: HashSet<&[u8]> = states.iter().map(|it| it.0).collect();
+        for held in session.watched.iter().filter(|it| it.database == database) {
+            unwatched.remove(&*held.key);
+        }
+        for (key, target, state) in states {
+            if unwatched.remove(key) {
+                session.watched.push(Watched {
+                    database,
+                    key: key.into(),
+                    state,
+                });
+                session.watched_in.push(target);
+            }
+        }
+        let client = &self.guard.client;
+        client
+            .watched
+            .store(session.watched.len() as u32, Ordering::Relaxed);
+        client.set(ClientFlag::Watching, true);
+    }
+}
+
+/// Parses the reply of `_WATCH` for this number of keys.
+fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandError> {
+    match internal_request::parse(reply) {
+        Ok(Reply::Bulk(Some(bytes))) if bytes.len() == 8 * keys => {
+            let states = bytes.chunks_exact(8);
+            let state = |bytes: &[u8]| bytes.try_into().map(u64::from_le_bytes).unwrap_or(0);
+            Ok(states.map(|bytes| WatchState(state(bytes))).collect())
+        }
+        Ok(_) => Err(CommandError::text("ERR unexpected reply from a group")),
+        Err(failure) => Err(CommandError::composed(failure.to_string())),
+    }
+}

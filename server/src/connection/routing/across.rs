@@ -1,0 +1,140 @@
+//! Requests whose keys belong to several groups, and run as transactions across them
+//! ([`transaction`]).
+
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
+use bailiwick_cluster::transaction::{self, Conclusion, Effort, named_keys};
+use bailiwick_frame::Args;
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::{CommandRef, Keys, timeout_of};
+
+use super::ask::prepared;
+use super::node_groups::NodeGroups;
+use crate::clock;
+use crate::connection::Connection;
+use crate::worker::Worker;
+
+/// Time after which a transaction no longer keeps the next ones of this node waiting. It probably
+/// needs a group that is lost, and they may not.
+const LONGEST_TURN: Duration = Duration::from_secs(1);
+
+/// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
+pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
+    let core = &worker.node.core;
+    let routes = core.routes();
+    let is_open = |key| {
+        routes
+            .as_ref()
+            .is_some_and(|it| it.view().open().route(key).is_some())
+    };
+    core.host().is_some() && core.lasting_level() >= Level::V7 && !keys.any(is_open)
+}
+
+/// Whether a command can be a transaction by itself.
+fn is_transactional(command: CommandRef, args: Args<'_>) -> bool {
+    command.keys != Keys::None && timeout_of(&command, args, clock::now_ms()).is_none()
+}
+
+/// Whether the only item of a proposal, which no single group can run, is to be [run] as a transaction.
+pub(super) fn applies(worker: &Worker, request: &ProposalRequest) -> bool {
+    let fits = match &request.items[0] {
+        Item::Command {
+            request: at,
+            command,
+            ..
+        } => is_transactional(*command, request.args(*at)),
+        Item::Transaction(_) => true,
+        Item::Expire(_) => false,
+    };
+    request.is_atomic && fits && can_span(worker, named_keys(request).into_iter())
+}
+
+/// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
+/// was found to use without naming it.
+pub(super) async fn run(
+    worker: &Rc<Worker>,
+    proposal: &mut Proposal,
+    met: Option<Vec<u8>>,
+) -> Effort {
+    let groups = NodeGroups::new(worker, &proposal.request);
+    let takes_locks = !proposal.request.is_read_only();
+    let mut turn = takes_locks.then(|| {
+        worker
+            .node
+            .key_turns
+            .line_up(&named_keys(&proposal.request))
+    });
+    // Whoever has lined up later gets a later priority, too.
+    let priority = groups.priority();
+    if let Some(turn) = &mut turn {
+        turn.wait().await;
+    }
+    groups.start_clock();
+    proposal.outcome.answered = 0;
+    let Conclusion { effort, releases } = {
+        let mut running = pin!(transaction::run(&groups, proposal, priority, met));
+        let quick = match turn {
+            Some(_turn) => tokio::time::timeout(LONGEST_TURN, &mut running).await.ok(),
+            None => None,
+        };
+        match quick {
+            Some(conclusion) => conclusion,
+            None => running.await,
+        }
+    };
+    if let Some(releases) = releases {
+        let delay = worker.delay_shutdown();
+        tokio::task::spawn_local(async move {
+            releases.finish(&groups).await;
+            drop(delay);
+        });
+    }
+    proposal.outcome.is_uncertain = false;
+    effort
+}
+
+impl Connection {
+    /// Whether a command whose keys belong to several groups runs as a transaction.
+    pub(super) fn runs_across(&self, command: CommandRef, args: Args<'_>) -> bool {
+        let keys = command.keys.indexes(args).map(|at| args.arg(at));
+        self.session.is_atomic
+            && is_transactional(command, args)
+            && can_span(&self.guard.worker, keys)
+    }
+
+    /// Runs such a command.
+    pub(super) async fn ask_across(&self, command: CommandRef, args: Args<'_>) -> Box<Proposal> {
+        let (worker, session) = (&self.guard.worker, &self.session);
+        let (_, mut proposal, _) = prepared(worker, args, session.database, session.protocol);
+        (proposal.request.author, proposal.request.client) =
+            (session.client.author(), session.client.id);
+        let effort = run(worker, &mut proposal, None).await;
+        // It is unknown which groups announce the changes of these keys.
+        if effort.detours > 0 || command.runs_script() {
+            self.invalidate_all();
+        }
+        proposal
+    }
+
+    /// Runs a proposal of an EXEC whose keys belong to several groups.
+    pub(crate) async fn exec_across(&mut self, proposal: &mut Proposal) {
+        let effort = run(&self.guard.worker, proposal, None).await;
+        if effort.detours > 0 {
+            self.invalidate_all();
+        }
+        self.note_involved(&proposal.outcome.involved, !proposal.request.is_read_only());
+    }
+
+    /// Notes that the client may have written in these groups, or seen more than this node's copies have.
+    pub(crate) fn note_involved(&mut self, groups: &[GroupId], has_written: bool) {
+        for &group in groups {
+            self.session.marks.note_answer(group.into(), false);
+            if has_written {
+                self.session.marks.note_write(group.into());
+            }
+        }
+    }
+}

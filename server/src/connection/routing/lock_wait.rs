@@ -1,0 +1,65 @@
+//! Keeps transactions across groups from starving a request of one group.
+//!
+//! On a hot key, one lock follows the other without a gap. So a request that keeps finding a key
+//! locked reserves its keys, as a transaction would, and withdraws that when it ends.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bailiwick_cluster::proposal::ProposalRequest;
+use bailiwick_cluster::transaction::{Groups, named_keys, reservation, withdrawal};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::transactions::Priority;
+
+use super::node_groups::NodeGroups;
+use crate::worker::Worker;
+
+/// The keys are reserved at the second try, and then at every so many. Most locks are over by the
+/// second, and a reservation is an entry in the log.
+const TRIES_PER_RESERVATION: u32 = 4;
+
+/// A request that has found a key locked.
+pub(super) struct LockWait {
+    groups: NodeGroups,
+    priority: Priority,
+    tries: u32,
+    /// The keys that it has found locked; a script need not name them.
+    met: BTreeSet<Vec<u8>>,
+    reserved_in: BTreeSet<GroupId>,
+}
+
+impl LockWait {
+    pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
+        let groups = NodeGroups::new(worker, request);
+        Self {
+            priority: groups.priority(),
+            groups,
+            tries: 0,
+            met: BTreeSet::new(),
+            reserved_in: BTreeSet::new(),
+        }
+    }
+
+    /// Notes that the request's group has found this key locked.
+    pub(super) fn note_locked(&mut self, request: &ProposalRequest, key: Vec<u8>) {
+        self.tries += 1;
+        self.met.insert(key);
+        if let Some(group) = request.target.group()
+            && self.tries % TRIES_PER_RESERVATION == 2
+        {
+            let keys = named_keys(request)
+                .into_iter()
+                .chain(self.met.iter().map(Vec::as_slice));
+            drop(self.groups.send(group, &reservation(self.priority, keys)));
+            self.reserved_in.insert(group);
+        }
+    }
+}
+
+impl Drop for LockWait {
+    fn drop(&mut self) {
+        for group in &self.reserved_in {
+            drop(self.groups.send(*group, &withdrawal(self.priority)));
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! [`NodeGroups`]: the groups, as this thread reaches them for a transaction across groups.
+
+use std::cell::Cell;
+use std::future::ready;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::client_memory::{MemoryAccount, Reservation};
+use bailiwick_cluster::proposal::{ProposalOutcome, ProposalRequest};
+use bailiwick_cluster::routing::Routes;
+use bailiwick_cluster::transaction::{Distance, Groups};
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{Handler, lookup_logged};
+use bailiwick_state_machine::transactions::{Priority, TransactionId};
+
+use super::ask::prepared;
+use super::reroute::deadline;
+use crate::clock;
+use crate::connection::execute::Reads;
+use crate::connection::scripts::supply_script;
+use crate::worker::Worker;
+
+/// Numbers the attempts of this process, from 1 on.
+static ATTEMPTS: AtomicU64 = AtomicU64::new(1);
+
+pub(super) struct NodeGroups {
+    worker: Rc<Worker>,
+    protocol: Protocol,
+    author: u64,
+    client: u64,
+    deadline: Cell<Option<Instant>>,
+    memory: Arc<MemoryAccount>,
+}
+
+impl NodeGroups {
+    /// For the client of this request.
+    pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
+        Self {
+            worker: worker.clone(),
+            protocol: request.protocol,
+            author: request.author,
+            client: request.client,
+            deadline: Cell::new(None),
+            memory: worker.node.clients.memory.account(),
+        }
+    }
+
+    /// Begins the time that a request may take.
+    pub(super) fn start_clock(&self) {
+        self.deadline.set(Some(deadline(&self.worker)));
+    }
+
+    /// The priority of a request that arrives now.
+    pub(super) fn priority(&self) -> Priority {
+        Priority {
+            since_us: clock::now_us().unsigned_abs(),
+            first: self.next_id(),
+        }
+    }
+
+    /// Runs a read on this thread, if this node's copy of the group may answer it.
+    fn read_here(&self, group: GroupId, args: Args<'_>) -> Option<ProposalOutcome> {
+        let command = lookup_logged(args).ok()?;
+        let group_replicas = self.worker.node.core.group_replicas.all();
+        if !matches!(command.handler, Handler::Read(_)) || !group_replicas.contains_key(&group) {
+            return None;
+        }
+        let mut outcome = ProposalOutcome {
+            room: Reservation::new(self.memory.clone()),
+            ..ProposalOutcome::default()
+        };
+        let mut reads = Reads::latest(&self.worker, &group_replicas);
+        let quota = outcome.room.patient_quota();
+        let out = &mut Encoder::limited(&mut outcome.replies, self.protocol, &quota);
+        let ran = reads
+            .handler(group, (0, command, args))
+            .and_then(|handler| reads.run((command, handler), 0, args, (None, 0), out));
+        reads.finish();
+        (ran == Some(Ok(())) && !out.is_cut()).then_some(outcome)
+    }
+}
+
+impl Groups for NodeGroups {
+    type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
+
+    fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
+        if let Some(outcome) = self.read_here(group, words.get(0)) {
+            return Box::pin(ready(outcome));
+        }
+        let (ticket, mut proposal, _) = prepared(&self.worker, words.get(0), 0, self.protocol);
+        proposal.request.target = group.into();
+        (proposal.request.author, proposal.request.client) = (self.author, self.client);
+        proposal.request.note_scripts();
+        let mut sent = Box::pin(async move { ticket.submit(proposal).await.outcome });
+        // The first poll submits it.
+        match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(outcome) => Box::pin(ready(outcome)),
+            Poll::Pending => sent,
+        }
+    }
+
+    fn routes(&self) -> Option<Routes> {
+        self.worker.node.core.routes()
+    }
+
+    fn distance(&self, group: GroupId) -> Distance {
+        let core = &self.worker.node.core;
+        match core
+            .group_replicas
+            .get(group)
+            .is_some_and(|it| it.standing().leads())
+        {
+            _ if !core.is_in_region(group) => Distance::Far,
+            true => Distance::Here,
+            false => Distance::Near,
+        }
+    }
+
+    fn next_id(&self) -> TransactionId {
+        let host = self.worker.node.core.host();
+        TransactionId {
+            node: host.map_or(0, |it| it.me().node.0),
+            incarnation: host.map_or(0, |it| it.incarnation()),
+            number: ATTEMPTS.fetch_add(1, Ordering::Relaxed),
+        }
+    }
+
+    fn is_late(&self) -> bool {
+        self.deadline.get().is_some_and(|it| Instant::now() >= it)
+    }
+
+    async fn pause(&self, pause: Duration) {
+        tokio::time::sleep(pause).await;
+    }
+
+    async fn supply_script(&self, group: GroupId, name: &[u8]) {
+        supply_script(&self.worker, group, name).await;
+    }
+}

@@ -1,0 +1,109 @@
+//! Brings the writes of a committed transaction into the keyspace, with their events and effects.
+
+use std::borrow::Cow;
+
+use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
+use bailiwick_keyspace::{Entry, Expiry, NewValue};
+
+use crate::author::Author;
+use crate::authority::Place;
+use crate::commands::key_change::{ChangeKind, KeyChange};
+use crate::commands::{WriteContext, effects, expired};
+use crate::transactions::{KeyWrite, WriteSet};
+
+/// The changes that steps can make, by their numbers in a write set.
+const KINDS: [ChangeKind; 11] = [
+    ChangeKind::Changed {
+        is_new: false,
+        expires: false,
+    },
+    ChangeKind::Changed {
+        is_new: false,
+        expires: true,
+    },
+    ChangeKind::Changed {
+        is_new: true,
+        expires: false,
+    },
+    ChangeKind::Changed {
+        is_new: true,
+        expires: true,
+    },
+    ChangeKind::Left,
+    ChangeKind::Removed,
+    ChangeKind::ExpirySet,
+    ChangeKind::Persisted,
+    ChangeKind::Expired,
+    ChangeKind::Missed,
+    ChangeKind::Announced,
+];
+
+/// Appends an event to those of a write set.
+pub(super) fn put_event(change: &KeyChange, out: &mut Vec<u8>) {
+    let Some(kind) = KINDS.iter().position(|it| *it == change.what) else {
+        return;
+    };
+    let event = change.event.as_ref();
+    put_varint(out, kind as u64);
+    put_varint(out, change.database as u64);
+    put_bytes(out, &change.key);
+    put_varint(out, event.map_or(0, |it| u64::from(it.0) + 1));
+    put_bytes(out, event.map_or("", |it| &it.1).as_bytes());
+}
+
+fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
+    let what = *KINDS.get(reader.length().ok()?)?;
+    let (database, key) = (reader.length().ok()?, reader.string().ok()?.into());
+    let class = reader.varint().ok()?.checked_sub(1);
+    let name = String::from_utf8_lossy(reader.string().ok()?).into_owned();
+    Some(KeyChange {
+        database,
+        key,
+        what,
+        event: class
+            .and_then(|it| it.try_into().ok())
+            .zip(Some(Cow::Owned(name))),
+        author: Author::default(),
+    })
+}
+
+/// Applies a write set.
+pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
+    let selected = ctx.database;
+    ctx.keyspace.raise_fence(set.fence);
+    for write in &set.writes {
+        // Locked keys stay, unless their prefix was reclaimed from this group.
+        if ctx.authority.place(&write.key) == Place::Here {
+            ctx.database = write.database;
+            write_key(ctx, write);
+        }
+    }
+    ctx.database = selected;
+    if ctx.counters.key_changes.is_on() {
+        let reader = &mut Reader::new(&set.events);
+        let events = std::iter::from_fn(|| take_event(reader));
+        events.for_each(|event| ctx.counters.key_changes.repeat(event));
+    }
+}
+
+fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
+    let (database, key) = (write.database, &*write.key);
+    if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, ctx.now_ms) {
+        expired::note_key(ctx.counters, database, &entry, ctx.now_ms);
+    }
+    let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
+    match (&write.entry, present) {
+        (Some(entry), Some(stamp)) if entry.version() == 0 => {
+            let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+            let value = NewValue::Same(entry);
+            let is_there = ctx.keyspace.restore(database, key, value, expiry, stamp);
+            assert!(is_there, "the key was just found");
+        }
+        // It has expired since, and was not written.
+        (Some(entry), None) if entry.version() == 0 => return,
+        (Some(entry), _) => ctx.keyspace.put(database, key, entry, ctx.clock.fresh()),
+        (None, _) => drop(ctx.keyspace.remove(database, key)),
+    }
+    ctx.note_changes(1);
+    effects::replaced(ctx, key);
+}

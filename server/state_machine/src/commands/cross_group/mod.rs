@@ -1,0 +1,366 @@
+//! The internal commands of transactions across groups. `docs/internals/transactions.md` has the
+//! protocol, and [`transactions`](crate::transactions) the state that they change.
+//!
+//! - `_PREPARE part numkeys key.. word..` locks the keys, runs the steps aside and lends values.
+//! - `_DECIDE ..` runs the steps with the borrowed values, and commits.
+//! - `_PEEK ..` does either for steps that only read, without locks and without the log.
+//! - `_RELEASE id verdict` applies a verdict, and ends the locks.
+//! - `_RESOLVE id group` returns the verdict for a participant, and aborts if there is none.
+//! - `_RESERVE part numkeys key..` keeps younger transactions away, for a request that has waited.
+//! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
+//!
+//! The first three reply with an array: the replies of the steps, if they count, and a
+//! [`PartReport`]. After an error, nothing was done.
+
+mod install;
+mod part;
+mod scope;
+mod scratch;
+
+use std::collections::BTreeSet;
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::GroupId;
+
+pub use scope::{KeyScope, finds_keys};
+
+use super::authority::{MALFORMED, group_at};
+use super::flags::{INTERNAL, READONLY, WRITE};
+use super::{
+    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
+};
+use crate::transactions::{
+    CommitRecord, MAX_LOAN_BYTES, PartReport, PreparedPart, Priority, TransactionId, Verdict,
+    WriteSet,
+};
+use install::install;
+use part::{GroupPart, report_only};
+use scratch::{Scratch, read_step};
+
+const PART: Command = Command {
+    arity: -3,
+    flags: WRITE | INTERNAL | Flag::Level7 as u32,
+    keys: Keys::counted(2),
+    group: Group::Transactions,
+    ..DEFAULT
+};
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "_prepare",
+        handler: Handler::Write(prepare),
+        ..PART
+    },
+    Command {
+        name: "_prepareremoval",
+        handler: Handler::Write(prepare),
+        ..PART
+    },
+    Command {
+        name: "_decide",
+        handler: Handler::Write(decide),
+        ..PART
+    },
+    Command {
+        name: "_decideremoval",
+        handler: Handler::Write(decide),
+        ..PART
+    },
+    Command {
+        name: "_decidescript",
+        group: Group::Scripting,
+        handler: Handler::Write(decide),
+        ..PART
+    },
+    Command {
+        name: "_peek",
+        flags: READONLY | INTERNAL | Flag::Level7 as u32,
+        handler: Handler::Read(peek),
+        ..PART
+    },
+    Command {
+        name: "_reserve",
+        handler: Handler::Write(reserve),
+        ..PART
+    },
+    Command {
+        name: "_release",
+        arity: 3,
+        keys: Keys::None,
+        handler: Handler::Write(release),
+        ..PART
+    },
+    Command {
+        name: "_resolve",
+        arity: 3,
+        keys: Keys::None,
+        handler: Handler::Write(resolve),
+        ..PART
+    },
+    Command {
+        name: "_forget",
+        arity: -1,
+        keys: Keys::None,
+        handler: Handler::Write(forget),
+        ..PART
+    },
+];
+
+/// The commands that take a part. Their names tell a leader what it needs to know before it logs them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PartCommand {
+    Peek,
+    Prepare,
+    /// Of a transaction that only removes, so that it may use the disk's reserve.
+    PrepareRemoval,
+    Decide,
+    DecideRemoval,
+    /// It may take long.
+    DecideScript,
+    Reserve,
+}
+
+impl PartCommand {
+    /// Its name in requests.
+    #[must_use]
+    pub fn name(self) -> &'static [u8] {
+        match self {
+            Self::Peek => b"_PEEK",
+            Self::Prepare => b"_PREPARE",
+            Self::PrepareRemoval => b"_PREPAREREMOVAL",
+            Self::Decide => b"_DECIDE",
+            Self::DecideRemoval => b"_DECIDEREMOVAL",
+            Self::DecideScript => b"_DECIDESCRIPT",
+            Self::Reserve => b"_RESERVE",
+        }
+    }
+}
+
+/// Whether a command runs although its keys are locked, in order to reserve them.
+pub(super) fn handles_locks(command: &Command) -> bool {
+    ["_prepare", "_decide", "_reserve"]
+        .iter()
+        .any(|name| command.name.starts_with(name))
+}
+
+fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    if part.has_changed(ctx.keyspace, ctx.now_ms) {
+        return report_only(&PartReport::Changed, start, out);
+    }
+    let Some(values) = part.loan(ctx.keyspace, ctx.now_ms) else {
+        return report_only(&PartReport::TooLarge, start, out);
+    };
+    let needs_scratch = part.head.loans.iter().any(|it| !it.keys.is_empty())
+        || part.steps.iter().any(|it| finds_keys(&it.command, it.args));
+    if needs_scratch {
+        let scratch = Scratch::new(&part, part.keys, ctx.keyspace, ctx.now_ms)?;
+        scratch.read(&part, ctx, out)?;
+        let missing = scratch.take_missing();
+        if !missing.is_empty() {
+            return report_missing(&missing, start, out);
+        }
+    } else {
+        part.answer_steps(out, |step, out| read_step(ctx, step, out))?;
+    }
+    let report = PartReport::Ready {
+        values: &values,
+        versions: part.versions(ctx.keyspace, ctx.now_ms),
+        lacks_memory: false,
+    };
+    out.bulk(&report.encode());
+    Ok(())
+}
+
+fn report_missing(keys: &BTreeSet<Box<[u8]>>, start: usize, out: &mut Encoder<'_>) -> Outcome {
+    let keys = keys.iter().map(|key| &**key);
+    report_only(&PartReport::Missing(keys.collect()), start, out)
+}
+
+/// Runs a change of the locks, and then the waiters of the keys that it has made available.
+fn with_locks(
+    ctx: &mut WriteContext<'_>,
+    change: impl FnOnce(&mut WriteContext<'_>) -> Outcome,
+) -> Outcome {
+    ctx.authority.transactions.lapse(ctx.now_ms);
+    let outcome = change(ctx);
+    for key in ctx.authority.transactions.take_unlocked() {
+        ctx.waiters.recheck(&key, &mut ctx.keyspace.awaited);
+    }
+    outcome
+}
+
+/// Returns the report if the steps of a part may not run now.
+fn obstacle<'a>(
+    ctx: &mut WriteContext<'_>,
+    part: &GroupPart<'a>,
+    takes_locks: bool,
+) -> Result<Option<PartReport<'a>>, CommandError> {
+    let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
+    if part.has_changed(ctx.keyspace, ctx.now_ms) {
+        return Ok(Some(PartReport::Changed));
+    }
+    if let Some(key) = transactions.conflict(part.keys.iter(), priority, takes_locks) {
+        transactions.reserve(part.keys.iter(), priority, false, ctx.now_ms);
+        return Ok(Some(PartReport::Conflict(key)));
+    }
+    let lacks_memory = ctx.lacks_memory || part.head.lacks_memory;
+    match lacks_memory && part.steps.iter().any(|it| it.command.may_grow()) {
+        true => Err(CommandError::OUT_OF_MEMORY),
+        false => Ok(None),
+    }
+}
+
+fn due_ms(ctx: &WriteContext<'_>, part: &GroupPart<'_>) -> i64 {
+    ctx.now_ms.saturating_add_unsigned(part.head.patience_ms)
+}
+
+fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    // What a script does beside its keys could not wait for the verdict.
+    let has_script = part.steps.iter().any(|it| it.command.runs_script());
+    if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
+        return Err(MALFORMED);
+    }
+    with_locks(ctx, |ctx| {
+        if let Some(report) = obstacle(ctx, &part, true)? {
+            return report_only(&report, start, out);
+        }
+        let Some(values) = part.loan(ctx.keyspace, ctx.now_ms) else {
+            return report_only(&PartReport::TooLarge, start, out);
+        };
+        let mut scratch = Scratch::new(&part, part.kept(), ctx.keyspace, ctx.now_ms)?;
+        scratch.run(&part, ctx, out)?;
+        if !scratch.take_missing().is_empty() {
+            return Err(MALFORMED);
+        }
+        let prepared = PreparedPart {
+            priority: part.head.priority,
+            decider: GroupId(part.head.decider),
+            since_ms: ctx.now_ms,
+            due_ms: due_ms(ctx, &part),
+            keys: part.keys.iter().map(Box::from).collect(),
+            writes: scratch.into_writes(&part)?.0,
+        };
+        ctx.authority.transactions.lock(part.head.id, prepared);
+        let report = PartReport::Ready {
+            values: &values,
+            versions: 0,
+            lacks_memory: ctx.lacks_memory,
+        };
+        out.bulk(&report.encode());
+        Ok(())
+    })
+}
+
+fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
+        return report_only(&PartReport::Aborted, start, out);
+    }
+    with_locks(ctx, |ctx| {
+        if let Some(report) = obstacle(ctx, &part, false)? {
+            return report_only(&report, start, out);
+        }
+        let published = ctx.counters.published.borrow().len();
+        let committed = commit(ctx, &part, out);
+        if committed != Ok(true) {
+            ctx.counters.published.borrow_mut().truncate(published);
+        }
+        committed.map(drop)
+    })
+}
+
+/// Runs the decider's steps, and returns whether that has committed the transaction.
+fn commit(
+    ctx: &mut WriteContext<'_>,
+    part: &GroupPart<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<bool, CommandError> {
+    let (head, start) = (&part.head, out.position());
+    let mut scratch = Scratch::new(part, part.keys, ctx.keyspace, ctx.now_ms)?;
+    scratch.run(part, ctx, out)?;
+    let missing = scratch.take_missing();
+    if !missing.is_empty() {
+        // The names of the missing keys may follow from these, so they must not change meanwhile.
+        (ctx.authority.transactions).reserve(part.keys.iter(), head.priority, true, ctx.now_ms);
+        return report_missing(&missing, start, out).map(|()| false);
+    }
+    let (own, lent) = scratch.into_writes(part)?;
+    let verdict = |set: &WriteSet| Some(Verdict::Commit(&set.encode(MAX_LOAN_BYTES)?).encode());
+    let Some(verdicts) = lent.iter().map(verdict).collect::<Option<Vec<_>>>() else {
+        return report_only(&PartReport::TooLarge, start, out).map(|()| false);
+    };
+    out.bulk(&PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()).encode());
+    let groups = head.loans.iter().map(|it| it.group);
+    let record = CommitRecord {
+        due_ms: due_ms(ctx, part),
+        verdicts: groups.zip(verdicts.into_iter().map(Into::into)).collect(),
+    };
+    ctx.authority.transactions.commit(head.id, record);
+    ctx.authority.transactions.withdraw(head.priority);
+    install(ctx, &own);
+    Ok(true)
+}
+
+fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let part = GroupPart::parse(args, ctx.keyspace)?;
+    out.ok();
+    with_locks(ctx, |ctx| {
+        let (keys, priority) = (part.keys.iter(), part.head.priority);
+        (ctx.authority.transactions).reserve(keys, priority, false, ctx.now_ms);
+        Ok(())
+    })
+}
+
+fn id_at(args: Args<'_>, index: usize) -> Result<TransactionId, CommandError> {
+    TransactionId::parse(args.arg(index)).ok_or(MALFORMED)
+}
+
+fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (id, verdict) = (
+        id_at(args, 1)?,
+        Verdict::decode(args.arg(2)).ok_or(MALFORMED)?,
+    );
+    let (seed, databases) = (ctx.keyspace.seed(), ctx.keyspace.databases());
+    let lent = match verdict {
+        Verdict::Commit(changes) => WriteSet::decode(changes, seed, databases).ok_or(MALFORMED)?,
+        Verdict::Retry { .. } | Verdict::Abort(_) => WriteSet::default(),
+    };
+    out.ok();
+    with_locks(ctx, |ctx| {
+        let transactions = &mut ctx.authority.transactions;
+        match (verdict, transactions.unlock(id)) {
+            (Verdict::Commit(_), Some(part)) => {
+                install(ctx, &part.writes);
+                install(ctx, &lent);
+            }
+            (Verdict::Retry { is_firm }, Some(part)) => {
+                let keys = part.keys.iter().map(|key| &**key);
+                transactions.reserve(keys, part.priority, is_firm, ctx.now_ms);
+            }
+            (Verdict::Abort(priority), _) => transactions.withdraw(priority),
+            // The coordinator and a leader may both bring the verdict.
+            (_, None) => {}
+        }
+        Ok(())
+    })
+}
+
+fn resolve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (id, group) = (id_at(args, 1)?, group_at(args, 2)?);
+    match ctx.authority.transactions.resolve(id, group) {
+        Some(verdict) => out.bulk(verdict),
+        None => out.bulk(&Verdict::Abort(Priority::default()).encode()),
+    }
+    Ok(())
+}
+
+fn forget(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    for at in 2..args.len() {
+        let (id, group) = (id_at(args, 1)?, group_at(args, at)?);
+        ctx.authority.transactions.forget(id, group);
+    }
+    out.ok();
+    with_locks(ctx, |_| Ok(()))
+}

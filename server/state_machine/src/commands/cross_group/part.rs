@@ -1,0 +1,171 @@
+//! [`GroupPart`]: the arguments of a part, checked.
+
+use std::ops::Range;
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::{Entry, Keyspace};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::handles_locks;
+use crate::commands::authority::{MALFORMED, number};
+use crate::commands::{CommandError, CommandRef, Flag, Handler, Outcome, lookup_logged};
+use crate::transactions::{KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet};
+
+/// Index of the first key.
+const KEYS_AT: usize = 3;
+
+/// One command of a transaction.
+pub(super) struct PartStep<'a> {
+    pub(super) command: CommandRef,
+    pub(super) database: usize,
+    pub(super) args: Args<'a>,
+}
+
+/// What this group is to do.
+pub(super) struct GroupPart<'a> {
+    pub(super) head: TransactionPart<'a>,
+    /// The keys that this group serves; the lent ones come last.
+    pub(super) keys: Args<'a>,
+    pub(super) steps: Vec<PartStep<'a>>,
+    databases: Range<usize>,
+}
+
+impl<'a> GroupPart<'a> {
+    pub(super) fn parse(args: Args<'a>, keyspace: &Keyspace) -> Result<Self, CommandError> {
+        let head = TransactionPart::decode(args.arg(1)).ok_or(MALFORMED)?;
+        let (count, mut rest): (usize, _) = (number(args, 2)?, args.from(KEYS_AT));
+        let mut take = |count: usize| {
+            let taken = (count <= rest.len()).then(|| rest.before(count));
+            rest = rest.from(count.min(rest.len()));
+            taken.ok_or(MALFORMED)
+        };
+        let (keys, mut steps) = (take(count)?, Vec::with_capacity(head.steps.len()));
+        for &(database, words) in &head.steps {
+            let args = take(words.max(1))?;
+            let command = lookup_logged(args)?;
+            let is_step = matches!(command.handler, Handler::Read(_) | Handler::Write(_))
+                && (!command.has(Flag::Internal) || command.runs_script())
+                && !handles_locks(&command)
+                && !command.concerns_all_keys();
+            steps.push(
+                is_step
+                    .then_some(PartStep {
+                        command,
+                        database,
+                        args,
+                    })
+                    .ok_or(MALFORMED)?,
+            );
+        }
+        let named = (head.steps.iter().map(|it| it.0))
+            .chain(head.watched.iter().map(|it| it.0))
+            .chain(head.database);
+        if named.max() >= Some(keyspace.databases()) {
+            return Err(CommandError::DatabaseOutOfRange);
+        }
+        if head.lent > keys.len() {
+            return Err(MALFORMED);
+        }
+        let databases = head
+            .database
+            .map_or(0..keyspace.databases(), |it| it..it + 1);
+        Ok(Self {
+            head,
+            keys,
+            steps,
+            databases,
+        })
+    }
+
+    /// The keys that stay in this group.
+    pub(super) fn kept(&self) -> Args<'a> {
+        self.keys.before(self.keys.len() - self.head.lent)
+    }
+
+    /// Whether a watched key has changed.
+    pub(super) fn has_changed(&self, keyspace: &Keyspace, now_ms: i64) -> bool {
+        let mut watched = self.head.watched.iter();
+        watched.any(|(database, key, state)| keyspace.watch_state(*database, key, now_ms) != *state)
+    }
+
+    /// The entries of these keys in the databases that the transaction may use.
+    pub(super) fn entries<'k>(
+        &self,
+        keys: Args<'k>,
+        keyspace: &'k Keyspace,
+        now_ms: i64,
+    ) -> impl Iterator<Item = (usize, &'k Entry)> + use<'k> {
+        let used = self.databases.clone().filter(|it| keyspace.len_of(*it) > 0);
+        used.flat_map(move |database| {
+            let found =
+                (0..keys.len()).filter_map(move |at| keyspace.get(database, keys.arg(at), now_ms));
+            found.map(move |entry| (database, entry))
+        })
+    }
+
+    /// The values of the lent keys, unless they are too large.
+    pub(super) fn loan(&self, keyspace: &Keyspace, now_ms: i64) -> Option<Vec<u8>> {
+        if self.head.lent == 0 {
+            return Some(Vec::new());
+        }
+        let lent = self.keys.from(self.keys.len() - self.head.lent);
+        let writes = self.entries(lent, keyspace, now_ms);
+        let writes = writes.map(|(database, entry)| KeyWrite {
+            database,
+            key: entry.key().into(),
+            entry: Some(entry.clone()),
+        });
+        let values = WriteSet {
+            fence: keyspace.fence(),
+            events: Vec::new(),
+            writes: writes.collect(),
+        };
+        values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))
+    }
+
+    /// A number that changes with each write of one of the keys.
+    pub(super) fn versions(&self, keyspace: &Keyspace, now_ms: i64) -> u64 {
+        let mut digest = 0;
+        if injected_bug::is_on(InjectedBug::SnapshotNotValidated) {
+            return digest;
+        }
+        for database in self.databases.clone() {
+            for key in self.keys.iter() {
+                let state = keyspace.watch_state(database, key, now_ms);
+                digest = xxh3_64_with_seed(&state.0.to_le_bytes(), digest);
+            }
+        }
+        digest
+    }
+
+    /// Writes the replies of the steps, and leaves room for the report.
+    pub(super) fn answer_steps(
+        &self,
+        out: &mut Encoder<'_>,
+        mut run: impl FnMut(&PartStep<'_>, &mut Encoder<'_>) -> Outcome,
+    ) -> Outcome {
+        out.array(self.steps.len() + 1);
+        for step in &self.steps {
+            let start = out.position();
+            match run(step, out) {
+                Ok(()) => {}
+                // It starts again on another thread.
+                Err(CommandError::StepBudget) => return Err(CommandError::StepBudget),
+                Err(error) => {
+                    out.rewind(start);
+                    out.error(&error.to_string());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Replaces what was written from `start` on by a report without replies.
+pub(super) fn report_only(report: &PartReport<'_>, start: usize, out: &mut Encoder<'_>) -> Outcome {
+    out.rewind(start);
+    out.array(1);
+    out.bulk(&report.encode());
+    Ok(())
+}

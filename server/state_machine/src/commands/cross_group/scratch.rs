@@ -1,0 +1,222 @@
+//! [`Scratch`]: a keyspace of one transaction's keys, in which its steps run.
+//!
+//! Large values share their pieces with the group's keyspace, so a step copies what it changes, as it
+//! does during a checkpoint.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
+use bailiwick_replication::GroupId;
+
+use super::KeyScope;
+use super::install::put_event;
+use super::part::{GroupPart, PartStep};
+use crate::authority::Authority;
+use crate::commands::authority::MALFORMED;
+use crate::commands::key_change::KeyChange;
+use crate::commands::{
+    CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteContext, check_writable, events,
+};
+use crate::transactions::{KeyWrite, WriteSet};
+
+const TOO_MANY: CommandError =
+    CommandError::text("ERR the transaction changes too many keys; nothing was done");
+
+pub(super) struct Scratch<'a> {
+    keyspace: Keyspace,
+    scope: KeyScope<'a>,
+    events: Vec<KeyChange>,
+}
+
+impl<'a> Scratch<'a> {
+    /// Takes these keys of the group's keyspace, and those that other groups have lent.
+    pub(super) fn new(
+        part: &GroupPart<'a>,
+        own: Args<'a>,
+        from: &Keyspace,
+        now_ms: i64,
+    ) -> Result<Self, CommandError> {
+        let loans = &part.head.loans;
+        let borrowed = loans.iter().flat_map(|it| it.keys.iter().copied());
+        let mut scratch = Self {
+            keyspace: Keyspace::new(from.databases(), from.seed()),
+            scope: KeyScope::new(own.iter().chain(borrowed)),
+            events: Vec::new(),
+        };
+        scratch.keyspace.thresholds = from.thresholds;
+        scratch.keyspace.raise_fence(from.fence());
+        for (database, entry) in part.entries(own, from, now_ms) {
+            scratch.add(database, entry);
+        }
+        for loan in loans.iter().filter(|it| !it.keys.is_empty()) {
+            let values = WriteSet::decode(loan.values, from.seed(), from.databases());
+            let values = values.ok_or(MALFORMED)?;
+            scratch.keyspace.raise_fence(values.fence);
+            for write in &values.writes {
+                scratch.add(write.database, write.entry.as_ref().ok_or(MALFORMED)?);
+            }
+        }
+        scratch.keyspace.track_changes(b"");
+        Ok(scratch)
+    }
+
+    fn add(&mut self, database: usize, entry: &Entry) {
+        let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+        // No write gives this version.
+        let stamp = Stamp {
+            version: 0,
+            access: entry.access(),
+        };
+        let (key, value) = (entry.key(), NewValue::Same(entry));
+        let is_there = self.keyspace.restore(database, key, value, expiry, stamp);
+        assert!(is_there, "a new keyspace takes every key");
+    }
+
+    /// Runs steps that only read.
+    pub(super) fn read(
+        &self,
+        part: &GroupPart<'_>,
+        ctx: &ReadContext<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let script = ScriptInput {
+            scope: Some(&self.scope),
+            ..*ctx.script
+        };
+        let ctx = ReadContext {
+            keyspace: &self.keyspace,
+            script: &script,
+            ..*ctx
+        };
+        part.answer_steps(out, |step, out| read_step(&ctx, step, out))
+    }
+
+    /// Runs the steps. Nobody learns of their changes.
+    pub(super) fn run(
+        &mut self,
+        part: &GroupPart<'_>,
+        ctx: &mut WriteContext<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        let script = ScriptInput {
+            scope: Some(&self.scope),
+            may_be_killed: false,
+            ..*ctx.script
+        };
+        let (counters, changes) = (ctx.counters, ctx.counters.changes.get());
+        let inner = &mut WriteContext {
+            keyspace: &mut self.keyspace,
+            authority: &mut Authority::new(GroupId(0)),
+            upstream: ctx.upstream,
+            scripts: ctx.scripts,
+            users: ctx.users,
+            settings: ctx.settings,
+            nodes: ctx.nodes,
+            waiters: ctx.waiters,
+            growth_left: ctx.growth_left,
+            script: &script,
+            may_wait: false,
+            lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
+            ..*ctx
+        };
+        let scope = &self.scope;
+        let run = || part.answer_steps(out, |step, out| write_step(inner, scope, step, out));
+        let (outcome, events) = counters.effects.paused(|| counters.key_changes.apart(run));
+        counters.changes.set(changes);
+        self.events = events;
+        outcome
+    }
+
+    /// The keys that the steps have used without having them.
+    pub(super) fn take_missing(&self) -> BTreeSet<Box<[u8]>> {
+        self.scope.take_missing()
+    }
+
+    /// Returns the changes of the group's own keys, and those for each loan of the part.
+    pub(super) fn into_writes(
+        self,
+        part: &GroupPart<'_>,
+    ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
+        let loans = part.head.loans.iter().enumerate();
+        let lenders: BTreeMap<&[u8], usize> = loans
+            .flat_map(|(at, loan)| loan.keys.iter().map(move |key| (*key, at)))
+            .collect();
+        let mut own = WriteSet {
+            fence: self.keyspace.fence(),
+            ..WriteSet::default()
+        };
+        let mut lent = vec![own.clone(); part.head.loans.len()];
+        let changes = self.keyspace.take_changes(b"", usize::MAX);
+        for (database, key) in changes.filter(|it| !it.restart).ok_or(TOO_MANY)?.keys {
+            let set = lenders.get(&*key).map_or(&mut own, |at| &mut lent[*at]);
+            let entry = self.keyspace.entry(database, &key).cloned();
+            set.writes.push(KeyWrite {
+                database,
+                key,
+                entry,
+            });
+        }
+        for event in &self.events {
+            let set = lenders
+                .get(&*event.key)
+                .map_or(&mut own, |at| &mut lent[*at]);
+            put_event(event, &mut set.events);
+        }
+        Ok((own, lent))
+    }
+}
+
+/// Runs a step that only reads, and is no script.
+pub(super) fn read_step(
+    ctx: &ReadContext<'_>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    match step.command.handler {
+        Handler::Read(handler) if !step.command.runs_script() => handler(
+            &ReadContext {
+                database: step.database,
+                may_wait: false,
+                ..*ctx
+            },
+            step.args,
+            out,
+        ),
+        _ => Err(MALFORMED),
+    }
+}
+
+fn write_step(
+    ctx: &mut WriteContext<'_>,
+    scope: &KeyScope<'_>,
+    step: &PartStep<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let (command, args, key_changes) = (&*step.command, step.args, &ctx.counters.key_changes);
+    let mut keys = command.keys.indexes(args);
+    if !keys.all(|at| scope.admits(args.arg(at))) {
+        return Err(CommandError::CROSSSLOT);
+    }
+    let first_change = key_changes.len();
+    ctx.database = step.database;
+    let outcome = match scope.handler_of(command) {
+        Handler::Write(handler) => {
+            check_writable(ctx.upstream.mode, command).and_then(|()| handler(ctx, args, out))
+        }
+        _ => {
+            let chance = Cell::new(ctx.next_random());
+            read_step(
+                &ReadContext {
+                    chance: Some(&chance),
+                    ..ctx.reader()
+                },
+                step,
+                out,
+            )
+        }
+    };
+    events::name(command, args, key_changes, first_change);
+    outcome
+}

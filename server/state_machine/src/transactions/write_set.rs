@@ -1,0 +1,87 @@
+//! [`WriteSet`]: keys as a transaction leaves them, or as a group lends them to it.
+//!
+//! ```text
+//! write set = fence | events | (record | GONE u8 database key)*
+//! ```
+
+use bailiwick_keyspace::codec::{put_bytes, put_varint};
+use bailiwick_keyspace::{Entry, Expiry, Layout, Stamp};
+
+use crate::record::{
+    GONE, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
+};
+
+/// The new state of one key.
+#[derive(Clone, Debug)]
+pub(crate) struct KeyWrite {
+    pub(crate) database: usize,
+    pub(crate) key: Box<[u8]>,
+    /// `None` if the key is removed. An entry of version 0 is no change for WATCH.
+    pub(crate) entry: Option<Entry>,
+}
+
+/// Values that are not in the keyspace yet. Large ones share their pieces with the keyspace.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WriteSet {
+    /// No value has a higher fencing token.
+    pub(crate) fence: u64,
+    /// The keyspace events of the writes, encoded.
+    pub(crate) events: Vec<u8>,
+    pub(crate) writes: Vec<KeyWrite>,
+}
+
+impl WriteSet {
+    /// Encodes it; `None` if that would take more than `max_bytes`, on every replica alike.
+    pub(crate) fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
+        let mut out = Vec::new();
+        put_varint(&mut out, self.fence);
+        put_bytes(&mut out, &self.events);
+        for write in &self.writes {
+            match &write.entry {
+                None => put_key_item(GONE, write.database, &write.key, &mut out),
+                Some(entry) => {
+                    let stamp = Stamp {
+                        version: u32::from(entry.version() != 0),
+                        access: 0,
+                    };
+                    put_record_within(entry, (write.database, stamp), max_bytes, &mut out)?;
+                }
+            }
+        }
+        (out.len() <= max_bytes).then_some(out)
+    }
+
+    /// Decodes it for a keyspace with this hash seed and number of databases.
+    pub(crate) fn decode(mut bytes: &[u8], seed: u64, databases: usize) -> Option<Self> {
+        let (rest, layout) = (&mut bytes, Layout::of_anything(seed));
+        let mut set = Self {
+            fence: take_varint(rest).ok()?,
+            events: take_bytes(rest).ok()?.to_vec(),
+            writes: Vec::new(),
+        };
+        while let Some(&tag) = rest.first() {
+            let (database, key, entry) = if tag == GONE {
+                let [_] = take(rest).ok()?;
+                let database = usize::try_from(take_varint(rest).ok()?).ok()?;
+                (database, take_bytes(rest).ok()?, None)
+            } else {
+                let record = take_record(rest, &layout).ok()?;
+                let expires_at_ms = match record.expiry {
+                    Expiry::At(at_ms) => Some(at_ms),
+                    Expiry::None | Expiry::Keep => None,
+                };
+                let entry = Entry::new(record.key, record.value, expires_at_ms, record.stamp);
+                (record.database, record.key, Some(entry))
+            };
+            if database >= databases {
+                return None;
+            }
+            set.writes.push(KeyWrite {
+                database,
+                key: key.into(),
+                entry,
+            });
+        }
+        Some(set)
+    }
+}
