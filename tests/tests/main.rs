@@ -33,6 +33,7 @@ mod scripts;
 mod spreading;
 mod tls;
 mod tools;
+mod transactions;
 mod users;
 mod way_out;
 mod without_cluster;

@@ -294,6 +294,7 @@ fn scripts_run_where_their_keys_are_or_not_at_all() {
         let reply = client.call(["EVAL", &script, "0"]).unwrap();
         assert_eq!(reply, Value::bytes(prefix));
     }
+    assert_eq!(client.run("ROUTE ATOMIC OFF").unwrap(), Value::ok());
     let mixed = "redis.call('set', KEYS[1], 'x') return redis.call('get', 'eu:a')";
     let refused = client.call(["EVAL", mixed, "1", "us:a"]).unwrap();
     assert!(

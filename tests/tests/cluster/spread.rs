@@ -146,6 +146,7 @@ fn commands_over_several_groups_are_taken_apart_or_refused() {
     assert_eq!(client.call("DEL us:1 eu:2 us:none 1"), ":3");
     assert_eq!(client.call("UNLINK us:1 eu:3"), ":1");
     assert_eq!(client.call("MGET us:1 1 eu:2"), "*3|$-1|$-1|$-1");
+    assert_eq!(client.call("ROUTE ATOMIC OFF"), "+OK");
     for refused in [
         "MSET us:1 a eu:1 b",
         "RENAME us:2 eu:2",

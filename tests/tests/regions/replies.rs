@@ -49,7 +49,7 @@ fn requests() -> Vec<(Vec<Vec<&'static str>>, bool)> {
 /// each kind.
 fn ask(
     client: &mut Client,
-    (lines, is_apart): (&[Vec<&str>], bool),
+    (lines, is_served): (&[Vec<&str>], bool),
     over: &AtomicBool,
 ) -> BTreeMap<String, usize> {
     let mut errors = BTreeMap::new();
@@ -65,7 +65,7 @@ fn ask(
                 continue;
             };
             let code = text.split(' ').next().unwrap_or_default();
-            assert!(code == "CROSSSLOT" && !is_apart, "{line:?}: {text}");
+            assert!(code == "CROSSSLOT" && !is_served, "{line:?}: {text}");
             *errors.entry(code.to_owned()).or_default() += 1;
         }
         let behind = client.read().unwrap();
@@ -80,15 +80,17 @@ fn each_request_has_one_reply_while_its_keys_go_to_several_groups() {
     let world = World::start(&Layout::three(1)).unwrap();
     let (requests, over) = (requests(), AtomicBool::new(false));
     thread::scope(|scope| {
-        for region in ["eu", "us", "ap"] {
+        for (region, atomic) in [("eu", "OFF"), ("us", "ON"), ("ap", "OFF")] {
             for (lines, is_apart) in &requests {
                 let mut client = world.connect(region).unwrap();
+                expect_on(&mut client, &format!("ROUTE ATOMIC {atomic}"), &Value::ok());
+                let is_served = *is_apart || atomic == "ON";
                 let over = &over;
                 scope.spawn(move || {
-                    let errors = ask(&mut client, (lines, *is_apart), over);
+                    let errors = ask(&mut client, (lines, is_served), over);
                     // Each must have been refused while the keys were separated, or the test shows
                     // nothing.
-                    assert_eq!(errors.is_empty(), *is_apart, "{lines:?}: {errors:?}");
+                    assert_eq!(errors.is_empty(), is_served, "{lines:?}: {errors:?}");
                 });
             }
         }

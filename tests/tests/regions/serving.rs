@@ -141,16 +141,18 @@ fn transactions_from_all_regions_at_once_lose_no_update() {
 }
 
 #[test]
-fn what_would_have_to_be_atomic_over_regions_is_refused_and_the_rest_is_split() {
+fn without_transactions_what_would_have_to_be_atomic_is_refused_and_the_rest_is_split() {
     let world = World::start(&Layout::three(1)).unwrap();
     let mut client = world.connect("ap").unwrap();
+    expect_on(&mut client, "ROUTE ATOMIC OFF", &Value::ok());
     for line in [
         "MSET eu:a 1 us:a 2",
         "RENAME eu:a us:a",
         "COPY eu:a us:a",
         "BITOP OR eu:a us:a ap:a",
     ] {
-        expect_error(&world, "ap", line, "CROSSSLOT");
+        let reply = client.run(line).unwrap().text();
+        assert!(reply.starts_with("CROSSSLOT"), "{line}: {reply}");
     }
     expect_on(&mut client, "MULTI", &Value::ok());
     expect_on(&mut client, "SET eu:a 1", &queued());

@@ -35,6 +35,7 @@ fn keys_of_one_slot_are_used_together_wherever_their_range_is() {
     assert_eq!(replies[3], "*2|-ERR syntax error|$1|3");
 
     assert_eq!(client.call("MGET s:c{t} s:{u}"), "*2|$1|1|$1|3");
+    assert_eq!(client.call("ROUTE ATOMIC OFF"), "+OK");
     let refusal = client.call(&format!("{SWAP} s:c{{t}} s:{{u}}"));
     assert!(refusal.starts_with("-CROSSSLOT"), "{refusal}");
 }

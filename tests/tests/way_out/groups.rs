@@ -38,6 +38,7 @@ fn several_groups_share_a_stream_until_keys_leave_the_node() {
     let mut reader = replica.lines();
     await_reply(&mut reader, "GET p:old", "$1|1");
     await_reply(&mut client, "FLUSHALL", "+OK");
+    assert_eq!(client.call("ROUTE ATOMIC OFF"), "+OK");
     let undone =
         client.call(r#"EVAL "redis.call('incr', 'undone') redis.call('incr', 'p:x')" 1 undone"#);
     assert!(undone.starts_with("-CROSSSLOT"), "{undone}");

@@ -1,0 +1,75 @@
+//! Many clients that use the same keys of several groups.
+
+use std::thread;
+
+use bailiwick_harness::lines::Lines;
+use bailiwick_harness::regions::World;
+
+use super::{exec, three_regions};
+
+const CLIENTS: u32 = 50;
+const ROUNDS: u32 = 6;
+
+/// The numbers in a reply, whether they are integers or strings.
+fn numbers(reply: &str) -> Vec<i64> {
+    let parts = reply.split('|').map(|it| it.trim_start_matches(':'));
+    parts.filter_map(|it| it.parse().ok()).collect()
+}
+
+/// Moves one from `eu:hot` to `us:hot`, in the way that belongs to the client's number.
+fn transfer(client: &mut Lines, number: u32) {
+    let reply = match number % 4 {
+        0 => exec(client, &["DECR eu:hot", "INCR us:hot"]),
+        1 => exec(client, &["INCR us:hot", "DECR eu:hot"]),
+        2 => client.call("EVAL \"return {redis.call('decr', KEYS[1]), redis.call('incr', KEYS[2])}\" 2 eu:hot us:hot"),
+        _ => client.call("EVAL \"return {redis.call('decr', KEYS[1]), redis.call('incr', 'us:hot')}\" 1 eu:hot"),
+    };
+    assert_balanced(&reply);
+}
+
+#[track_caller]
+fn assert_balanced(reply: &str) {
+    assert!(
+        matches!(numbers(reply)[..], [one, other] if one + other == 0),
+        "{reply}"
+    );
+}
+
+/// Lets all clients transfer, audit and use a single key, while `meanwhile` runs.
+fn contend(world: &World, meanwhile: impl FnOnce()) {
+    assert_eq!(world.cluster.lines(1).call("MSET eu:hot 0 us:hot 0"), "+OK");
+    thread::scope(|scope| {
+        for number in 0..CLIENTS {
+            let mut client = world.cluster.lines(1 + number % 3);
+            scope.spawn(move || {
+                for _ in 0..ROUNDS {
+                    transfer(&mut client, number);
+                    assert_balanced(&client.call("MGET eu:hot us:hot"));
+                    let single =
+                        client.call(["GET us:hot", "INCRBY eu:hot 0"][number as usize % 2]);
+                    assert_eq!(numbers(&single).len(), 1, "{single}");
+                }
+            });
+        }
+        meanwhile();
+    });
+    let total = i64::from(CLIENTS * ROUNDS);
+    assert_eq!(
+        numbers(&world.cluster.lines(3).call("MGET eu:hot us:hot")),
+        [-total, total]
+    );
+}
+
+#[test]
+fn all_clients_of_two_hot_keys_make_progress_even_while_these_move() {
+    let world = three_regions();
+    contend(&world, || {});
+    contend(&world, || {
+        for (prefix, group) in [("us:", "ap"), ("eu:", "us"), ("us:", "us")] {
+            let order = format!("PREFIX MOVE {prefix} GROUP {group}");
+            assert_eq!(world.cluster.lines(1).call(&order), "+OK");
+            world.wait_for_owner(prefix, group).unwrap();
+            world.wait_until_settled(1, prefix).unwrap();
+        }
+    });
+}

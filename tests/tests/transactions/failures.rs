@@ -1,0 +1,80 @@
+//! Nodes and links that break in the middle of a transaction.
+
+use bailiwick_harness::lines::Lines;
+use bailiwick_harness::regions::World;
+use bailiwick_harness::relay::Rule;
+use bailiwick_harness::server::wait_until;
+
+use super::{expect_all, layout};
+
+/// Three regions whose requests give up soon.
+fn world() -> World {
+    let world = World::start(&layout().with("--request-timeout", "1500")).unwrap();
+    await_reply(
+        &mut world.cluster.lines(3),
+        "MSET eu:a 0 us:a 0 ap:a 0",
+        "+OK",
+    );
+    await_reply(
+        &mut world.cluster.lines(2),
+        "MGET eu:a us:a ap:a",
+        "*3|$1|0|$1|0|$1|0",
+    );
+    world
+}
+
+#[track_caller]
+fn await_reply(client: &mut Lines, line: &str, start: &str) {
+    let mut reply = String::new();
+    let waited = wait_until(line, || {
+        reply = client.call(line);
+        reply.starts_with(start)
+    });
+    assert!(waited.is_ok(), "{line}: {reply}");
+}
+
+#[test]
+fn keys_wait_for_a_lost_decider_and_others_do_not() {
+    let mut world = world();
+    // The coordinator, whose group decides, never hears that `us` has locked its key.
+    world.cluster.relay().hold_one_way(2, 3);
+    let mut client = world.cluster.lines(3);
+    client.send("MSET us:a 1 ap:a 1");
+    let reader = &mut world.cluster.lines(2);
+    await_reply(reader, "GET us:a", "-TRYAGAIN Key 'us:a' is locked");
+    world.cluster.kill(3).unwrap();
+    world.cluster.relay().heal();
+    await_reply(reader, "MSET us:b 1 eu:a 1", "+OK");
+
+    // The lock outlasts a restart, too.
+    world.cluster.terminate(2).unwrap();
+    world.cluster.restart(2).unwrap();
+    let reader = &mut world.cluster.lines(2);
+    await_reply(reader, "GET us:b", "$1|1");
+    assert!(
+        reader
+            .call("SET us:a 2")
+            .starts_with("-TRYAGAIN Key 'us:a' is locked")
+    );
+    world.cluster.restart(3).unwrap();
+    await_reply(reader, "MGET us:a ap:a", "*2|$1|0|$1|0");
+}
+
+#[test]
+fn a_transaction_that_needs_a_lost_group_has_no_effect() {
+    let world = world();
+    world.set_around("us", Rule::CUT);
+    let client = &mut world.cluster.lines(3);
+    for line in [
+        "MSET eu:a 1 us:a 1 ap:a 1",
+        "MGET eu:a us:a",
+        "RENAME us:a ap:b",
+    ] {
+        let reply = client.call(line);
+        assert!(reply.starts_with("-CLUSTERDOWN"), "{line}: {reply}");
+    }
+    await_reply(client, "MGET eu:a ap:a", "*2|$1|0|$1|0");
+    world.cluster.relay().heal();
+    await_reply(client, "MGET eu:a us:a ap:a", "*3|$1|0|$1|0|$1|0");
+    expect_all(client, &[("EXISTS ap:b", ":0")]);
+}
