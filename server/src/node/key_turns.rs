@@ -6,58 +6,78 @@
 //! Invariant: a transaction waits only for those that have lined up before it, so there is no cycle.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// For the hash of each key in use, the last transaction in its line. That closes its semaphore when
-/// its turn ends.
+/// Time after which a transaction no longer keeps the next ones waiting. It probably needs a group
+/// that is lost, and they may not.
+const LONGEST_TURN: Duration = Duration::from_secs(1);
+/// Room that is kept after a transaction with many keys.
+const SPARE_KEYS: usize = 1024;
+
+/// For the hash of each key in use, the last transaction in its line.
 #[derive(Default)]
-pub struct KeyTurns(Mutex<HashMap<u64, Arc<Semaphore>>>);
+pub struct KeyTurns(Mutex<HashMap<u64, Arc<TurnState>>>);
+
+struct TurnState {
+    began: OnceLock<Instant>,
+    /// Has no permits, and is closed when the turn ends.
+    end: Semaphore,
+}
 
 /// A place in the lines of some keys, which is given up when this is dropped.
-pub struct KeyTurn<'a> {
-    turns: &'a KeyTurns,
+pub struct KeyTurn {
+    turns: Arc<KeyTurns>,
     keys: Vec<u64>,
-    end: Arc<Semaphore>,
-    before: Vec<Arc<Semaphore>>,
+    own: Arc<TurnState>,
+    before: Vec<Arc<TurnState>>,
 }
 
 impl KeyTurns {
     /// Lines up for all these keys at once.
-    pub fn line_up(&self, keys: &[&[u8]]) -> KeyTurn<'_> {
+    pub fn line_up(self: &Arc<Self>, keys: &[&[u8]]) -> KeyTurn {
         let keys: Vec<_> = keys.iter().map(|key| xxh3_64(key)).collect();
-        let end = Arc::new(Semaphore::new(0));
+        let own = Arc::new(TurnState {
+            began: OnceLock::new(),
+            end: Semaphore::new(0),
+        });
         let mut last = self.0.lock();
-        let before = keys.iter().filter_map(|key| last.insert(*key, end.clone()));
-        let before = before.filter(|other| !Arc::ptr_eq(other, &end)).collect();
+        let before = keys.iter().filter_map(|key| last.insert(*key, own.clone()));
+        let before = before.filter(|other| !Arc::ptr_eq(other, &own)).collect();
         KeyTurn {
-            turns: self,
+            turns: self.clone(),
             keys,
-            end,
+            own,
             before,
         }
     }
 }
 
-impl KeyTurn<'_> {
-    /// Waits until the turns before this one have ended.
+impl KeyTurn {
+    /// Waits until the turns before this one have ended, or taken too long.
     pub async fn wait(&mut self) {
-        for other in self.before.drain(..) {
-            // It has no permits, so this ends when it is closed.
-            drop(other.acquire().await);
+        while let Some(other) = self.before.last() {
+            let began = other.began.get().copied();
+            let until = began.unwrap_or_else(Instant::now) + LONGEST_TURN;
+            if timeout_at(until, other.end.acquire()).await.is_ok() || began.is_some() {
+                self.before.pop();
+            }
         }
+        self.own.began.get_or_init(Instant::now);
     }
 }
 
-impl Drop for KeyTurn<'_> {
+impl Drop for KeyTurn {
     fn drop(&mut self) {
-        self.end.close();
+        self.own.end.close();
         let mut last = self.turns.0.lock();
         for key in &self.keys {
-            if last.get(key).is_some_and(|it| Arc::ptr_eq(it, &self.end)) {
+            if last.get(key).is_some_and(|it| Arc::ptr_eq(it, &self.own)) {
                 last.remove(key);
             }
         }
@@ -67,40 +87,29 @@ impl Drop for KeyTurn<'_> {
     }
 }
 
-/// Room that is kept after a transaction with many keys.
-const SPARE_KEYS: usize = 1024;
-
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Waker};
-
     use super::*;
 
-    fn may_run(turn: &KeyTurn<'_>) -> bool {
-        let is_over = |other: &Arc<Semaphore>| {
-            pin!(other.acquire())
-                .poll(&mut Context::from_waker(Waker::noop()))
-                .is_ready()
-        };
-        turn.before.iter().all(is_over)
+    /// How long a turn waits, by a clock that only advances when nothing else can happen.
+    async fn waited(turn: &mut KeyTurn) -> Duration {
+        let since = Instant::now();
+        turn.wait().await;
+        since.elapsed()
     }
 
-    #[test]
-    fn transactions_wait_for_earlier_ones_with_a_common_key_and_leave_nothing() {
-        let turns = KeyTurns::default();
-        let first = turns.line_up(&[b"a", b"b", b"a"]);
-        let second = turns.line_up(&[b"c", b"b"]);
-        let (third, apart) = (turns.line_up(&[b"c"]), turns.line_up(&[b"d"]));
-        assert_eq!(
-            [&first, &second, &third, &apart].map(may_run),
-            [true, false, false, true]
-        );
-        drop(first);
-        assert_eq!([&second, &third].map(may_run), [true, false]);
+    #[tokio::test(start_paused = true)]
+    async fn transactions_wait_for_earlier_ones_with_a_common_key_and_leave_nothing() {
+        let turns = Arc::<KeyTurns>::default();
+        let mut first = turns.line_up(&[b"a", b"b", b"a"]);
+        let mut second = turns.line_up(&[b"c", b"b"]);
+        let (mut third, mut apart) = (turns.line_up(&[b"c"]), turns.line_up(&[b"d"]));
+        assert_eq!(waited(&mut first).await, Duration::ZERO);
+        assert_eq!(waited(&mut apart).await, Duration::ZERO);
+        assert_eq!(waited(&mut second).await, LONGEST_TURN);
         drop(second);
-        assert!(may_run(&third));
-        drop((third, apart));
+        assert_eq!(waited(&mut third).await, Duration::ZERO);
+        drop((first, third, apart));
         assert!(turns.0.lock().is_empty());
     }
 }

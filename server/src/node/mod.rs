@@ -48,7 +48,7 @@ use tokio::sync::watch;
 pub use cluster_settings::ClusterSettings;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
-pub use key_turns::KeyTurns;
+pub use key_turns::{KeyTurn, KeyTurns};
 pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
 
@@ -129,7 +129,7 @@ pub struct Node {
     /// `CLIENT PAUSE`.
     pub pause: Pause,
     /// The order of this node's transactions across groups.
-    pub key_turns: KeyTurns,
+    pub key_turns: Arc<KeyTurns>,
     /// Following Redis servers.
     pub following: Following,
     /// The last count of keys by size.
@@ -314,7 +314,7 @@ impl Node {
             notifications,
             pubsub,
             pause: Pause::default(),
-            key_turns: KeyTurns::default(),
+            key_turns: Arc::default(),
             following: Following::default(),
             status_reports: Mutex::default(),
             latency: Mutex::default(),

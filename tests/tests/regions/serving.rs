@@ -8,7 +8,7 @@ use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::regions::{Layout, World, in_map};
 use bailiwick_harness::relay::Rule;
 
-use super::{expect, expect_error, expect_on};
+use super::{expect, expect_on};
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 

@@ -87,7 +87,8 @@ enum Ending {
 struct Coordinator<'a, G> {
     groups: &'a G,
     request: TransactionRequest<'a>,
-    priority: Priority,
+    /// `None` until it has lined up.
+    priority: Option<Priority>,
     findings: Findings,
     effort: Effort,
     loan_bytes: usize,
@@ -105,7 +106,6 @@ struct Coordinator<'a, G> {
 pub async fn run<G: Groups>(
     groups: &G,
     proposal: &mut Proposal,
-    priority: Priority,
     met: Option<Vec<u8>>,
 ) -> Conclusion<G::Sent> {
     let request = TransactionRequest::of(&proposal.request);
@@ -117,7 +117,7 @@ pub async fn run<G: Groups>(
             0
         },
         request,
-        priority,
+        priority: None,
         findings: Findings {
             keys: met.into_iter().map(Box::from).collect(),
             ..Findings::default()
@@ -133,7 +133,7 @@ pub async fn run<G: Groups>(
         .run(&proposal.request.items[0], &mut proposal.outcome)
         .await;
     for group in coordinator.reserved {
-        drop(groups.send(group, &withdrawal(priority)));
+        drop(groups.send(group, &withdrawal(coordinator.priority.unwrap_or_default())));
     }
     let mut conclusion = Conclusion {
         effort: coordinator.effort,
@@ -169,6 +169,9 @@ impl<G: Groups> Coordinator<'_, G> {
         }
         loop {
             let (groups, request) = (self.groups, &self.request);
+            if self.snapshots_left == 0 && self.priority.is_none() {
+                self.priority = Some(groups.line_up(&request.keys()).await);
+            }
             let plan =
                 TransactionPlan::new(groups, request, &self.findings).map_err(Ending::Failed)?;
             outcome.involved = plan.groups();
@@ -176,7 +179,7 @@ impl<G: Groups> Coordinator<'_, G> {
             self.effort.is_snapshot = self.snapshots_left > 0;
             let head = TransactionPart {
                 id: groups.next_id(),
-                priority: self.priority,
+                priority: self.priority.unwrap_or_default(),
                 decider: plan.decider.group.0,
                 patience_ms: (PATIENCE_MS << self.doublings) + (bytes / BYTES_PER_MS) as u64,
                 database: request.database(),

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::transactions::TransactionId;
+use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 pub use attempt::{reservation, withdrawal};
 pub use commit::Releases;
@@ -60,6 +60,10 @@ pub trait Groups {
 
     /// An id that is higher than all that this node has used.
     fn next_id(&self) -> TransactionId;
+
+    /// Called before the first attempt that takes locks: waits until it is of use to try, and returns
+    /// the transaction's priority from then on.
+    fn line_up(&self, keys: &[&[u8]]) -> impl Future<Output = Priority>;
 
     /// Whether it is too late for another attempt.
     fn is_late(&self) -> bool;

@@ -29,11 +29,7 @@ pub(super) struct TransactionRequest<'a> {
 /// The keys that the only item of a proposal names or watches; some of them several times.
 #[must_use]
 pub fn named_keys(proposal: &ProposalRequest) -> Vec<&[u8]> {
-    let request = TransactionRequest::of(proposal);
-    let watched = request.watched.iter().map(|(_, it)| &*it.key);
-    watched
-        .chain(request.steps.iter().flat_map(|it| it.keys()))
-        .collect()
+    TransactionRequest::of(proposal).keys()
 }
 
 impl<'a> RequestStep<'a> {
@@ -94,6 +90,14 @@ impl<'a> TransactionRequest<'a> {
                     .insert(&it.key, group)
                     .is_some_and(|other| other != group)
         })
+    }
+
+    /// The keys that it names or watches; some of them several times.
+    pub(super) fn keys(&self) -> Vec<&'a [u8]> {
+        let watched = self.watched.iter().map(|&(_, it)| &*it.key);
+        watched
+            .chain(self.steps.iter().flat_map(|it| it.keys()))
+            .collect()
     }
 
     pub(super) fn runs_script(&self) -> bool {

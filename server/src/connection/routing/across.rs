@@ -1,9 +1,7 @@
 //! Requests whose keys belong to several groups, and run as transactions across them
 //! ([`transaction`]).
 
-use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_cluster::transaction::{self, Conclusion, Effort, named_keys};
@@ -16,10 +14,6 @@ use super::node_groups::NodeGroups;
 use crate::clock;
 use crate::connection::Connection;
 use crate::worker::Worker;
-
-/// Time after which a transaction no longer keeps the next ones of this node waiting. It probably
-/// needs a group that is lost, and they may not.
-const LONGEST_TURN: Duration = Duration::from_secs(1);
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
 pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [u8]>) -> bool {
@@ -60,31 +54,9 @@ pub(super) async fn run(
     met: Option<Vec<u8>>,
 ) -> Effort {
     let groups = NodeGroups::new(worker, &proposal.request);
-    let takes_locks = !proposal.request.is_read_only();
-    let mut turn = takes_locks.then(|| {
-        worker
-            .node
-            .key_turns
-            .line_up(&named_keys(&proposal.request))
-    });
-    // Whoever has lined up later gets a later priority, too.
-    let priority = groups.priority();
-    if let Some(turn) = &mut turn {
-        turn.wait().await;
-    }
-    groups.start_clock();
     proposal.outcome.answered = 0;
-    let Conclusion { effort, releases } = {
-        let mut running = pin!(transaction::run(&groups, proposal, priority, met));
-        let quick = match turn {
-            Some(_turn) => tokio::time::timeout(LONGEST_TURN, &mut running).await.ok(),
-            None => None,
-        };
-        match quick {
-            Some(conclusion) => conclusion,
-            None => running.await,
-        }
-    };
+    let Conclusion { effort, releases } = transaction::run(&groups, proposal, met).await;
+    groups.end_turn();
     if let Some(releases) = releases {
         let delay = worker.delay_shutdown();
         tokio::task::spawn_local(async move {

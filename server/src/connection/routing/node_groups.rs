@@ -23,6 +23,7 @@ use super::reroute::deadline;
 use crate::clock;
 use crate::connection::execute::Reads;
 use crate::connection::scripts::supply_script;
+use crate::node::KeyTurn;
 use crate::worker::Worker;
 
 /// Numbers the attempts of this process, from 1 on.
@@ -33,7 +34,8 @@ pub(super) struct NodeGroups {
     protocol: Protocol,
     author: u64,
     client: u64,
-    deadline: Cell<Option<Instant>>,
+    deadline: Cell<Instant>,
+    turn: Cell<Option<KeyTurn>>,
     memory: Arc<MemoryAccount>,
 }
 
@@ -45,14 +47,15 @@ impl NodeGroups {
             protocol: request.protocol,
             author: request.author,
             client: request.client,
-            deadline: Cell::new(None),
+            deadline: Cell::new(deadline(worker)),
+            turn: Cell::new(None),
             memory: worker.node.clients.memory.account(),
         }
     }
 
-    /// Begins the time that a request may take.
-    pub(super) fn start_clock(&self) {
-        self.deadline.set(Some(deadline(&self.worker)));
+    /// Lets the next transactions with the same keys begin.
+    pub(super) fn end_turn(&self) {
+        self.turn.take();
     }
 
     /// The priority of a request that arrives now.
@@ -130,8 +133,17 @@ impl Groups for NodeGroups {
         }
     }
 
+    async fn line_up(&self, keys: &[&[u8]]) -> Priority {
+        let mut turn = self.worker.node.key_turns.line_up(keys);
+        let priority = self.priority();
+        turn.wait().await;
+        self.turn.set(Some(turn));
+        self.deadline.set(deadline(&self.worker));
+        priority
+    }
+
     fn is_late(&self) -> bool {
-        self.deadline.get().is_some_and(|it| Instant::now() >= it)
+        Instant::now() >= self.deadline.get()
     }
 
     async fn pause(&self, pause: Duration) {

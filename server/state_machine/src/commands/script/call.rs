@@ -427,7 +427,15 @@ fn end_by_keys(
         Some(NotServed::Gone { .. }) if running.is_at_home && running.level < Level::V7 => {
             Some(Ended::Several)
         }
-        Some(NotServed::Gone { .. }) if running.is_at_home => {
+        // Otherwise the script may belong to that other group as a whole.
+        Some(NotServed::Gone { .. })
+            if running.level >= Level::V7
+                && (running.is_at_home
+                    || command
+                        .keys
+                        .indexes(args)
+                        .any(|at| authority.place(args.arg(at)) == Place::Here)) =>
+        {
             let key = keys.find(|key| authority.place(key) != Place::Here);
             let key = key.unwrap_or_default().to_vec();
             Some(Ended::NotServed(NotServed::Scattered { key }))
