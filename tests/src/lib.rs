@@ -11,6 +11,9 @@
 //! [`simulation`] runs whole clusters in one thread, on simulated clocks, network and disks. The
 //! tests themselves are in `tests/`; long runs of five of these are separate programs, in `bin/`.
 //!
+//! The clients of [`transacting`] use keys of several groups at once, in [`simulation`] and in
+//! [`chaos`], and [`serializability`] checks their history.
+//!
 //! [`ring`] simulates the ring of a cluster with thousands of nodes. [`script_fuzz`] runs random
 //! Lua scripts, to find one that ends the process. [`pressure`] checks the bounds of memory and
 //! disk under one trouble after the other.
@@ -33,4 +36,6 @@ pub mod pressure;
 pub mod queueing;
 pub mod ring;
 pub mod script_fuzz;
+pub mod serializability;
 pub mod simulation;
+pub mod transacting;

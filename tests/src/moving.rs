@@ -175,7 +175,7 @@ fn move_around(
 
 /// Runs an administrative command on a prefix. The answer may get lost with a group's leader, and
 /// the order itself may or may not: it is repeated until a node reports that it is done.
-fn order(world: &World, node: u32, words: &[&str]) -> Result<()> {
+pub(crate) fn order(world: &World, node: u32, words: &[&str]) -> Result<()> {
     let words: Vec<&str> = ["PREFIX"].iter().chain(words).copied().collect();
     world.wait_for(&format!("{words:?} is not done"), || {
         let answer = world.cluster.connect(node)?.call(&words)?;

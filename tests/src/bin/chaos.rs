@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use bailiwick_tests::chaos::across::{self, AcrossPlan};
 use bailiwick_tests::chaos::{ChaosPlan, Fault, run};
 use clap::Parser;
 
@@ -20,7 +21,7 @@ struct Arguments {
     /// Seed of the first round; the next ones count up
     #[arg(long)]
     seed: Option<u64>,
-    /// Number of nodes
+    /// Number of nodes; with --transactions, of each region
     #[arg(long, default_value_t = 3)]
     nodes: u32,
     /// Kinds of faults to inject, such as KillLeader,SlowLinks; all by default
@@ -29,6 +30,9 @@ struct Arguments {
     /// Maximum duration of one fault, in milliseconds
     #[arg(long, default_value_t = 3000)]
     fault_ms: u64,
+    /// Make transactions across the groups of three regions, while a prefix moves between them
+    #[arg(long)]
+    transactions: bool,
 }
 
 /// Duration of a round; it bounds the history that a failure has to be looked for in.
@@ -52,7 +56,11 @@ fn main() -> Result<()> {
         if seed.is_multiple_of(3) {
             plan.request_timeout_ms = Some(IMPATIENT_MS);
         }
-        println!("{}", run(&plan)?);
+        if arguments.transactions {
+            println!("{:?}", across::run(&AcrossPlan::like(&plan))?);
+        } else {
+            println!("{}", run(&plan)?);
+        }
         seed += 1;
         rounds += 1;
     }

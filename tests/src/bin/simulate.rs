@@ -38,6 +38,9 @@ struct Arguments {
     /// Spread prefixes, move their ranges, and gather them again; with two groups at least
     #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner"])]
     spread: bool,
+    /// Let clients make transactions across groups: a bank, and lists; with three groups at least
+    #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner", "spread"])]
+    transactions: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -76,6 +79,9 @@ impl Arguments {
             Self { alone: true, .. } => Scenario::Alone,
             Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
             Self { spread: true, .. } => Scenario::Spread(self.groups.max(2)),
+            Self {
+                transactions: true, ..
+            } => Scenario::Transactions(self.groups.max(3)),
             Self { joined: true, .. } => Scenario::Joined(self.groups.max(2)),
             Self {
                 mixed_levels: true, ..

@@ -23,7 +23,7 @@ use crate::history::{History, Operation, Outcome, Reply};
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time between attempts to reach a node that is down.
-const RECONNECT: Duration = Duration::from_millis(20);
+pub(super) const RECONNECT: Duration = Duration::from_millis(20);
 
 /// Number of keys with text, and of keys with numbers.
 const KEYS_PER_KIND: usize = 3;
@@ -275,7 +275,7 @@ pub fn read_all(
     Ok(())
 }
 
-fn connect(address: &Address) -> Option<Client> {
+pub(super) fn connect(address: &Address) -> Option<Client> {
     let mut client = Client::connect(address).ok()?;
     client.set_timeout(TIMEOUT).ok()?;
     Some(client)

@@ -12,7 +12,10 @@
 //!
 //! A run reports for how long each fault kept writes from being acknowledged. There is no limit on
 //! that: the test checks correctness, not speed.
+//!
+//! [`across`] has the same faults for transactions across groups.
 
+pub mod across;
 pub(crate) mod load;
 mod nemesis;
 

@@ -160,14 +160,14 @@ pub fn run(
     Ok(episodes)
 }
 
-fn pause(rng: &mut Rng, least_ms: u64, most_ms: u64) {
+pub(super) fn pause(rng: &mut Rng, least_ms: u64, most_ms: u64) {
     thread::sleep(Duration::from_millis(
         rng.u64(least_ms..=most_ms.max(least_ms)),
     ));
 }
 
 /// Injects a fault; returns the nodes that it kills and those that it cuts off.
-fn make(
+pub(super) fn make(
     fault: Fault,
     cluster: &mut Cluster,
     leader: u32,
@@ -225,7 +225,7 @@ fn order(cluster: &Cluster, node: u32, line: &str) -> Result<()> {
 }
 
 /// Makes a node write a checkpoint, which lets it trim its log.
-fn save(cluster: &Cluster, node: u32) -> Result<()> {
+pub(super) fn save(cluster: &Cluster, node: u32) -> Result<()> {
     // An error because one is being written already is fine.
     cluster.connect(node)?.run("BGSAVE").map(drop)
 }

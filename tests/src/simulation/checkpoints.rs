@@ -32,6 +32,7 @@ impl<C: Case> Simulation<C> {
         if state.applied.0 > 0 && !replica.shared.lacks_keys() {
             replica.checkpoint = Some((state.applied, disk::freeze(&state)));
         }
+        self.counts.locked_checkpoints += u64::from(state.authority.transactions.has_locks());
         drop(state);
         let at = self.now + self.rng.u64(..100) * MS;
         let node = id;

@@ -144,6 +144,12 @@ pub(super) fn digest(state: &State) -> u64 {
     created.for_each(|slot| slot.hash(&mut hasher));
     format!("{:?} {:?}", state.origins, state.configuration).hash(&mut hasher);
     state.scripts.digest().hash(&mut hasher);
+    for (id, part) in state.authority.transactions.prepared() {
+        (id.to_string(), part.decider, part.due_ms, &part.keys).hash(&mut hasher);
+    }
+    for (id, record) in state.authority.transactions.committed() {
+        (id.to_string(), record.due_ms, &record.verdicts).hash(&mut hasher);
+    }
     if !state.waiters.is_empty() {
         format!("{:?}", state.waiters).hash(&mut hasher);
     }

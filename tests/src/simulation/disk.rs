@@ -195,7 +195,9 @@ fn restore(bytes: &[u8]) -> Result<State, String> {
     let (version, content) = bytes.split_first().ok_or("it is empty")?;
     let mut restorer = Restorer::of_version((*version).into()).ok_or("its version is unknown")?;
     let state = restorer.block(content).and_then(|()| restorer.finish());
-    state.map_err(|error| error.to_string())
+    let state = state.map_err(|error| error.to_string())?;
+    state.authority.transactions.check_invariants();
+    Ok(state)
 }
 
 /// A member's access to the checkpoints on a disk.

@@ -101,6 +101,32 @@ impl InjectedBug {
         ("holes-not-copied", Self::Server(Rule::HolesNotCopied)),
     ];
 
+    /// Bugs that transactions across groups show soon, with their names.
+    pub const OF_TRANSACTIONS: [(&str, Self); 7] = [
+        (
+            "decider-ignores-locks",
+            Self::Server(Rule::DeciderIgnoresLocks),
+        ),
+        (
+            "committed-after-abort",
+            Self::Server(Rule::CommittedAfterAbort),
+        ),
+        (
+            "commit-forgotten-early",
+            Self::Server(Rule::CommitForgottenEarly),
+        ),
+        ("locked-keys-read", Self::Server(Rule::LockedKeysRead)),
+        (
+            "snapshot-not-validated",
+            Self::Server(Rule::SnapshotNotValidated),
+        ),
+        ("frozen-while-locked", Self::Server(Rule::FrozenWhileLocked)),
+        (
+            "aborted-when-uncertain",
+            Self::Server(Rule::AbortedWhenUncertain),
+        ),
+    ];
+
     /// Bugs that a node alone shows soon, with their names.
     pub const OF_NODE_ALONE: [(&str, Self); 1] = [(
         "refused-entry-applied",
@@ -130,6 +156,7 @@ impl InjectedBug {
             .chain(Self::OF_NODE_ALONE)
             .chain(Self::OF_PLANNER)
             .chain(Self::OF_SPREADING)
+            .chain(Self::OF_TRANSACTIONS)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);
         all.find(|(known, _)| *known == name).map(|(_, bug)| bug)

@@ -110,6 +110,8 @@ pub enum Scenario {
     Planned(u32),
     /// A cluster of several groups, over which prefixes are spread.
     Spread(u32),
+    /// A cluster of several groups, whose clients make transactions across them.
+    Transactions(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -117,7 +119,7 @@ pub enum Scenario {
 /// # Errors
 /// An invariant is broken.
 pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Summary, Violation> {
-    use several::plan::{draw, draw_joined, draw_planned, draw_spread};
+    use several::plan::{draw, draw_joined, draw_planned, draw_spread, draw_transacting};
     let one_group = |rng: &mut Rng| one_group::plan::draw(rng, bug);
     injected_bug::inject(bug);
     let result = match scenario {
@@ -135,6 +137,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         }
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
+        }
+        Scenario::Transactions(groups) => {
+            Simulation::<Several>::run(seed, |rng| draw_transacting(rng, groups))
         }
         Scenario::Joined(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))

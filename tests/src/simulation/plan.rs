@@ -26,6 +26,10 @@ pub(super) struct Plan {
     pub(super) clients: u64,
     /// Number of additional clients that only push elements and wait for them.
     pub(super) waiting_clients: u64,
+    /// Number of clients that make transactions across groups.
+    pub(super) transacting_clients: u64,
+    /// One in about this many decisions of such transactions has a mishap; 0 for none.
+    pub(super) mishap_one_in: u32,
     /// Duration of faults and operators' orders, in nanoseconds.
     pub(super) duration_ns: u64,
     /// Maximum pause of a client between two requests, in nanoseconds.

@@ -66,6 +66,24 @@ summary! {
     complete_fan_outs: "spread requests complete",
     /// Number of times that all keys were removed.
     flushes: "flushes",
+    /// Requests that ran as transactions across groups, and those of them that took no locks.
+    across: "transactions across groups",
+    snapshots: "snapshots",
+    /// Their attempts that met another transaction, a key that was not named, or one that moves.
+    conflicts: "conflicts",
+    discoveries: "discoveries",
+    detours: "detours",
+    /// Their commands that were hit by a fault of their own.
+    mishaps: "mishaps",
+    /// Requests of leaders about transactions whose coordinator was silent.
+    settlements: "settlements",
+    /// Checkpoints that were begun while keys were locked.
+    locked_checkpoints: "checkpoints with locks",
+    /// Jobs of the clients that make transactions: those that were done, and those that may have been.
+    bank_transfers: "transfers",
+    audits: "audits",
+    list_transactions: "transactions on lists",
+    uncertain: "uncertain",
     /// Entries that were applied, over all groups.
     entries: "entries",
     /// Entries that were proposed while others were in flight.

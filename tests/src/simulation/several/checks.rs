@@ -32,6 +32,7 @@ impl World {
         let is_changed =
             known.is_none_or(|known| known.authority.digest() != state.authority.digest());
         let authority = is_changed.then(|| state.authority.clone());
+        let transactions = state.authority.transactions.clone();
         drop(state);
         if let Some(authority) = authority {
             authority.check_invariants();
@@ -46,8 +47,11 @@ impl World {
                 .insert(group, DecidedState { applied, authority });
             self.check_servers(group);
         } else if let Some(known) = self.case.truth.get_mut(&group) {
-            known.applied = applied;
+            // The digest of an authority leaves these out.
+            transactions.check_invariants();
+            (known.applied, known.authority.transactions) = (applied, transactions);
         }
+        self.check_locks(group);
     }
 
     /// Checks that no key has two servers, and that no prefix has had two at one epoch.
@@ -127,6 +131,9 @@ impl World {
             && let Some(text) = self.misled()
         {
             self.fail(format!("{text}; {}", self.show()));
+        }
+        if self.plan.transacting_clients > 0 {
+            return self.check_transactions_end();
         }
         self.end_all_waits();
         for client in 0..self.clients.len() {

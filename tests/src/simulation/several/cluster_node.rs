@@ -380,6 +380,7 @@ impl World {
         if self.is_awake(id) {
             self.report(id);
             self.give_up_abandoned_waiters(id);
+            self.settle_transactions(id);
         }
         self.drive(id);
     }

@@ -18,6 +18,7 @@ pub(super) struct Mail {
     pub(super) waits: Arc<Mailbox>,
     pub(super) abandoned_waiters: Arc<Mailbox>,
     pub(super) fan_outs: Arc<Mailbox>,
+    pub(super) tasks: Arc<Mailbox>,
 }
 
 impl World {
@@ -47,6 +48,8 @@ impl World {
                 self.take_answer_of_wait(proposal);
             } else if is(&mail.fan_outs) {
                 self.take_part(proposal);
+            } else if is(&mail.tasks) {
+                self.take_answer_of_task(proposal);
             } else if is(&mail.abandoned_waiters) {
                 self.take_answer_of_abandoned_waiter(id, &proposal);
             } else if is(&mail.proxy_handler) {

@@ -6,7 +6,7 @@
 //! drivers that move prefixes (`drivers`). Operators create, move and drop nested prefixes, and
 //! change the members of groups (`internal_requests`, `faults`); clients ask any node for any key
 //! (`clients`, `listings`). In some runs the planner changes members and leaders, too (`planner`), or
-//! prefixes are spread (`spreading`).
+//! prefixes are spread (`spreading`), or clients use keys of several groups at once (`transactions`).
 //!
 //! The invariants beside those of every group (`checks`):
 //!
@@ -46,6 +46,7 @@ mod queues;
 mod residency;
 mod services;
 mod spreading;
+mod transactions;
 mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -73,19 +74,34 @@ type World = Simulation<Several>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ClusterEvent {
     /// The regular turn of a node's cluster layer and drivers.
-    Pulse { node: u64, starts: u64 },
+    Pulse {
+        node: u64,
+        starts: u64,
+    },
     /// A node's cluster layer has input.
     ClusterNode(u64),
     /// A node's drivers continue.
     Drive(u64),
     /// A client's request is submitted to a group again.
-    Resubmit { client: usize, serial: u64 },
+    Resubmit {
+        client: usize,
+        serial: u64,
+    },
     /// A part of a client's request is submitted to a group again.
-    Respread { client: usize, ticket: usize },
+    Respread {
+        client: usize,
+        ticket: usize,
+    },
     /// A client's listing is continued.
-    Relist { client: usize, number: u64 },
+    Relist {
+        client: usize,
+        number: u64,
+    },
     /// A client that waits for keys checks its state.
-    Wait { client: usize, number: u64 },
+    Wait {
+        client: usize,
+        number: u64,
+    },
     /// Nodes ask to join, and call those to which they have no link.
     Call,
     /// The next order of an operator.
@@ -94,6 +110,7 @@ pub(super) enum ClusterEvent {
     Forge,
     /// The next turn of the planners.
     Plan,
+    Transaction(transactions::TransactionEvent),
 }
 
 /// The decided state of a group, as far as any of its replicas has applied it.
@@ -122,6 +139,7 @@ pub(super) struct Several {
     forger: forger::Forger,
     rush: Option<faults::Rush>,
     planning: planner::Planning,
+    transacting: transactions::Transacting,
 }
 
 impl Case for Several {
@@ -144,6 +162,9 @@ impl Case for Several {
         if world.plan.regions > 0 {
             world.begin_planning();
         }
+        if world.plan.transacting_clients > 0 {
+            world.begin_transacting();
+        }
     }
 
     fn happen(world: &mut World, event: ClusterEvent) {
@@ -159,6 +180,7 @@ impl Case for Several {
             ClusterEvent::Operate => world.operate(),
             ClusterEvent::Forge => world.forge(),
             ClusterEvent::Plan => world.plan(),
+            ClusterEvent::Transaction(event) => world.transaction_event(event),
         }
     }
 
@@ -188,6 +210,7 @@ impl Case for Several {
     fn check_end(world: &mut World) {
         world.check_rosters();
         world.check_end();
+        world.check_workload();
     }
 
     fn check_applied(world: &mut World, node: u64, group: GroupId) {

@@ -37,6 +37,28 @@ pub(in crate::simulation) fn draw_spread(rng: &mut Rng, groups: u32) -> Plan {
     plan
 }
 
+/// Draws a plan whose clients make transactions across groups.
+pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, groups: u32) -> Plan {
+    let plan = match rng.u32(..6) {
+        0 => draw_spread(rng, groups),
+        _ => draw(rng, groups),
+    };
+    Plan {
+        transacting_clients: plan.clients,
+        clients: 0,
+        waiting_clients: 0,
+        // A transaction takes several round trips, and a run is to have hundreds.
+        delay_ns: plan.delay_ns.min(5 * MS),
+        distance_ns: plan.distance_ns / 3,
+        operate_ns: plan.operate_ns.min(150 * MS),
+        mishap_one_in: [0, 10, 30, 100][rng.usize(..4)],
+        power_cut_at: rng.u64(SECOND..4 * plan.duration_ns),
+        forges: false,
+        flushes: false,
+        ..plan
+    }
+}
+
 /// Draws the plan of a seed for this many groups.
 pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
     let nodes = rng.u64(3..=MAX_NODES);

@@ -1,0 +1,211 @@
+//! A client's connection: it sends a request to the group of its keys, follows them, waits for their
+//! locks, and runs the real coordinator if they belong to several groups.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bailiwick_cluster::directory::ROOT_GROUP;
+use bailiwick_cluster::proposal::{Item, Proposal};
+use bailiwick_cluster::routing::Route;
+use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
+use bailiwick_cluster::transaction::{self, Groups, Releases, named_keys, reservation, withdrawal};
+use bailiwick_frame::Protocol;
+use bailiwick_harness::client::{Value, decode};
+use bailiwick_keyspace::WatchState;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::state::Watched;
+
+use super::gateway::Gateway;
+use crate::simulation::replica::REQUEST_TIMEOUT_NS;
+use crate::simulation::requests::{self, Words};
+use crate::transacting::{Job, Request, Workload};
+
+/// A request reserves its keys the second time that it finds one locked, and then at every so many.
+const TRIES_PER_RESERVATION: u32 = 4;
+
+struct Connection<'a> {
+    gateway: &'a Gateway,
+    /// Each key with the group that has reported its state.
+    watched: Vec<(GroupId, Watched)>,
+    releases: Vec<Releases<<Gateway as Groups>::Sent>>,
+}
+
+/// Does jobs one after the other.
+pub(super) async fn work(
+    gateway: Rc<Gateway>,
+    workload: Rc<RefCell<Workload>>,
+    jobs: Vec<Job>,
+) -> Result<(), String> {
+    let mut connection = Connection {
+        gateway: &gateway,
+        watched: Vec::new(),
+        releases: Vec::new(),
+    };
+    for job in jobs {
+        let mut next = Some(job);
+        while let Some(job) = next {
+            let reply = connection.request(&job.request).await;
+            let now = gateway.now.get();
+            next = workload.borrow_mut().conclude(job, &reply, now)?;
+        }
+    }
+    gateway.has_replied.set(true);
+    for releases in connection.releases {
+        releases.finish(&*gateway).await;
+    }
+    Ok(())
+}
+
+fn words(line: &[String]) -> Words {
+    line.iter().map(|it| it.clone().into_bytes()).collect()
+}
+
+fn reply(answered: &Proposal) -> Value {
+    let decoded = decode(&answered.outcome.replies, Protocol::Resp2);
+    decoded.unwrap_or_else(|error| Value::Error(error.to_string()))
+}
+
+impl Connection<'_> {
+    async fn request(&mut self, request: &Request) -> Value {
+        match request {
+            Request::Command(line) => reply(&*self.command(line).await),
+            Request::Watch(keys, reads) => self.watch(keys, reads).await,
+            Request::Exec(lines) => self.exec(lines).await,
+        }
+    }
+
+    async fn command(&mut self, line: &[String]) -> Box<Proposal> {
+        let proposal = requests::pipeline(&[words(line)], 0);
+        let route = self.route(&proposal);
+        self.execute(proposal, route).await
+    }
+
+    async fn watch(&mut self, keys: &[String], reads: &[Vec<String>]) -> Value {
+        let (mut watched, mut replies) = (Vec::new(), Vec::new());
+        for key in keys {
+            let answered = self.command(&["_WATCH".to_owned(), key.clone()]).await;
+            let state = match reply(&answered) {
+                Value::Bytes(state) => state.try_into().expect("a state has eight bytes"),
+                error => return error,
+            };
+            let key = Watched {
+                database: 0,
+                key: key.clone().into_bytes(),
+                state: WatchState(u64::from_le_bytes(state)),
+            };
+            if !watched
+                .iter()
+                .any(|(_, it): &(_, Watched)| it.key == key.key)
+            {
+                watched.push((answered.request.group(), key));
+            }
+        }
+        for line in reads {
+            match reply(&*self.command(line).await) {
+                error @ Value::Error(_) => return error,
+                read => replies.push(read),
+            }
+        }
+        self.watched = watched;
+        Value::List(replies)
+    }
+
+    async fn exec(&mut self, lines: &[Vec<String>]) -> Value {
+        let (watched_in, watched): (Vec<_>, _) = self.watched.drain(..).unzip();
+        let lines: Vec<Words> = lines.iter().map(|line| words(line)).collect();
+        let mut proposal = requests::transaction(&lines, watched, 0);
+        let route = self.route(&proposal);
+        if let Route::To(target) = route
+            && watched_in.iter().any(|it| target.group() != Some(*it))
+        {
+            return Value::Null;
+        }
+        if let (Item::Transaction(it), Route::Several) = (&mut proposal.request.items[0], route) {
+            it.across = Some(watched_in);
+        }
+        reply(&*self.execute(proposal, route).await)
+    }
+
+    fn route(&self, proposal: &Proposal) -> Route {
+        let routes = self.gateway.known_routes();
+        match routes.of_keys(named_keys(&proposal.request)) {
+            Route::Keyless => Route::To(ROOT_GROUP.into()),
+            route => route,
+        }
+    }
+
+    async fn execute(&mut self, mut proposal: Box<Proposal>, route: Route) -> Box<Proposal> {
+        proposal.request.is_atomic = true;
+        proposal.request.note_scripts();
+        let (mut proposal, met) = match route {
+            Route::To(target) => {
+                proposal.request.target = target;
+                match self.pursue(proposal).await {
+                    Ok(answered) => return answered,
+                    Err(scattered) => scattered,
+                }
+            }
+            _ => (proposal, None),
+        };
+        let gateway = self.gateway;
+        gateway.deadline.set(gateway.now.get() + REQUEST_TIMEOUT_NS);
+        let conclusion = transaction::run(gateway, &mut proposal, gateway.priority(), met).await;
+        gateway.efforts.borrow_mut().push(conclusion.effort);
+        self.releases.extend(conclusion.releases);
+        proposal
+    }
+
+    /// Asks until one group has answered. A request that needs several is returned as an error, with the
+    /// key that its script has met.
+    async fn pursue(
+        &self,
+        mut proposal: Box<Proposal>,
+    ) -> Result<Box<Proposal>, (Box<Proposal>, Option<Vec<u8>>)> {
+        let gateway = self.gateway;
+        gateway.deadline.set(gateway.now.get() + REQUEST_TIMEOUT_NS);
+        let (mut retry_policy, priority) = (RetryPolicy::new(&proposal), gateway.priority());
+        let (mut locked, mut reserved_in) = (0, BTreeSet::new());
+        let pursued = loop {
+            proposal = gateway.ask(proposal).await;
+            let Some(not_served) = proposal.outcome.unserved.pop().map(|it| it.not_served) else {
+                break Ok(proposal);
+            };
+            let met = match &not_served {
+                NotServed::Scattered { key } => Some(key.clone()),
+                _ if gateway.is_late() => break Ok(proposal),
+                _ => None,
+            };
+            let next = retry_policy.next(gateway.routes().as_ref(), &proposal, &not_served);
+            proposal.outcome.ask_again();
+            let (target, pause) = match next {
+                Next::Ask { target, pause } => (target, pause),
+                Next::FanOut => break Err((proposal, met)),
+                Next::Changed => {
+                    proposal.outcome.replies = b"*-1\r\n".to_vec();
+                    break Ok(proposal);
+                }
+                Next::Refused(error) => {
+                    proposal.fail(&error);
+                    break Ok(proposal);
+                }
+            };
+            if let NotServed::Locked { key } = &not_served {
+                locked += 1;
+                if locked % TRIES_PER_RESERVATION == 2 {
+                    let keys = named_keys(&proposal.request).into_iter().chain([&key[..]]);
+                    let group = proposal.request.group();
+                    drop(gateway.send(group, &reservation(priority, keys)));
+                    reserved_in.insert(group);
+                }
+            }
+            gateway.pause(pause).await;
+            proposal.request.target = target;
+        };
+        for group in reserved_in {
+            drop(gateway.send(group, &withdrawal(priority)));
+        }
+        pursued
+    }
+}

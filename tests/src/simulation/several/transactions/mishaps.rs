@@ -1,0 +1,114 @@
+//! Faults that hit one command of a transaction.
+//!
+//! Faults of nodes and links seldom last for just the time, and begin at just the step, that an unusual
+//! end of a transaction needs. A mishap is anything that they could do to a request: it is executed
+//! late or not at all, its sender is told that the outcome is unknown, or dies.
+
+use std::sync::Arc;
+
+use bailiwick_cluster::proposal::{Item, Proposal};
+
+use super::TransactionEvent;
+use super::gateway::Slot;
+use super::tasks::Letter;
+use crate::simulation::MS;
+use crate::simulation::several::World;
+
+/// Limits of delays, in milliseconds. The last is well beyond the time that groups leave a coordinator.
+const DELAYS_MS: [u64; 3] = [30, 300, 2500];
+
+#[derive(Clone, Copy, Debug)]
+enum Mishap {
+    Late,
+    /// It is not executed, and its sender is told so.
+    Refused,
+    /// It is not executed, which its sender does not learn.
+    Lost,
+    /// It is executed, perhaps after its sender has given up.
+    Unanswered,
+    /// Its node crashes a moment later.
+    Fatal,
+}
+
+impl World {
+    /// Sends a letter on its way.
+    pub(super) fn post(&mut self, mut letter: Letter) {
+        let (ticket, mishap) = (self.next_ticket(), self.draw_mishap(&letter));
+        self.tell(|| describe(&letter, ticket, mishap));
+        let mut delay_ns = 0;
+        match mishap {
+            None => {}
+            Some(Mishap::Late) => delay_ns = self.draw_delay(),
+            Some(Mishap::Refused) => return self.give_up(&mut letter, "CLUSTERDOWN"),
+            Some(Mishap::Lost) => return self.give_up(&mut letter, "UNCERTAIN"),
+            Some(Mishap::Unanswered) => {
+                self.give_up(&mut letter, "UNCERTAIN");
+                delay_ns = self.draw_delay();
+            }
+            Some(Mishap::Fatal) => {
+                let at = self.now + self.rng.u64(..4 * self.plan.delay_ns);
+                self.plan_transacting(at, TransactionEvent::Crash(letter.life.node));
+            }
+        }
+        self.case.transacting.letters.insert(ticket, letter);
+        match delay_ns {
+            0 => self.submit_letter(ticket),
+            _ => self.plan_transacting(self.now + delay_ns, TransactionEvent::Submit(ticket)),
+        }
+    }
+
+    fn draw_mishap(&mut self, letter: &Letter) -> Option<Mishap> {
+        let name = name_of(letter.held.as_ref()?);
+        // Reads are many, and the commands that end a transaction have the most to go wrong.
+        let rarity = match name {
+            "_release" => 2,
+            _ if name.starts_with("_decide") => 1,
+            _ if name.starts_with('_') => 8,
+            _ => return None,
+        };
+        let one_in = self.plan.mishap_one_in * rarity;
+        if !self.faults || one_in == 0 || self.rng.u32(..one_in) > 0 {
+            return None;
+        }
+        self.counts.mishaps += 1;
+        Some(match self.rng.u32(..8) {
+            0 | 1 => Mishap::Late,
+            2 => Mishap::Refused,
+            3 => Mishap::Lost,
+            4..7 => Mishap::Unanswered,
+            _ => Mishap::Fatal,
+        })
+    }
+
+    fn draw_delay(&mut self) -> u64 {
+        let longest = DELAYS_MS[self.rng.usize(..DELAYS_MS.len())];
+        self.rng.u64(..longest) * MS
+    }
+
+    /// Answers a letter with an error, so that its real answer goes to nobody.
+    fn give_up(&mut self, letter: &mut Letter, code: &str) {
+        let mut failed = Proposal::new(Arc::default(), 0);
+        failed.outcome.replies = format!("-{code} by a mishap\r\n").into_bytes();
+        let slot: Slot = std::mem::take(&mut letter.slot);
+        slot.replace(Some(failed));
+        let at = self.now + self.rng.u64(..4 * self.plan.delay_ns);
+        self.plan_transacting(at, TransactionEvent::Poll(letter.task));
+    }
+}
+
+fn name_of(proposal: &Proposal) -> &'static str {
+    match &proposal.request.items[0] {
+        Item::Command { command, .. } => command.name,
+        _ => "exec",
+    }
+}
+
+fn describe(letter: &Letter, ticket: usize, mishap: Option<Mishap>) -> String {
+    let (task, node) = (letter.task, letter.life.node);
+    let request = letter.held.as_ref().map(|it| {
+        let (group, bytes) = (it.request.group(), it.request.buffer.escape_ascii());
+        format!("to group {group}: {} {bytes}", name_of(it))
+    });
+    let request = request.unwrap_or_default();
+    format!("task {task} on node {node} sends {ticket}, with mishap {mishap:?}, {request}")
+}

@@ -1,0 +1,217 @@
+//! Clients whose requests have keys of several groups, and the checks of what they are told.
+//!
+//! They move money and audit the accounts (`bank`), append to lists and read them (`lists`), and set
+//! and delete keys that have to stay equal (`flags`). There is no I/O here, and no clock: the
+//! simulator and the runs with real processes both carry the requests of a [`Workload`].
+//!
+//! A [`Job`] that is never concluded has an unknown outcome.
+
+mod bank;
+mod flags;
+mod lists;
+#[cfg(test)]
+mod tests;
+
+use bailiwick_harness::client::Value;
+use fastrand::Rng;
+
+use crate::serializability::Fate;
+use bank::{Bank, Transfer};
+use flags::Flags;
+use lists::{ListJob, Lists};
+
+/// The codes of errors after which nothing was done.
+const REFUSALS: [&str; 5] = ["CLUSTERDOWN", "TRYAGAIN", "MISCONF", "LOADING", "BUSY"];
+
+/// A command and its arguments.
+pub type Line = Vec<String>;
+
+/// What a client sends before it needs a reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    Command(Line),
+    /// WATCH of these keys, and then these reads. The reply is the list of theirs, or the first error.
+    /// Unless it is an error, [`Request::Exec`] follows.
+    Watch(Vec<String>, Vec<Line>),
+    /// MULTI, these commands, and EXEC, whose reply counts.
+    Exec(Vec<Line>),
+}
+
+/// One thing that a client does.
+#[derive(Debug)]
+pub struct Job {
+    /// The next request for it.
+    pub request: Request,
+    purpose: Purpose,
+}
+
+#[derive(Debug)]
+enum Purpose {
+    Transfer(Transfer),
+    Audit,
+    /// An audit while no transfer is under way.
+    LastAudit,
+    Lists(ListJob),
+    Flags,
+}
+
+/// How jobs have ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tally {
+    pub begun: u64,
+    /// Jobs that were done, of all kinds; the next three are among them.
+    pub done: u64,
+    pub transfers: u64,
+    pub audits: u64,
+    pub list_transactions: u64,
+    /// Jobs that were not done, since a watched key had changed.
+    pub changed: u64,
+    pub refused: u64,
+    /// Jobs that were answered with `-UNCERTAIN`.
+    pub uncertain: u64,
+}
+
+/// Makes the jobs of all clients, and judges their replies.
+#[derive(Default)]
+pub struct Workload {
+    bank: Bank,
+    lists: Lists,
+    flags: Flags,
+    /// Relative frequencies of transfers, audits, jobs on lists, and jobs on flags.
+    weights: [u32; 4],
+    pub tally: Tally,
+}
+
+impl Workload {
+    /// A workload with keys under each of these prefixes. Its mix is random, since a rare schedule of
+    /// one kind of job needs many of that kind.
+    pub fn new(homes: &[&str], rng: &mut Rng) -> Self {
+        Self {
+            bank: Bank::new(homes),
+            lists: Lists::new(homes, rng.usize(1..=3)),
+            flags: Flags::new(homes),
+            weights: [16, 6, 24, 4].map(|most| rng.u32(1..=most)),
+            tally: Tally::default(),
+        }
+    }
+
+    /// Begins a job of a client.
+    pub fn begin(&mut self, client: usize, rng: &mut Rng, now: u64) -> Job {
+        self.tally.begun += 1;
+        let [transfers, audits, lists, _] = self.weights;
+        match rng.u32(..self.weights.iter().sum::<u32>()) {
+            drawn if drawn < transfers => self.bank.transfer(rng),
+            drawn if drawn < transfers + audits => self.bank.audit(Purpose::Audit),
+            drawn if drawn < transfers + audits + lists => self.lists.transact(client, rng, now),
+            _ => self.flags.job(rng),
+        }
+    }
+
+    /// Begins the jobs that end a run, when no other is under way. They read all keys.
+    pub fn begin_last(&mut self, now: u64) -> [Job; 3] {
+        self.tally.begun += 3;
+        let audit = self.bank.audit(Purpose::LastAudit);
+        [audit, self.lists.read_all(now), self.flags.read()]
+    }
+
+    /// Takes the reply to a job's request, and returns the job if it has another.
+    ///
+    /// # Errors
+    /// The reply is wrong.
+    pub fn conclude(&mut self, job: Job, reply: &Value, now: u64) -> Result<Option<Job>, String> {
+        let Job { request, purpose } = job;
+        let judged = self.judge(&request, purpose, reply, now);
+        judged.map_err(|reason| format!("{reason}: {request:?} is answered with {reply:?}"))
+    }
+
+    /// Checks the history of the lists.
+    ///
+    /// # Errors
+    /// It is not strictly serializable.
+    pub fn check(&self) -> Result<(), String> {
+        self.lists.check()
+    }
+
+    fn judge(
+        &mut self,
+        request: &Request,
+        purpose: Purpose,
+        reply: &Value,
+        now: u64,
+    ) -> Result<Option<Job>, String> {
+        let fate = self.fate(request, reply, now)?;
+        if let Request::Watch(..) = request
+            && let Fate::Committed(_) = fate
+        {
+            return match purpose {
+                Purpose::Transfer(transfer) => self.bank.write_watched(transfer, reply),
+                Purpose::Lists(job) => job.write_watched(reply),
+                _ => unreachable!("no other job watches keys"),
+            }
+            .map(Some);
+        }
+        let is_done = matches!(fate, Fate::Committed(_));
+        self.tally.done += u64::from(is_done);
+        match purpose {
+            Purpose::Transfer(transfer) => {
+                self.tally.transfers += u64::from(is_done);
+                self.bank.end_transfer(&transfer, fate, reply)?;
+            }
+            Purpose::Lists(job) => {
+                self.tally.list_transactions += u64::from(is_done);
+                self.lists.end(job, fate, reply)?;
+            }
+            _ if !is_done => {}
+            Purpose::Audit | Purpose::LastAudit => {
+                self.tally.audits += 1;
+                let is_last = matches!(purpose, Purpose::LastAudit);
+                self.bank.check_audit(reply, is_last)?;
+            }
+            Purpose::Flags => self.flags.check(reply)?,
+        }
+        Ok(None)
+    }
+
+    fn fate(&mut self, request: &Request, reply: &Value, now: u64) -> Result<Fate, String> {
+        let (count, fate) = match reply {
+            Value::Null if matches!(request, Request::Exec(_)) => {
+                (&mut self.tally.changed, Fate::Aborted)
+            }
+            Value::Error(text) => {
+                let cause = text.strip_prefix("EXECABORT Transaction discarded because of: ");
+                match cause.unwrap_or(text).split(' ').next().unwrap_or_default() {
+                    "UNCERTAIN" => (&mut self.tally.uncertain, Fate::Unknown),
+                    code if REFUSALS.contains(&code) => (&mut self.tally.refused, Fate::Aborted),
+                    _ => return Err("no fault explains this error".to_owned()),
+                }
+            }
+            _ => return Ok(Fate::Committed(now)),
+        };
+        *count += 1;
+        Ok(fate)
+    }
+}
+
+fn line(words: &[&str]) -> Line {
+    words.iter().map(ToString::to_string).collect()
+}
+
+/// A command with these arguments.
+fn command(name: &str, arguments: impl IntoIterator<Item = String>) -> Line {
+    std::iter::once(name.to_owned()).chain(arguments).collect()
+}
+
+/// A call of a script. The scripts here take all their keys from the arguments, so any of them can be
+/// left undeclared.
+fn script(name: &str, source: &str, declared: &[String], arguments: &[String]) -> Line {
+    let head = line(&[name, source, &declared.len().to_string()]);
+    [&head[..], declared, arguments].concat()
+}
+
+/// All of these keys, or at least the first.
+fn some_of<'k>(keys: &'k [String], rng: &mut Rng) -> &'k [String] {
+    match rng.bool() {
+        true => keys,
+        false => &keys[..rng.usize(1..=keys.len())],
+    }
+}

@@ -1,0 +1,49 @@
+use super::*;
+
+const HOMES: [&str; 3] = ["a:", "b:", "c:"];
+
+fn audit(workload: &mut Workload, purpose: Purpose, first: i64, second: i64) -> Result<(), String> {
+    let mut balances = vec![Value::Null; 20];
+    balances[0] = Value::bytes(first.to_string());
+    balances[1] = Value::bytes(second.to_string());
+    let job = workload.bank.audit(purpose);
+    workload.conclude(job, &Value::List(balances), 0).map(drop)
+}
+
+#[test]
+fn an_audit_has_to_add_up_and_the_last_has_to_match_the_transfers() {
+    let workload = &mut Workload::new(&HOMES, &mut Rng::with_seed(1));
+    assert_eq!(audit(workload, Purpose::Audit, 5, -5), Ok(()));
+    let wrong = audit(workload, Purpose::Audit, 5, -4).unwrap_err();
+    assert!(wrong.starts_with("an audit is off by 1"), "{wrong}");
+    let wrong = audit(workload, Purpose::LastAudit, 5, -5).unwrap_err();
+    assert!(wrong.starts_with("a:account:0 ends at 5"), "{wrong}");
+}
+
+#[test]
+fn only_an_acknowledged_transfer_has_to_show() {
+    let error = |text: &str| Value::Error(text.to_owned());
+    for (reply, may_be_absent) in [
+        (Value::Integer(1), false),
+        (error("UNCERTAIN"), true),
+        (error("TRYAGAIN"), true),
+    ] {
+        let rng = &mut Rng::with_seed(1);
+        let workload = &mut Workload::new(&HOMES, rng);
+        let mut job = workload.bank.transfer(rng);
+        job.request = Request::Command(Line::new());
+        assert!(workload.conclude(job, &reply, 0).unwrap().is_none());
+        let last = audit(workload, Purpose::LastAudit, 0, 0);
+        assert_eq!(last.is_ok(), may_be_absent, "{reply:?}");
+    }
+}
+
+#[test]
+fn half_of_the_flags_and_unknown_errors_are_wrong() {
+    let workload = &mut Workload::new(&HOMES, &mut Rng::with_seed(1));
+    let half = Value::List(vec![Value::bytes("7"), Value::bytes("7"), Value::Null]);
+    for reply in [half, Value::Integer(2), Value::Error("CROSSSLOT".into())] {
+        let job = workload.flags.read();
+        assert!(workload.conclude(job, &reply, 0).is_err(), "{reply:?}");
+    }
+}
