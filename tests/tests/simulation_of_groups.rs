@@ -90,9 +90,44 @@ fn the_checkers_find_bugs_of_spreading() {
 }
 
 #[test]
+fn transactions_across_groups_are_strictly_serializable_under_faults() {
+    let range = seeds(16, 1000);
+    let seeds = range.end - range.start;
+    let total = run(Scenario::Transactions(GROUPS), range);
+    let counts = [
+        total.bank_transfers,
+        total.audits,
+        total.list_transactions,
+        total.snapshots,
+        total.conflicts,
+        total.discoveries,
+        total.detours,
+        total.settlements,
+        total.uncertain,
+        total.locked_checkpoints,
+        total.handoffs,
+    ];
+    assert!(
+        !counts.contains(&0) || seeds < 16,
+        "many seeds and not everything: {total}"
+    );
+}
+
+#[test]
+fn the_checkers_find_bugs_of_transactions() {
+    find(
+        Scenario::Transactions(GROUPS),
+        &InjectedBug::OF_TRANSACTIONS,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
-    let runs = [(); 2].map(|()| run(Scenario::Groups(GROUPS), 5..6).to_string());
-    assert_eq!(runs[0], runs[1]);
+    for scenario in [Scenario::Groups(GROUPS), Scenario::Transactions(GROUPS)] {
+        let runs = [(); 2].map(|()| run(scenario, 5..6).to_string());
+        assert_eq!(runs[0], runs[1]);
+    }
 }
 
 #[test]

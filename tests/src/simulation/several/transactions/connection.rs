@@ -18,7 +18,6 @@ use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::state::Watched;
 
 use super::gateway::Gateway;
-use crate::simulation::replica::REQUEST_TIMEOUT_NS;
 use crate::simulation::requests::{self, Words};
 use crate::transacting::{Job, Request, Workload};
 
@@ -150,8 +149,8 @@ impl Connection<'_> {
             _ => (proposal, None),
         };
         let gateway = self.gateway;
-        gateway.deadline.set(gateway.now.get() + REQUEST_TIMEOUT_NS);
-        let conclusion = transaction::run(gateway, &mut proposal, gateway.priority(), met).await;
+        gateway.start_clock();
+        let conclusion = transaction::run(gateway, &mut proposal, met).await;
         gateway.efforts.borrow_mut().push(conclusion.effort);
         self.releases.extend(conclusion.releases);
         proposal
@@ -164,7 +163,7 @@ impl Connection<'_> {
         mut proposal: Box<Proposal>,
     ) -> Result<Box<Proposal>, (Box<Proposal>, Option<Vec<u8>>)> {
         let gateway = self.gateway;
-        gateway.deadline.set(gateway.now.get() + REQUEST_TIMEOUT_NS);
+        gateway.start_clock();
         let (mut retry_policy, priority) = (RetryPolicy::new(&proposal), gateway.priority());
         let (mut locked, mut reserved_in) = (0, BTreeSet::new());
         let pursued = loop {

@@ -16,6 +16,8 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
+use crate::simulation::replica::REQUEST_TIMEOUT_NS;
+
 /// The place for a proposal that has been answered.
 pub(super) type Slot = Rc<RefCell<Option<Box<Proposal>>>>;
 
@@ -67,6 +69,11 @@ impl Gateway {
         Routes::new(self.directory.view())
     }
 
+    /// Begins the time that a request may take.
+    pub(super) fn start_clock(&self) {
+        self.deadline.set(self.now.get() + REQUEST_TIMEOUT_NS);
+    }
+
     /// The priority of a request that arrives now.
     pub(super) fn priority(&self) -> Priority {
         Priority {
@@ -99,6 +106,11 @@ impl Groups for Gateway {
             incarnation: self.incarnation,
             number: self.attempts.get(),
         }
+    }
+
+    async fn line_up(&self, _: &[&[u8]]) -> Priority {
+        self.start_clock();
+        self.priority()
     }
 
     fn is_late(&self) -> bool {

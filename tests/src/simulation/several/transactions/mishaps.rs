@@ -39,10 +39,10 @@ impl World {
         match mishap {
             None => {}
             Some(Mishap::Late) => delay_ns = self.draw_delay(),
-            Some(Mishap::Refused) => return self.give_up(&mut letter, "CLUSTERDOWN"),
-            Some(Mishap::Lost) => return self.give_up(&mut letter, "UNCERTAIN"),
+            Some(Mishap::Refused) => return self.fail_letter(&mut letter, "CLUSTERDOWN"),
+            Some(Mishap::Lost) => return self.fail_letter(&mut letter, "UNCERTAIN"),
             Some(Mishap::Unanswered) => {
-                self.give_up(&mut letter, "UNCERTAIN");
+                self.fail_letter(&mut letter, "UNCERTAIN");
                 delay_ns = self.draw_delay();
             }
             Some(Mishap::Fatal) => {
@@ -86,7 +86,7 @@ impl World {
     }
 
     /// Answers a letter with an error, so that its real answer goes to nobody.
-    fn give_up(&mut self, letter: &mut Letter, code: &str) {
+    fn fail_letter(&mut self, letter: &mut Letter, code: &str) {
         let mut failed = Proposal::new(Arc::default(), 0);
         failed.outcome.replies = format!("-{code} by a mishap\r\n").into_bytes();
         let slot: Slot = std::mem::take(&mut letter.slot);
