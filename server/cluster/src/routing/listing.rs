@@ -28,7 +28,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_state_machine::authority::{Head, Share};
-use bailiwick_state_machine::commands::Page;
+use bailiwick_state_machine::commands::{ListingLocks, Page};
 
 use crate::proposal::Target;
 
@@ -60,6 +60,12 @@ impl ListingAnswer {
     #[must_use]
     pub fn count(&self) -> Option<u64> {
         Reader::new(&self.rest).varint().ok()
+    }
+
+    /// The locked keys that the result of `_SCAN` or `_COUNT` may be wrong about, if there are any.
+    #[must_use]
+    pub fn locks(&self) -> Option<ListingLocks> {
+        ListingLocks::find(&self.rest)
     }
 
     /// Result of `_SCAN`, with the number of keys in the group; `None` if it is malformed.

@@ -44,6 +44,8 @@ pub(super) enum Setback {
     TooLarge(GroupId),
     /// A watched key has changed.
     Changed,
+    /// Prefixes have changed hands since the census.
+    Outdated,
     /// The client's error.
     Failed(CommandError),
 }
@@ -100,6 +102,7 @@ impl<'a, G: Groups> TransactionAttempt<'a, G> {
             watched: watched
                 .map(|(_, it)| (it.database, &*it.key, it.state))
                 .collect(),
+            whole_group: to.share,
             ..self.head.clone()
         }
     }
@@ -132,6 +135,7 @@ impl<'a, G: Groups> TransactionAttempt<'a, G> {
             }
             PartReport::TooLarge => Setback::TooLarge(from.group),
             PartReport::Aborted => Setback::Overtaken,
+            PartReport::Outdated => Setback::Outdated,
         })
     }
 

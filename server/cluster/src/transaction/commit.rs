@@ -104,7 +104,13 @@ impl<G: Groups> TransactionAttempt<'_, G> {
 
     /// Ends the locks. If another attempt follows, the keys are reserved for it.
     fn abort(&self, setbacks: &[Setback], is_firm: bool) {
-        let is_last = |it: &Setback| matches!(it, Setback::Changed | Setback::Failed(_));
+        // A new census may have to wait for a move, which others need not do.
+        let is_last = |it: &Setback| {
+            matches!(
+                it,
+                Setback::Changed | Setback::Outdated | Setback::Failed(_)
+            )
+        };
         let verdict = match setbacks.iter().any(is_last) {
             true => Verdict::Abort(self.head.priority),
             false => Verdict::Retry {

@@ -14,7 +14,7 @@ use bailiwick_state_machine::transactions::{MAX_LOAN_BYTES, Priority, Transactio
 
 use super::attempt::{Setback, TransactionAttempt, withdrawal};
 use super::commit::Releases;
-use super::plan::{Findings, TransactionPlan};
+use super::plan::{Census, Findings, TransactionPlan};
 use super::reply::write_reply;
 use super::request::TransactionRequest;
 use super::{Distance, Groups};
@@ -55,6 +55,9 @@ const ELUSIVE: CommandError = CommandError::text(
 const SLOW: CommandError = CommandError::text(
     "TRYAGAIN The groups of the keys answer too slowly for a transaction. Nothing was done",
 );
+const MOVING: CommandError = CommandError::text(
+    "TRYAGAIN Prefixes keep moving, and the request concerns all keys. Nothing was done",
+);
 
 /// What a transaction has taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,6 +93,7 @@ struct Coordinator<'a, G> {
     /// `None` until it has lined up.
     priority: Option<Priority>,
     findings: Findings,
+    needs_census: bool,
     effort: Effort,
     loan_bytes: usize,
     /// Groups that were made the decider because of their large values.
@@ -108,6 +112,18 @@ pub async fn run<G: Groups>(
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
 ) -> Conclusion<G::Sent> {
+    let no_census = async || Err(CommandError::CROSSSLOT);
+    run_on_all_keys(groups, proposal, met, no_census).await
+}
+
+/// Like [`run`], for an item that may [lock whole groups](super::locks_whole_groups). A census is
+/// taken before the first attempt, and again whenever prefixes have changed hands since.
+pub async fn run_on_all_keys<G: Groups>(
+    groups: &G,
+    proposal: &mut Proposal,
+    met: Option<Vec<u8>>,
+    take_census: impl AsyncFn() -> Result<Census, CommandError>,
+) -> Conclusion<G::Sent> {
     let request = TransactionRequest::of(&proposal.request);
     let mut coordinator = Coordinator {
         groups,
@@ -116,6 +132,7 @@ pub async fn run<G: Groups>(
         } else {
             0
         },
+        needs_census: request.concerns_all_keys(),
         request,
         priority: None,
         findings: Findings {
@@ -130,7 +147,11 @@ pub async fn run<G: Groups>(
         pause: FIRST_PAUSE,
     };
     let ended = coordinator
-        .run(&proposal.request.items[0], &mut proposal.outcome)
+        .run(
+            &proposal.request.items[0],
+            &mut proposal.outcome,
+            take_census,
+        )
         .await;
     for group in coordinator.reserved {
         drop(groups.send(group, &withdrawal(coordinator.priority.unwrap_or_default())));
@@ -159,6 +180,7 @@ impl<G: Groups> Coordinator<'_, G> {
         &mut self,
         item: &Item,
         outcome: &mut ProposalOutcome,
+        take_census: impl AsyncFn() -> Result<Census, CommandError>,
     ) -> Result<Option<Releases<G::Sent>>, Ending> {
         let bytes = self.request.bytes();
         if bytes > MAX_TRANSACTION_BYTES {
@@ -168,6 +190,9 @@ impl<G: Groups> Coordinator<'_, G> {
             return Err(Ending::Changed);
         }
         loop {
+            if std::mem::take(&mut self.needs_census) {
+                self.findings.census = take_census().await.map_err(Ending::Failed)?;
+            }
             let (groups, request) = (self.groups, &self.request);
             if self.snapshots_left == 0 && self.priority.is_none() {
                 self.priority = Some(groups.line_up(&request.keys()).await);
@@ -248,6 +273,10 @@ impl<G: Groups> Coordinator<'_, G> {
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());
                     waits |= !self.follow(keys, &not_served)?;
+                }
+                Setback::Outdated => {
+                    self.effort.detours = before.detours + 1;
+                    (self.needs_census, reason) = (true, MOVING);
                 }
                 Setback::Missing(keys) => {
                     self.effort.discoveries += 1;

@@ -27,8 +27,11 @@ use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 pub use attempt::{reservation, withdrawal};
 pub use commit::Releases;
-pub use coordinator::{Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run};
-pub use request::named_keys;
+pub use coordinator::{
+    Conclusion, Effort, MAX_DISCOVERIES, MAX_TRANSACTION_BYTES, run, run_on_all_keys,
+};
+pub use plan::Census;
+pub use request::{locks_whole_groups, named_keys};
 
 use crate::proposal::ProposalOutcome;
 use crate::routing::Routes;

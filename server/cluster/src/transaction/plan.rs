@@ -2,7 +2,8 @@
 //!
 //! A step runs in the group that has all its keys. MGET, MSET, DEL and their like are split into such
 //! steps. What is left is *central*: commands with keys of several groups, scripts, and SORT with
-//! patterns. Central steps run in the decider, which borrows the values of their keys.
+//! patterns. Central steps run in the decider, which borrows the values of their keys. A step about
+//! all keys runs in every group of the [`Census`].
 //!
 //! *Invariant: all steps that use a key run in one group, in their order.* So a step that shares a
 //! key with a central one is central, too.
@@ -13,13 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::commands::{CommandError, FanOut, finds_keys};
+use bailiwick_state_machine::commands::{CommandError, FanOut, finds_keys, needs_whole_groups};
 
 use super::request::{RequestStep, TransactionRequest};
 use super::{Distance, Groups};
 use crate::group::ROOT_GROUP;
 use crate::routing::fan_out::divide;
 use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
+
+/// The groups that have all keys between them, each with its encoded share. The shares fit together
+/// ([`judge`](crate::routing::listing::judge)), so the set is complete while each group still has its own.
+pub type Census = BTreeMap<GroupId, Vec<u8>>;
 
 /// What earlier attempts have found out.
 #[derive(Default)]
@@ -30,6 +35,8 @@ pub(super) struct Findings {
     pub(super) hints: BTreeMap<Box<[u8]>, GroupId>,
     /// A group whose keys are too large to be lent.
     pub(super) decider: Option<GroupId>,
+    /// Empty unless a step is about all keys.
+    pub(super) census: Census,
 }
 
 /// A step, or what one group does of a step that is split.
@@ -50,6 +57,8 @@ pub(super) struct Assignment<'a> {
     /// Those that it lends to the decider.
     pub(super) lent: Vec<&'a [u8]>,
     pub(super) steps: Vec<PlannedStep>,
+    /// Its share, if the whole group takes part.
+    pub(super) share: Option<&'a [u8]>,
 }
 
 /// Who does what in one attempt.
@@ -110,8 +119,9 @@ impl PlannedStep {
 }
 
 impl<'a> Assignment<'a> {
-    fn new(group: GroupId) -> Self {
+    fn new(group: GroupId, census: &'a Census) -> Self {
         Self {
+            share: census.get(&group).map(Vec::as_slice),
             group,
             kept: Vec::new(),
             lent: Vec::new(),
@@ -145,21 +155,26 @@ impl<'a> TransactionPlan<'a> {
         findings: &'a Findings,
     ) -> Result<Self, CommandError> {
         let homes = locate(groups, request, findings)?;
-        let mut steps = split(request, &homes);
+        let census = &findings.census;
+        let mut steps = split(request, &homes, census);
         let central = steps.iter().filter(|it| it.home.is_none());
         let mut central: BTreeSet<&[u8]> = central.flat_map(|it| it.key_names(request)).collect();
         central.extend(findings.keys.iter().map(|key| &**key));
-        let mut all = BTreeMap::<GroupId, usize>::new();
+        let mut all: BTreeMap<GroupId, usize> = census.keys().map(|it| (*it, 0)).collect();
         for (key, group) in &homes {
             *all.entry(*group).or_default() += usize::from(central.contains(key));
         }
+        // Only the groups of a census have just answered. A silent decider would leave them all locked.
+        let candidates = all.iter().map(|(group, central)| (*group, *central));
+        let candidates = candidates.filter(|it| census.is_empty() || census.contains_key(&it.0));
         let forced = findings.decider.filter(|it| all.contains_key(it));
-        let decider = forced.unwrap_or_else(|| choose_decider(groups, &all, request.only_reads()));
+        let decider =
+            forced.unwrap_or_else(|| choose_decider(groups, candidates, request.only_reads()));
         if !central.is_empty() {
             widen(request, &mut steps, &mut central);
         }
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
-            .map(|it| (it, Assignment::new(it)))
+            .map(|it| (it, Assignment::new(it, census)))
             .collect();
         for (key, group) in homes {
             let assignment = all.get_mut(&group).expect("each group was counted");
@@ -217,10 +232,18 @@ fn locate<'a>(
     Ok(homes)
 }
 
-fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>) -> Vec<PlannedStep> {
+fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>, census: &Census) -> Vec<PlannedStep> {
     let mut planned = Vec::with_capacity(request.steps.len());
     for (at, &step) in request.steps.iter().enumerate() {
         let (command, args) = (step.command, step.args);
+        if needs_whole_groups(&command) {
+            planned.extend(census.keys().map(|group| PlannedStep {
+                step: at,
+                keys: None,
+                home: Some(*group),
+            }));
+            continue;
+        }
         let parts = divide(command.keys.indexes(args), |key| {
             homes[args.arg(key)].into()
         });
@@ -253,13 +276,11 @@ fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>) -> Vec<PlannedStep
 /// twice, so it saves one if the decider is the only far group, and some work if it is another node's.
 fn choose_decider(
     groups: &impl Groups,
-    all: &BTreeMap<GroupId, usize>,
+    all: impl Iterator<Item = (GroupId, usize)>,
     only_reads: bool,
 ) -> GroupId {
-    let all: Vec<_> = (all
-        .iter()
-        .map(|(group, central)| (*group, *central, groups.distance(*group))))
-    .collect();
+    let all = all.map(|(group, central)| (group, central, groups.distance(group)));
+    let all: Vec<_> = all.collect();
     let far = all.iter().filter(|it| it.2 == Distance::Far).count();
     let best = all.into_iter().min_by_key(|&(_, central, distance)| {
         let is_costly = (distance == Distance::Far) != (only_reads && far == 1);

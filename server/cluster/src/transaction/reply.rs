@@ -121,10 +121,11 @@ fn write_step(
     let how = step.command.fan_out;
     let written = match (parts.iter().find_map(|it| error_of(it.reply)), parts) {
         (Some(error), [_, _, ..]) => Err(error),
-        (_, [_, _, ..]) if matches!(how, FanOut::Sum | FanOut::Each) => {
+        (_, [_, _, ..]) if matches!(how, FanOut::Sum | FanOut::Each | FanOut::Count) => {
             merge(how, step.args.len() - 1, parts, out)
         }
-        // The parts of MSET all have the same reply.
+        (_, [_, _, ..]) if how == FanOut::Keys => concatenate(parts, out),
+        // The parts of MSET, FLUSHALL and their like all have the same reply.
         (error, [first, ..]) => {
             out.raw(first.reply);
             return error.map(|error| (step.command, error));
@@ -134,4 +135,13 @@ fn write_step(
     let error = written.err()?;
     out.error(&error.to_string());
     Some((step.command, error))
+}
+
+/// Writes the elements of all these arrays as one.
+fn concatenate(parts: &[PartReply<&[u8]>], out: &mut Encoder<'_>) -> Result<(), CommandError> {
+    let lists = parts.iter().map(|it| ReplyRef::elements(it.reply));
+    let lists: Vec<_> = lists.collect::<Option<_>>().ok_or(UNEXPECTED_REPLY)?;
+    out.array(lists.iter().map(Vec::len).sum());
+    lists.iter().flatten().for_each(|element| out.raw(element));
+    Ok(())
 }

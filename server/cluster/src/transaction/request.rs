@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::CommandRef;
+use bailiwick_state_machine::commands::{CommandRef, FanOut, Keys, needs_whole_groups};
 use bailiwick_state_machine::state::{Watched, is_removal};
 
 use crate::proposal::{Item, ProposalRequest};
@@ -30,6 +30,17 @@ pub(super) struct TransactionRequest<'a> {
 #[must_use]
 pub fn named_keys(proposal: &ProposalRequest) -> Vec<&[u8]> {
     TransactionRequest::of(proposal).keys()
+}
+
+/// Whether these commands make a transaction about all keys: one of them needs all groups as a whole,
+/// and each can be a step.
+pub fn locks_whole_groups(mut commands: impl Iterator<Item = CommandRef>) -> bool {
+    let mut is_needed = false;
+    let all_fit = commands.all(|it| {
+        is_needed |= needs_whole_groups(&it);
+        it.keys != Keys::None || it.fan_out == FanOut::Anywhere || needs_whole_groups(&it)
+    });
+    all_fit && is_needed
 }
 
 impl<'a> RequestStep<'a> {
@@ -106,7 +117,13 @@ impl<'a> TransactionRequest<'a> {
 
     /// Whether it can do without the log.
     pub(super) fn only_reads(&self) -> bool {
-        !self.runs_script() && !self.steps.iter().any(|it| it.command.is_write())
+        !self.runs_script()
+            && !self.concerns_all_keys()
+            && !self.steps.iter().any(|it| it.command.is_write())
+    }
+
+    pub(super) fn concerns_all_keys(&self) -> bool {
+        self.steps.iter().any(|it| needs_whole_groups(&it.command))
     }
 
     /// Whether it may run on a full disk.
@@ -116,7 +133,7 @@ impl<'a> TransactionRequest<'a> {
 
     /// The only database that it can use, if there is such a one.
     pub(super) fn database(&self) -> Option<usize> {
-        let crosses = |it: &RequestStep<'_>| matches!(it.command.name, "move" | "copy");
+        let crosses = |it: &RequestStep<'_>| matches!(it.command.name, "move" | "copy" | "swapdb");
         if self.runs_script() || self.steps.iter().any(crosses) {
             return None;
         }

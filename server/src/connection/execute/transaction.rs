@@ -18,6 +18,7 @@ use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::{Eviction, ROOT_GROUP};
 use bailiwick_cluster::proposal::{Item, Target, Transaction, TransactionStep};
 use bailiwick_cluster::routing::Route;
+use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::WatchState;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
@@ -221,7 +222,14 @@ impl Connection {
             let args = transaction.arguments.get(step.request);
             (step.command, args)
         });
-        match routes.of_transaction(&transaction.watched, commands.clone())? {
+        let route = routes.of_transaction(&transaction.watched, commands.clone());
+        if route.is_err()
+            && locks_whole_groups(commands.clone().map(|it| it.0))
+            && self.may_lock_whole_groups()
+        {
+            return Ok(None);
+        }
+        match route? {
             Route::To(target) => Ok(Some(target)),
             // There are only commands about the connection: any group will do, preferably one that
             // is here.

@@ -4,12 +4,15 @@
 use std::rc::Rc;
 
 use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
-use bailiwick_cluster::transaction::{self, Conclusion, Effort, named_keys};
+use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_groups, named_keys};
 use bailiwick_frame::Args;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::commands::{CommandRef, Keys, timeout_of};
+use bailiwick_state_machine::commands::{
+    CommandRef, FanOut, Keys, check_flush_options, needs_whole_groups, timeout_of,
+};
 
 use super::ask::prepared;
+use super::census;
 use super::node_groups::NodeGroups;
 use crate::clock;
 use crate::connection::Connection;
@@ -32,6 +35,35 @@ fn is_transactional(command: CommandRef, args: Args<'_>) -> bool {
     command.keys != Keys::None && timeout_of(&command, args, clock::now_ms()).is_none()
 }
 
+/// Whether a command is by itself a transaction about all keys. One that only reads is a listing.
+fn changes_all_keys(command: CommandRef, args: Args<'_>) -> bool {
+    needs_whole_groups(&command)
+        && command.is_write()
+        && (command.fan_out != FanOut::Flush || check_flush_options(args).is_ok())
+}
+
+fn concerns_all_keys(request: &ProposalRequest) -> bool {
+    match &request.items[0] {
+        Item::Command {
+            request: at,
+            command,
+            ..
+        } => changes_all_keys(*command, request.args(*at)),
+        Item::Transaction(it) => locks_whole_groups(it.commands().map(|it| it.0)),
+        Item::Expire(_) => false,
+    }
+}
+
+/// Whether there are groups to be locked as a whole: all nodes know how, and not all keys are open.
+fn can_span_all(worker: &Worker) -> bool {
+    can_span(worker, std::iter::once(&b""[..]))
+}
+
+/// Whether the only item of a proposal is to be [run] as a transaction about all keys.
+pub(super) fn applies_to_all_keys(worker: &Worker, request: &ProposalRequest) -> bool {
+    request.is_atomic && concerns_all_keys(request) && can_span_all(worker)
+}
+
 /// Whether the only item of a proposal, which no single group can run, is to be [run] as a transaction.
 pub(super) fn applies(worker: &Worker, request: &ProposalRequest) -> bool {
     let fits = match &request.items[0] {
@@ -44,6 +76,7 @@ pub(super) fn applies(worker: &Worker, request: &ProposalRequest) -> bool {
         Item::Expire(_) => false,
     };
     request.is_atomic && fits && can_span(worker, named_keys(request).into_iter())
+        || applies_to_all_keys(worker, request)
 }
 
 /// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
@@ -55,7 +88,10 @@ pub(super) async fn run(
 ) -> Effort {
     let groups = NodeGroups::new(worker, &proposal.request);
     proposal.outcome.answered = 0;
-    let Conclusion { effort, releases } = transaction::run(&groups, proposal, met).await;
+    let Conclusion { effort, releases } = match concerns_all_keys(&proposal.request) {
+        true => Box::pin(census::run(worker, &groups, proposal)).await,
+        false => transaction::run(&groups, proposal, met).await,
+    };
     groups.end_turn();
     if let Some(releases) = releases {
         let delay = worker.delay_shutdown();
@@ -75,6 +111,15 @@ impl Connection {
         self.session.is_atomic
             && is_transactional(command, args)
             && can_span(&self.guard.worker, keys)
+            || changes_all_keys(command, args) && self.may_lock_whole_groups()
+    }
+
+    /// Whether requests about all keys run as transactions. On the cluster port they mean this node's
+    /// share.
+    pub(crate) fn may_lock_whole_groups(&self) -> bool {
+        self.session.is_atomic
+            && !self.session.port.is_for_clusters()
+            && can_span_all(&self.guard.worker)
     }
 
     /// Runs such a command.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::client_memory::Reservation;
 use bailiwick_cluster::group::ROOT_GROUP;
-use bailiwick_cluster::proposal::{Item, Proposal, Target};
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
 use bailiwick_cluster::routing::fan_out::{self, Part, PartReply};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::{GroupId, Level};
@@ -145,6 +145,25 @@ impl FanOutRequest {
                 FanOut::Everywhere => "not all groups have applied it, but some may have",
                 _ => "the answer would not be complete",
             },
+            was_not_served: Cell::new(false),
+            rooms: RefCell::default(),
+        }
+    }
+
+    /// For the census of a transaction about all keys.
+    pub(super) fn for_census(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
+        Self {
+            worker: worker.clone(),
+            protocol: request.protocol,
+            database: match request.items[0] {
+                Item::Command { database, .. } => database,
+                _ => 0,
+            },
+            author: request.author,
+            client: request.client,
+            only: None,
+            deadline: reroute::deadline(worker),
+            shortfall: "nothing was done",
             was_not_served: Cell::new(false),
             rooms: RefCell::default(),
         }

@@ -5,6 +5,10 @@
 //! it is repeated until it is complete or time is up. So a client gets everything, or an error that
 //! names a prefix, and never a part.
 //!
+//! Each group is asked until the transactions across groups that had locked matching keys at the
+//! first time have ended. The flushes here are the ones that are not atomic; the others are in
+//! [`census`](super::census).
+//!
 //! On the cluster port a listing covers only this node's share, because cluster clients ask every
 //! node and combine the answers. As in Redis Cluster, they have to deal with keys that move between
 //! nodes meanwhile.
@@ -17,21 +21,25 @@ use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Outcome, Page, lookup_logged, scan_request,
+    CommandError, CommandRef, Outcome, Page, check_flush_options, lookup_logged, scan_request,
 };
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::fan_out::{FanOutRequest, targets};
 use super::join::all;
+use super::reroute;
 use crate::clock;
 use crate::session::Weights;
 
 /// Shortest and longest wait before a listing is tried again.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(20);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 /// Number of keys that KEYS requests at a time.
 const KEYS_COUNT: usize = 16_384;
+/// Number of bytes of a key that an error shows.
+const SHOWN_KEY_BYTES: usize = 128;
 
 const UNEXPECTED_REPLY: CommandError = CommandError::text("ERR unexpected reply from a group");
 
@@ -157,24 +165,15 @@ impl FanOutRequest {
         args: Args<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
-        let is_option =
-            |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
-        if args.len() > 2 || args.get(1).is_some_and(|word| !is_option(word)) {
-            return Err(CommandError::Syntax);
-        }
-        let what: &[u8] = if command.name == "flushall" {
-            b"ALL"
-        } else {
-            b"DB"
-        };
-        let words = |_: &_, _| RequestBuf::of([&b"_FLUSH"[..], what]);
+        check_flush_options(args)?;
+        let words = |_: &_, _| flush_words(command);
         self.listing(b"", words).await?;
         out.ok();
         Ok(())
     }
 
     /// Asks all groups that have keys with this head, until their answers fit together.
-    async fn listing(
+    pub(super) async fn listing(
         &self,
         head: &[u8],
         words: impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
@@ -195,15 +194,20 @@ impl FanOutRequest {
             };
             if Instant::now() >= self.deadline {
                 let prefix = prefix.unwrap_or_else(|| self.prefix_of(group, head));
-                return Err(CommandError::composed(format!(
-                    "TRYAGAIN Prefix '{}' is being moved, so {}; try again",
-                    prefix.escape_ascii(),
-                    self.shortfall
-                )));
+                return Err(self.moving(&prefix));
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }
+    }
+
+    /// Returns the client's error if a prefix has not stopped moving in time.
+    pub(super) fn moving(&self, prefix: &[u8]) -> CommandError {
+        CommandError::composed(format!(
+            "TRYAGAIN Prefix '{}' is being moved, so {}; try again",
+            prefix.escape_ascii(),
+            self.shortfall
+        ))
     }
 
     /// Returns all groups that own prefixes, as the groups themselves report.
@@ -236,7 +240,7 @@ impl FanOutRequest {
         }
     }
 
-    async fn ask_all(
+    pub(super) async fn ask_all(
         &self,
         parts: &BTreeSet<Target>,
         head: &[u8],
@@ -251,13 +255,64 @@ impl FanOutRequest {
                         return Ok((part, self.ask_open(id, head, words.get(0)).await?));
                     }
                 };
-                let reply = self.ask(group, &words).await;
-                let reply = reply.map_err(|error| self.explain(&error, group, head))?;
-                let answer = ReplyRef::bulk(&reply).and_then(ListingAnswer::read);
-                Ok((part, answer.ok_or(UNEXPECTED_REPLY)?))
+                let answer = self.ask_settled(group, &words).await;
+                Ok((
+                    part,
+                    answer.map_err(|error| self.explain(&error, group, head))?,
+                ))
             }
         });
         all(asked).await.into_iter().collect()
+    }
+
+    /// Asks a group until the locks that it had at first do not concern its answer any more. Later
+    /// ones belong to transactions that had not been acknowledged, so they are not waited for.
+    async fn ask_settled(
+        &self,
+        group: GroupId,
+        words: &RequestBuf,
+    ) -> Result<ListingAnswer, CommandError> {
+        let (command, deadline) = (
+            lookup_logged(words.get(0))?,
+            reroute::deadline(&self.worker),
+        );
+        let (mut pause, mut awaited_ms) = (FIRST_PAUSE, None);
+        loop {
+            let (ticket, proposal) = self.proposal(group, command, words, Protocol::Resp2);
+            let mut outcome = ticket.submit(proposal).await.outcome;
+            let key = match outcome.unserved.pop().map(|it| it.not_served) {
+                Some(NotServed::Locked { key }) => key,
+                _ => {
+                    fan_out::error_of(&outcome.replies).map_or(Ok(()), Err)?;
+                    let answer = ReplyRef::bulk(&outcome.replies).and_then(ListingAnswer::read);
+                    let answer = answer.ok_or(UNEXPECTED_REPLY)?;
+                    match answer.locks() {
+                        Some(it) if it.oldest_ms <= *awaited_ms.get_or_insert(it.newest_ms) => {
+                            it.key
+                        }
+                        _ => return Ok(answer),
+                    }
+                }
+            };
+            if Instant::now() >= deadline {
+                return Err(self.locked(&key));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Returns the client's error if a lock has not ended in time. The empty key stands for a group.
+    fn locked(&self, key: &[u8]) -> CommandError {
+        let what = match &key[..key.len().min(SHOWN_KEY_BYTES)] {
+            [] => "A group".to_owned(),
+            shown => format!("Key '{}'", shown.escape_ascii()),
+        };
+        CommandError::composed(format!(
+            "TRYAGAIN {what} is locked by a transaction across groups that has not ended in time, \
+             so {}; see CLUSTER TRANSACTIONS",
+            self.shortfall
+        ))
     }
 
     /// Executes an internal command in a group; the reply is in RESP2.
@@ -303,6 +358,15 @@ impl FanOutRequest {
         let found = routes.and_then(|routes| routes.prefix_with(head, group));
         found.unwrap_or_default()
     }
+}
+
+/// Returns a group's part of FLUSHALL or FLUSHDB.
+pub(super) fn flush_words(command: CommandRef) -> RequestBuf {
+    let what: &[u8] = match command.name {
+        "flushall" => b"ALL",
+        _ => b"DB",
+    };
+    RequestBuf::of([&b"_FLUSH"[..], what])
 }
 
 /// Checks that no prefix of this node's share is being moved.

@@ -3,6 +3,7 @@
 
 pub(super) mod across;
 pub(super) mod ask;
+mod census;
 pub(super) mod fan_out;
 pub(super) mod join;
 mod listing;

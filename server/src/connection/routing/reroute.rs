@@ -200,7 +200,12 @@ async fn pursue(
     loop {
         let next = {
             let routes = worker.node.core.routes();
-            retry_policy.next(routes.as_ref(), &proposal, &not_served)
+            match retry_policy.next(routes.as_ref(), &proposal, &not_served) {
+                Next::Refused(_) if across::applies_to_all_keys(worker, &proposal.request) => {
+                    Next::FanOut
+                }
+                next => next,
+            }
         };
         // The last group's answer is not a reply as long as another group can be asked.
         proposal.outcome.ask_again();

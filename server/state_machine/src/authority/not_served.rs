@@ -25,7 +25,7 @@ pub enum NotServed {
         /// Epoch at which it does; 0 if nothing is known.
         epoch: u64,
     },
-    /// A transaction across groups has locked the key.
+    /// A transaction across groups has locked the key. The empty key also stands for all of a group.
     Locked { key: Vec<u8> },
     /// A script or SORT has met a key of another group after one of this group.
     Scattered { key: Vec<u8> },
@@ -160,6 +160,10 @@ impl fmt::Display for NotServed {
                 f,
                 "TRYAGAIN Prefix {prefix} has gone to another group, which was not found in time; \
                  try again"
+            ),
+            Self::Locked { key } if key.is_empty() => f.write_str(
+                "TRYAGAIN Keys are locked by a transaction across groups that has not ended in \
+                 time; see CLUSTER TRANSACTIONS. Nothing was done",
             ),
             Self::Locked { key } => write!(
                 f,

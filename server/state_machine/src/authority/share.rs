@@ -131,6 +131,14 @@ impl Share {
         put_bytes(out, self.frozen.as_deref().unwrap_or_default());
     }
 
+    /// Returns the output of [`Share::put`].
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.put(&mut out);
+        out
+    }
+
     /// Decodes the output of [`Share::put`], leaving the bytes after it.
     ///
     /// # Errors

@@ -276,6 +276,13 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         ..=7 => 0,
         _ => number(args, 7)?,
     };
+    // The source may have applied a flush and taken writes since, which this group's flush would hit.
+    let domain = ctx.authority.domain(args.arg(1));
+    if ctx.authority.transactions.is_whole_group_locked()
+        && domain.is_some_and(|it| it.arriving.is_some())
+    {
+        return Err(Refusal::Locked(args.arg(1).to_vec()).into());
+    }
     let effect = ctx
         .authority
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;

@@ -13,6 +13,7 @@ use super::{
     Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Outcome, WriteContext,
     is_option,
 };
+use crate::transactions::DatabaseChange;
 
 const CATEGORIES: u32 = Category::Keyspace as u32 | Category::Dangerous as u32;
 
@@ -57,33 +58,59 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-fn flushdb(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    check_flush_options(args)?;
-    clear(ctx, ctx.database);
+fn run(ctx: &mut WriteContext<'_>, change: DatabaseChange, out: &mut Encoder<'_>) {
+    apply(ctx, change);
     out.ok();
-    Ok(())
+}
+
+fn flushdb(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    change_of("flushdb", ctx, args).map(|change| run(ctx, change, out))
 }
 
 fn flushall(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    check_flush_options(args)?;
-    for database in 0..ctx.keyspace.databases() {
-        clear(ctx, database);
-    }
-    out.ok();
-    Ok(())
+    change_of("flushall", ctx, args).map(|change| run(ctx, change, out))
 }
 
 fn swapdb(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    change_of("swapdb", ctx, args).map(|change| run(ctx, change, out))
+}
+
+/// Parses a request of the command with this name.
+pub(super) fn change_of(
+    name: &str,
+    ctx: &WriteContext<'_>,
+    args: Args<'_>,
+) -> Result<DatabaseChange, CommandError> {
+    match name {
+        "flushall" => check_flush_options(args).map(|()| DatabaseChange::ClearAll),
+        "flushdb" => check_flush_options(args).map(|()| DatabaseChange::Clear(ctx.database)),
+        _ => parse_swap(args, ctx.keyspace.databases()),
+    }
+}
+
+fn parse_swap(args: Args<'_>, databases: usize) -> Result<DatabaseChange, CommandError> {
     let number = |index, error| parse::int32(args.arg(index)).map_err(|_| error);
     let first = number(1, CommandError::text("ERR invalid first DB index"))?;
     let second = number(2, CommandError::text("ERR invalid second DB index"))?;
     let in_range = |number| {
         usize::try_from(number)
             .ok()
-            .filter(|&number| number < ctx.keyspace.databases())
+            .filter(|&number| number < databases)
             .ok_or(CommandError::DatabaseOutOfRange)
     };
-    let (first, second) = (in_range(first)?, in_range(second)?);
+    Ok(DatabaseChange::Swap(in_range(first)?, in_range(second)?))
+}
+
+/// Clears or swaps databases.
+pub(super) fn apply(ctx: &mut WriteContext<'_>, change: DatabaseChange) {
+    match change {
+        DatabaseChange::ClearAll => (0..ctx.keyspace.databases()).for_each(|it| clear(ctx, it)),
+        DatabaseChange::Clear(database) => clear(ctx, database),
+        DatabaseChange::Swap(first, second) => swap(ctx, first, second),
+    }
+}
+
+fn swap(ctx: &mut WriteContext<'_>, first: usize, second: usize) {
     if first != second {
         ctx.note(first, b"", ChangeKind::Cleared);
         match ctx.level {
@@ -93,11 +120,13 @@ fn swapdb(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         ctx.keyspace.swap(first, second);
     }
     ctx.note_changes(1);
-    out.ok();
-    Ok(())
 }
 
-fn check_flush_options(args: Args<'_>) -> Outcome {
+/// Checks the arguments of FLUSHALL or FLUSHDB.
+///
+/// # Errors
+/// They are anything but one ASYNC or SYNC.
+pub fn check_flush_options(args: Args<'_>) -> Outcome {
     match args.len() {
         1 => Ok(()),
         2 if is_option(args, 1, "async") || is_option(args, 1, "sync") => Ok(()),
@@ -105,8 +134,7 @@ fn check_flush_options(args: Args<'_>) -> Outcome {
     }
 }
 
-/// Clears a database.
-pub(super) fn clear(ctx: &mut WriteContext<'_>, database: usize) {
+fn clear(ctx: &mut WriteContext<'_>, database: usize) {
     ctx.note(database, b"", ChangeKind::Cleared);
     let keys = ctx.keyspace.len_of(database);
     if keys > 0 {

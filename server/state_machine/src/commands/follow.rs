@@ -178,10 +178,13 @@ fn run_batch(
     Ok(())
 }
 
-fn must_wait(ctx: &WriteContext<'_>, command: &Command, args: Args<'_>) -> bool {
+fn must_wait(ctx: &mut WriteContext<'_>, command: &Command, args: Args<'_>) -> bool {
     if command.keys == Keys::None && !command.runs_script() {
-        // A flush could miss the keys of a prefix that is between two groups.
-        return ctx.authority.unsettled().next().is_some();
+        // A flush could miss the keys of a prefix that is between two groups, and the writes that
+        // wait beside locks.
+        let is_flush = command.concerns_all_keys() || command.name == "_flushslots";
+        return ctx.authority.unsettled().next().is_some()
+            || is_flush && !ctx.authority.transactions.drain(b"", ctx.now_ms);
     }
     !ctx.authority.serves_all() && not_served_of(ctx.authority, command, args).is_some()
 }

@@ -114,9 +114,10 @@ pub use command::{
     Timeout, WriteHandler,
 };
 pub use context::{Counters, Published, ReadContext};
-pub use cross_group::{PartCommand, finds_keys};
+pub use cross_group::{PartCommand, finds_keys, needs_whole_groups};
 pub use dump::restored_entry;
 pub use error::CommandError;
+pub use flush::check_flush_options;
 pub(crate) use follow::check_writable;
 pub use follow::put_restore;
 pub use glob::matches as matches_pattern;
@@ -140,7 +141,7 @@ pub use script::{
     StepBudget, dump_libraries, is_question, is_worth_trying, testing_script_view, text_may_ask,
     trial_of, write_stats as write_function_stats,
 };
-pub use share::{Page, ScanRequest, scan_request};
+pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
 pub use thresholds::parse_thresholds;

@@ -5,6 +5,10 @@
 //! strings that begin with the group's [`Share`], by which the requesting node sees whether the
 //! answers of all groups fit together. The commands have no keys, so the fence lets them pass; the
 //! share says which prefixes the group does not serve.
+//!
+//! A client has its reply to a transaction across groups before all groups have applied it. So a
+//! listing that may concern locked keys ends with [`ListingLocks`], and `_FLUSH` is not served while
+//! any key is locked.
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
@@ -16,7 +20,8 @@ use super::scan::{ScanOptions, Walk, parse_cursor};
 use super::{
     Command, CommandError, DEFAULT, Group, Handler, Outcome, ReadContext, WriteContext, listing,
 };
-use crate::authority::Share;
+use crate::authority::{NotServed, Share};
+use crate::transactions::DatabaseChange;
 
 /// Number of keys visited per step, so that a page ends soon after it has become large.
 const STEP: usize = 512;
@@ -57,7 +62,7 @@ pub(super) static COMMANDS: &[Command] = &[
         name: "_flush",
         arity: 2,
         flags: WRITE | INTERNAL,
-        summary: "Removes the group's keys of one database or of all, unless some are frozen.",
+        summary: "Removes the group's keys of one database or of all, unless some are frozen or locked.",
         syntax: "DB | ALL",
         handler: Handler::Write(flush),
         ..ROW
@@ -101,6 +106,51 @@ impl Page {
     }
 }
 
+/// The locked keys that the answer to `_SCAN` or `_COUNT` may be wrong about.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListingLocks {
+    /// Log time of the oldest lock on such a key.
+    pub oldest_ms: u64,
+    /// That key.
+    pub key: Vec<u8>,
+    /// Log time of the group's newest lock. No later one belongs to an attempt that is prepared now.
+    pub newest_ms: u64,
+}
+
+impl ListingLocks {
+    fn of(ctx: &ReadContext<'_>, is_listed: impl Fn(&[u8]) -> bool) -> Option<Self> {
+        let parts = || ctx.authority.transactions.prepared().map(|it| it.1);
+        let found = parts().filter_map(|it| Some((it.since_ms, it.find_key(&is_listed)?)));
+        let (oldest_ms, key) = found.min()?;
+        Some(Self {
+            oldest_ms: oldest_ms.unsigned_abs(),
+            key: key.to_vec(),
+            newest_ms: parts().map(|it| it.since_ms).max()?.unsigned_abs(),
+        })
+    }
+
+    fn put(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.oldest_ms);
+        put_bytes(out, &self.key);
+        put_varint(out, self.newest_ms);
+    }
+
+    /// Finds them in what follows the share of an answer: behind the number of keys and a page.
+    #[must_use]
+    pub fn find(answer: &[u8]) -> Option<Self> {
+        let mut reader = Reader::new(answer);
+        let (_keys, _next) = (reader.varint().ok()?, reader.varint().ok()?);
+        for _ in 0..reader.length().ok()? {
+            let (_position, _key) = (reader.varint().ok()?, reader.string().ok()?);
+        }
+        Some(Self {
+            oldest_ms: reader.varint().ok()?,
+            key: reader.string().ok()?.to_vec(),
+            newest_ms: reader.varint().ok()?,
+        })
+    }
+}
+
 /// The arguments of a SCAN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScanRequest<'a> {
@@ -129,8 +179,9 @@ pub fn scan_request(args: Args<'_>) -> Result<ScanRequest<'_>, CommandError> {
 fn scan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let options = ScanOptions::parse(args, 2, Walk::Keys)?;
     let mut reply = share_of(ctx, options.head());
+    let first = parse_cursor(args.arg(1))?;
     let mut page = Page {
-        next: parse_cursor(args.arg(1))?,
+        next: first,
         keys: Vec::new(),
     };
     let (mut left, mut bytes) = (options.count, 0);
@@ -155,6 +206,12 @@ fn scan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     }
     put_varint(&mut reply, ctx.keyspace.len_of(ctx.database) as u64);
     page.put(&mut reply);
+    let positions = first..=page.next.wrapping_sub(1);
+    let is_listed =
+        |key: &[u8]| options.matches(key) && positions.contains(&ctx.keyspace.position_of(key));
+    if let Some(locks) = ListingLocks::of(ctx, is_listed) {
+        locks.put(&mut reply);
+    }
     out.bulk(&reply);
     Ok(())
 }
@@ -162,6 +219,10 @@ fn scan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
 fn count(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let mut reply = share_of(ctx, b"");
     put_varint(&mut reply, ctx.keyspace.len_of(ctx.database) as u64);
+    if let Some(locks) = ListingLocks::of(ctx, |_| true) {
+        Page::default().put(&mut reply);
+        locks.put(&mut reply);
+    }
     out.bulk(&reply);
     Ok(())
 }
@@ -169,22 +230,24 @@ fn count(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
 fn flush(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let share = Share::of(ctx.authority, b"");
     if share.frozen.is_none() && !injected_bug::is_on(InjectedBug::FlushForgotten) {
-        let databases = match args.arg(1) {
-            b"ALL" => 0..ctx.keyspace.databases(),
-            _ => ctx.database..ctx.database + 1,
+        // A prepared write would come back after the flush. No new ones come until this is repeated.
+        if !ctx.authority.transactions.drain(b"", ctx.now_ms) {
+            let locks = ListingLocks::of(&ctx.reader(), |_| true);
+            let key = locks.map(|it| it.key).unwrap_or_default();
+            return Err(CommandError::NotServed(Box::new(NotServed::Locked { key })));
+        }
+        let change = match args.arg(1) {
+            b"ALL" => DatabaseChange::ClearAll,
+            _ => DatabaseChange::Clear(ctx.database),
         };
-        databases.for_each(|database| super::flush::clear(ctx, database));
+        super::flush::apply(ctx, change);
     }
-    let mut reply = Vec::new();
-    share.put(&mut reply);
-    out.bulk(&reply);
+    out.bulk(&share.encode());
     Ok(())
 }
 
 fn share_of(ctx: &ReadContext<'_>, head: &[u8]) -> Vec<u8> {
-    let mut reply = Vec::new();
-    Share::of(ctx.authority, head).put(&mut reply);
-    reply
+    Share::of(ctx.authority, head).encode()
 }
 
 #[cfg(test)]

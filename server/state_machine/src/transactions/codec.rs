@@ -16,6 +16,12 @@ fn take_time(reader: &mut Reader<'_>) -> Result<i64, DecodeError> {
     reader.array().map(i64::from_le_bytes)
 }
 
+fn put_reservation(out: &mut Vec<u8>, reservation: &KeyReservation) {
+    reservation.priority.put(out);
+    put_time(out, reservation.until_ms);
+    out.push(reservation.is_firm.into());
+}
+
 fn take_key(reader: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
     reader.string().map(Box::from)
 }
@@ -25,6 +31,7 @@ impl Transactions {
     pub(crate) fn is_empty(&self) -> bool {
         self.prepared.is_empty()
             && self.reservations.is_empty()
+            && self.whole_reservation.is_none()
             && self.draining.is_empty()
             && self.committed.is_empty()
             && self.aborted.is_empty()
@@ -51,14 +58,17 @@ impl Transactions {
             put_time(out, part.due_ms);
             put_varint(out, part.keys.len() as u64);
             part.keys.iter().for_each(|key| put_bytes(out, key));
+            out.push(part.is_whole_group.into());
             put_bytes(out, &encode(&part.writes));
         }
         put_varint(out, self.reservations.len() as u64);
         for (key, reservation) in &self.reservations {
             put_bytes(out, key);
-            reservation.priority.put(out);
-            put_time(out, reservation.until_ms);
-            out.push(reservation.is_firm.into());
+            put_reservation(out, reservation);
+        }
+        put_varint(out, self.whole_reservation.is_some().into());
+        if let Some(reservation) = &self.whole_reservation {
+            put_reservation(out, reservation);
         }
         put_varint(out, self.draining.len() as u64);
         for (name, until_ms) in &self.draining {
@@ -90,6 +100,7 @@ impl Transactions {
                 since_ms: take_time(reader)?,
                 due_ms: take_time(reader)?,
                 keys: take_list(reader, take_key)?,
+                is_whole_group: reader.array()? == [1],
                 writes: WriteSet::decode(reader.string()?, seed, databases)
                     .ok_or(DecodeError::Malformed(reader.at()))?,
             })
@@ -112,6 +123,7 @@ impl Transactions {
         let mut all = Self {
             prepared: take_list(reader, |it| Ok((TransactionId::take(it)?, take_part(it)?)))?,
             reservations: take_list(reader, |it| Ok((take_key(it)?, take_reservation(it)?)))?,
+            whole_reservation: take_list::<_, Vec<_>>(reader, take_reservation)?.pop(),
             draining: take_list(reader, |it| Ok((take_key(it)?, take_time(it)?)))?,
             committed: take_list(reader, |it| {
                 Ok((TransactionId::take(it)?, take_commit(it)?))

@@ -33,6 +33,8 @@ pub struct TransactionPart<'a> {
     pub loans: Vec<Loan<'a>>,
     /// For the decider: a group that has lent keys is short of memory.
     pub lacks_memory: bool,
+    /// For a part about all keys of the group: the encoded share that the group must still have.
+    pub whole_group: Option<&'a [u8]>,
 }
 
 /// A participant, and the keys that it has lent.
@@ -66,6 +68,8 @@ pub enum PartReport<'a> {
     TooLarge,
     /// A participant has given up waiting for this attempt.
     Aborted,
+    /// The group no longer has the share that a part about all its keys expects.
+    Outdated,
 }
 
 /// How an attempt ends for a participant.
@@ -137,6 +141,7 @@ impl<'a> TransactionPart<'a> {
             put_bytes(out, loan.values);
         }
         out.push(self.lacks_memory.into());
+        put_bytes(out, self.whole_group.unwrap_or_default());
         bytes
     }
 
@@ -162,6 +167,7 @@ impl<'a> TransactionPart<'a> {
                     })
                 })?,
                 lacks_memory: reader.array()? == [1],
+                whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
             })
         })
     }
@@ -197,6 +203,7 @@ impl<'a> PartReport<'a> {
             }
             Self::TooLarge => out.push(5),
             Self::Aborted => out.push(6),
+            Self::Outdated => out.push(7),
         }
         bytes
     }
@@ -216,6 +223,7 @@ impl<'a> PartReport<'a> {
             [4] => take_list(reader, Reader::string).map(Self::Missing),
             [5] => Ok(Self::TooLarge),
             [6] => Ok(Self::Aborted),
+            [7] => Ok(Self::Outdated),
             _ => Err(DecodeError::Malformed(0)),
         })
     }

@@ -6,6 +6,7 @@
 //! *Invariants:*
 //!
 //! * A key has at most one lock, and a locked key is used by no other request.
+//! * A lock on the whole group is its only lock, and counts as one on every key.
 //! * The keyspace has only committed values. Those of a prepared attempt wait beside its locks.
 //! * An attempt is committed if and only if its decider has logged that. The record stays until
 //!   every participant has applied it.
@@ -25,7 +26,7 @@ use bytes::Bytes;
 
 pub use ids::{Priority, TransactionId};
 pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict};
-pub(crate) use write_set::{KeyWrite, WriteSet};
+pub(crate) use write_set::{DatabaseChange, KeyWrite, WriteSet};
 
 /// Time for which a reservation outlasts the attempt that made it. It exceeds two round trips
 /// between any regions, within which the next attempt comes.
@@ -37,7 +38,7 @@ const IN_DOUBT_MS: i64 = 2000;
 /// The transactions across groups that are under way in a group.
 ///
 /// Invariants: `locks` has exactly the keys of `prepared`; `firm` counts the firm reservations; no
-/// record in `committed` is without participants.
+/// record in `committed` is without participants; a part of the whole group is alone in `prepared`.
 #[derive(Clone, Debug, Default)]
 pub struct Transactions {
     locks: BTreeMap<Box<[u8]>, TransactionId>,
@@ -45,6 +46,8 @@ pub struct Transactions {
     /// The oldest transaction that waits for each key.
     reservations: BTreeMap<Box<[u8]>, KeyReservation>,
     firm: usize,
+    /// The oldest transaction that waits for the whole group. This is never firm.
+    whole_reservation: Option<KeyReservation>,
     /// Prefixes and ranges whose locks have to end, and until when they get no new ones.
     draining: BTreeMap<Box<[u8]>, i64>,
     committed: BTreeMap<TransactionId, CommitRecord>,
@@ -64,6 +67,8 @@ pub struct PreparedPart {
     /// Log time from which the leader asks the decider.
     pub due_ms: i64,
     pub keys: Vec<Box<[u8]>>,
+    /// True if all other keys of the group are locked, too.
+    pub is_whole_group: bool,
     pub(crate) writes: WriteSet,
 }
 
@@ -89,6 +94,14 @@ impl PreparedPart {
     pub fn is_in_doubt(&self, now_ms: i64) -> bool {
         now_ms >= self.due_ms.saturating_add(IN_DOUBT_MS)
     }
+
+    /// A key that it has locked and that is meant. The empty key stands for the whole group.
+    pub(crate) fn find_key(&self, is_meant: impl Fn(&[u8]) -> bool) -> Option<&[u8]> {
+        match self.is_whole_group {
+            true => Some(b""),
+            false => self.keys.iter().map(|key| &**key).find(|key| is_meant(key)),
+        }
+    }
 }
 
 impl Transactions {
@@ -96,14 +109,21 @@ impl Transactions {
     #[must_use]
     #[inline]
     pub fn has_locks(&self) -> bool {
-        self.locks.len() | self.firm != 0
+        self.prepared.len() | self.firm != 0
+    }
+
+    /// Whether an attempt has locked the whole group.
+    #[must_use]
+    pub fn is_whole_group_locked(&self) -> bool {
+        let first = self.prepared.first_key_value();
+        first.is_some_and(|(_, part)| part.is_whole_group)
     }
 
     /// Whether ordinary requests have to wait for this key, in whichever database.
     #[must_use]
     pub fn is_locked(&self, key: &[u8]) -> bool {
         let is_firm = || self.reservations.get(key).is_some_and(|it| it.is_firm);
-        self.locks.contains_key(key) || self.firm > 0 && is_firm()
+        self.locks.contains_key(key) || self.firm > 0 && is_firm() || self.is_whole_group_locked()
     }
 
     /// The attempts that hold locks.
@@ -126,7 +146,7 @@ impl Transactions {
     /// The attempts that have locked a key of this prefix or range.
     pub fn prepared_under(&self, name: &[u8]) -> impl Iterator<Item = &PreparedPart> {
         let parts = self.prepared.values();
-        parts.filter(move |part| part.keys.iter().any(|key| covers(name, key)))
+        parts.filter(move |part| part.find_key(|key| covers(name, key)).is_some())
     }
 
     /// Returns whether a prefix or range has no locks. If it has, it gets no new ones for a while,
@@ -154,6 +174,7 @@ impl Transactions {
     }
 
     fn cancel_if(&mut self, is_meant: impl Fn(&KeyReservation) -> bool) {
+        self.whole_reservation.take_if(|it| is_meant(it));
         self.reservations.retain(|key, it| {
             if it.is_firm && is_meant(it) {
                 self.firm -= 1;
@@ -171,12 +192,34 @@ impl Transactions {
         takes_locks: bool,
     ) -> Option<&'k [u8]> {
         let is_older = |it: &KeyReservation| it.priority < priority;
+        let is_closed = self.is_whole_group_locked()
+            || takes_locks && self.whole_reservation.as_ref().is_some_and(is_older);
         keys.find(|key| {
-            self.locks.contains_key(*key)
-                && (takes_locks || !injected_bug::is_on(InjectedBug::DeciderIgnoresLocks))
+            is_closed
+                || self.locks.contains_key(*key)
+                    && (takes_locks || !injected_bug::is_on(InjectedBug::DeciderIgnoresLocks))
                 || self.reservations.get(*key).is_some_and(is_older)
                 || takes_locks && self.draining.keys().any(|name| covers(name, key))
         })
+    }
+
+    /// Like [`Transactions::conflict`], for all keys of the group.
+    pub(crate) fn conflicts_with_any(&self, priority: Priority, takes_locks: bool) -> bool {
+        let mut reservations = self.reservations.values().chain(&self.whole_reservation);
+        !self.prepared.is_empty()
+            || reservations.any(|it| it.priority < priority)
+            || takes_locks && !self.draining.is_empty()
+    }
+
+    /// Keeps younger transactions from taking any lock, so that the present ones are the last.
+    pub(crate) fn reserve_whole_group(&mut self, priority: Priority, now_ms: i64) {
+        if (self.whole_reservation).is_none_or(|it| priority <= it.priority) {
+            self.whole_reservation = Some(KeyReservation {
+                priority,
+                until_ms: now_ms + RESERVED_MS,
+                is_firm: false,
+            });
+        }
     }
 
     /// Keeps younger transactions away from these keys.
@@ -216,6 +259,10 @@ impl Transactions {
     /// Locks the keys of an attempt, which have no [conflict](Transactions::conflict).
     pub(crate) fn lock(&mut self, id: TransactionId, part: PreparedPart) {
         self.withdraw(part.priority);
+        assert!(
+            self.prepared.is_empty() || !part.is_whole_group,
+            "the whole group is locked beside a key"
+        );
         for key in &part.keys {
             let other = self.locks.insert(key.clone(), id);
             assert!(other.is_none_or(|it| it == id), "a key is locked twice");
@@ -280,6 +327,7 @@ impl Transactions {
             keys.map(move |key| (key.clone(), id))
         });
         assert_eq!(self.locks, locks.collect());
+        assert!(self.prepared.len() <= 1 || self.prepared().all(|it| !it.1.is_whole_group));
         let firm = self.reservations.values().filter(|it| it.is_firm);
         assert_eq!(self.firm, firm.count());
         assert!(self.committed.values().all(|it| !it.verdicts.is_empty()));

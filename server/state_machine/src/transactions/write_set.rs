@@ -1,7 +1,8 @@
 //! [`WriteSet`]: keys as a transaction leaves them, or as a group lends them to it.
 //!
 //! ```text
-//! write set = fence | events | (record | GONE u8 database key)*
+//! write set = fence | events | count change* | (record | GONE u8 database key)*
+//! change    = 0 | 1 database | 2 database database
 //! ```
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
@@ -20,6 +21,39 @@ pub(crate) struct KeyWrite {
     pub(crate) entry: Option<Entry>,
 }
 
+/// What FLUSHALL, FLUSHDB or SWAPDB does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum DatabaseChange {
+    ClearAll,
+    Clear(usize),
+    Swap(usize, usize),
+}
+
+impl DatabaseChange {
+    fn put(self, out: &mut Vec<u8>) {
+        let numbers: &[usize] = match self {
+            Self::ClearAll => &[0],
+            Self::Clear(database) => &[1, database],
+            Self::Swap(first, second) => &[2, first, second],
+        };
+        numbers.iter().for_each(|it| put_varint(out, *it as u64));
+    }
+
+    fn take(rest: &mut &[u8], databases: usize) -> Option<Self> {
+        let kind = take_varint(rest).ok()?;
+        let mut database = || {
+            let number = usize::try_from(take_varint(rest).ok()?).ok();
+            number.filter(|it| *it < databases)
+        };
+        match kind {
+            0 => Some(Self::ClearAll),
+            1 => database().map(Self::Clear),
+            2 => Some(Self::Swap(database()?, database()?)),
+            _ => None,
+        }
+    }
+}
+
 /// Values that are not in the keyspace yet. Large ones share their pieces with the keyspace.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WriteSet {
@@ -27,6 +61,8 @@ pub(crate) struct WriteSet {
     pub(crate) fence: u64,
     /// The keyspace events of the writes, encoded.
     pub(crate) events: Vec<u8>,
+    /// These come first: `writes` has the keys as they are afterwards.
+    pub(crate) databases: Vec<DatabaseChange>,
     pub(crate) writes: Vec<KeyWrite>,
 }
 
@@ -36,6 +72,8 @@ impl WriteSet {
         let mut out = Vec::new();
         put_varint(&mut out, self.fence);
         put_bytes(&mut out, &self.events);
+        put_varint(&mut out, self.databases.len() as u64);
+        self.databases.iter().for_each(|it| it.put(&mut out));
         for write in &self.writes {
             match &write.entry {
                 None => put_key_item(GONE, write.database, &write.key, &mut out),
@@ -57,6 +95,9 @@ impl WriteSet {
         let mut set = Self {
             fence: take_varint(rest).ok()?,
             events: take_bytes(rest).ok()?.to_vec(),
+            databases: (0..take_varint(rest).ok()?)
+                .map(|_| DatabaseChange::take(rest, databases))
+                .collect::<Option<_>>()?,
             writes: Vec::new(),
         };
         while let Some(&tag) = rest.first() {

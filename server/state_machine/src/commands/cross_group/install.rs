@@ -8,8 +8,8 @@ use bailiwick_keyspace::{Entry, Expiry, NewValue};
 use crate::author::Author;
 use crate::authority::Place;
 use crate::commands::key_change::{ChangeKind, KeyChange};
-use crate::commands::{WriteContext, effects, expired};
-use crate::transactions::{KeyWrite, WriteSet};
+use crate::commands::{WriteContext, effects, expired, flush};
+use crate::transactions::{DatabaseChange, KeyWrite, WriteSet};
 
 /// The changes that steps can make, by their numbers in a write set.
 const KINDS: [ChangeKind; 11] = [
@@ -71,6 +71,12 @@ fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
 pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
     let selected = ctx.database;
     ctx.keyspace.raise_fence(set.fence);
+    for &change in &set.databases {
+        flush::apply(ctx, change);
+        if let DatabaseChange::Swap(first, second) = change {
+            effects::swapped(ctx, first, second);
+        }
+    }
     for write in &set.writes {
         // Locked keys stay, unless their prefix was reclaimed from this group.
         if ctx.authority.place(&write.key) == Place::Here {

@@ -16,6 +16,7 @@ mod install;
 mod part;
 mod scope;
 mod scratch;
+mod whole_group;
 
 use std::collections::BTreeSet;
 
@@ -23,12 +24,14 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
 
 pub use scope::{KeyScope, finds_keys};
+pub use whole_group::needs_whole_groups;
 
 use super::authority::{MALFORMED, group_at};
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
 };
+use crate::authority::Share;
 use crate::transactions::{
     CommitRecord, MAX_LOAN_BYTES, PartReport, PreparedPart, Priority, TransactionId, Verdict,
     WriteSet,
@@ -196,9 +199,17 @@ fn obstacle<'a>(
     part: &GroupPart<'a>,
     takes_locks: bool,
 ) -> Result<Option<PartReport<'a>>, CommandError> {
+    let share = part.head.whole_group;
+    if share.is_some_and(|it| it != Share::of(ctx.authority, b"").encode()) {
+        return Ok(Some(PartReport::Outdated));
+    }
     let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return Ok(Some(PartReport::Changed));
+    }
+    if share.is_some() && transactions.conflicts_with_any(priority, takes_locks) {
+        transactions.reserve_whole_group(priority, ctx.now_ms);
+        return Ok(Some(PartReport::Conflict(b"")));
     }
     if let Some(key) = transactions.conflict(part.keys.iter(), priority, takes_locks) {
         transactions.reserve(part.keys.iter(), priority, false, ctx.now_ms);
@@ -240,6 +251,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             since_ms: ctx.now_ms,
             due_ms: due_ms(ctx, &part),
             keys: part.keys.iter().map(Box::from).collect(),
+            is_whole_group: part.head.whole_group.is_some(),
             writes: scratch.into_writes(&part)?.0,
         };
         ctx.authority.transactions.lock(part.head.id, prepared);
@@ -330,7 +342,11 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     out.ok();
     with_locks(ctx, |ctx| {
         let transactions = &mut ctx.authority.transactions;
-        match (verdict, transactions.unlock(id)) {
+        let part = transactions.unlock(id);
+        if part.as_ref().is_some_and(|it| it.is_whole_group) {
+            ctx.keyspace.awaited.note_all();
+        }
+        match (verdict, part) {
             (Verdict::Commit(_), Some(part)) => {
                 install(ctx, &part.writes);
                 install(ctx, &lent);
@@ -338,6 +354,9 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             (Verdict::Retry { is_firm }, Some(part)) => {
                 let keys = part.keys.iter().map(|key| &**key);
                 transactions.reserve(keys, part.priority, is_firm, ctx.now_ms);
+                if part.is_whole_group {
+                    transactions.reserve_whole_group(part.priority, ctx.now_ms);
+                }
             }
             (Verdict::Abort(priority), _) => transactions.withdraw(priority),
             // The coordinator and a leader may both bring the verdict.

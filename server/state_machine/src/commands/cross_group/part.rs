@@ -7,7 +7,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{Entry, Keyspace};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::handles_locks;
+use super::{handles_locks, needs_whole_groups};
 use crate::commands::authority::{MALFORMED, number};
 use crate::commands::{CommandError, CommandRef, Flag, Handler, Outcome, lookup_logged};
 use crate::transactions::{KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet};
@@ -47,7 +47,8 @@ impl<'a> GroupPart<'a> {
             let is_step = matches!(command.handler, Handler::Read(_) | Handler::Write(_))
                 && (!command.has(Flag::Internal) || command.runs_script())
                 && !handles_locks(&command)
-                && !command.concerns_all_keys();
+                && (!command.concerns_all_keys()
+                    || head.whole_group.is_some() && needs_whole_groups(&command));
             steps.push(
                 is_step
                     .then_some(PartStep {
@@ -118,8 +119,8 @@ impl<'a> GroupPart<'a> {
         });
         let values = WriteSet {
             fence: keyspace.fence(),
-            events: Vec::new(),
             writes: writes.collect(),
+            ..WriteSet::default()
         };
         values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))
     }

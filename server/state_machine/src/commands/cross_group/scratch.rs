@@ -10,9 +10,10 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
 use bailiwick_replication::GroupId;
 
-use super::KeyScope;
 use super::install::put_event;
 use super::part::{GroupPart, PartStep};
+use super::whole_group::{WholeGroup, take_written};
+use super::{KeyScope, needs_whole_groups};
 use crate::authority::Authority;
 use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
@@ -28,6 +29,7 @@ pub(super) struct Scratch<'a> {
     keyspace: Keyspace,
     scope: KeyScope<'a>,
     events: Vec<KeyChange>,
+    whole_group: Option<WholeGroup<'a>>,
 }
 
 impl<'a> Scratch<'a> {
@@ -44,6 +46,7 @@ impl<'a> Scratch<'a> {
             keyspace: Keyspace::new(from.databases(), from.seed()),
             scope: KeyScope::new(own.iter().chain(borrowed)),
             events: Vec::new(),
+            whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
         };
         scratch.keyspace.thresholds = from.thresholds;
         scratch.keyspace.raise_fence(from.fence());
@@ -121,8 +124,15 @@ impl<'a> Scratch<'a> {
             lacks_memory: ctx.lacks_memory || part.head.lacks_memory,
             ..*ctx
         };
-        let scope = &self.scope;
-        let run = || part.answer_steps(out, |step, out| write_step(inner, scope, step, out));
+        let (scope, whole_group, group) = (&self.scope, &mut self.whole_group, &*ctx.keyspace);
+        let run = || {
+            part.answer_steps(out, |step, out| match whole_group.as_mut() {
+                Some(whole) if needs_whole_groups(&step.command) => {
+                    whole.run(inner, group, step, out)
+                }
+                _ => write_step(inner, scope, step, out),
+            })
+        };
         let (outcome, events) = counters.effects.paused(|| counters.key_changes.apart(run));
         counters.changes.set(changes);
         self.events = events;
@@ -148,8 +158,11 @@ impl<'a> Scratch<'a> {
             ..WriteSet::default()
         };
         let mut lent = vec![own.clone(); part.head.loans.len()];
-        let changes = self.keyspace.take_changes(b"", usize::MAX);
-        for (database, key) in changes.filter(|it| !it.restart).ok_or(TOO_MANY)?.keys {
+        let mut written = take_written(&self.keyspace).ok_or(TOO_MANY)?;
+        if let Some(whole_group) = self.whole_group {
+            (own.databases, written) = whole_group.finish(written).ok_or(TOO_MANY)?;
+        }
+        for (database, key) in written {
             let set = lenders.get(&*key).map_or(&mut own, |at| &mut lent[*at]);
             let entry = self.keyspace.entry(database, &key).cloned();
             set.writes.push(KeyWrite {

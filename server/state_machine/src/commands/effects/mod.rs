@@ -105,6 +105,25 @@ fn delete_expired(ctx: &WriteContext<'_>, key: &[u8]) {
     }
 }
 
+/// Records that this group's keys in two databases have been swapped by one counted change.
+pub(super) fn swapped(ctx: &WriteContext<'_>, first: usize, second: usize) {
+    let effects = &ctx.counters.effects;
+    if !effects.is_on() {
+        return;
+    }
+    effects.account_for(1);
+    if ctx.authority.serves_all() {
+        let numbers = [first, second].map(|it| it.to_string());
+        effects.push(
+            0,
+            &[b"SWAPDB", numbers[0].as_bytes(), numbers[1].as_bytes()],
+        );
+    } else if first != second {
+        // SWAPDB would also swap the keys of other groups.
+        effects.lose();
+    }
+}
+
 /// Records that this group's keys in a database are about to be removed.
 pub(super) fn clear(ctx: &WriteContext<'_>, database: usize) {
     let effects = &ctx.counters.effects;
