@@ -68,6 +68,7 @@ mod target;
 mod template;
 mod timed;
 mod tls;
+mod transactions;
 mod writer;
 
 use std::ffi::OsString;
@@ -132,6 +133,8 @@ enum Command {
     Regions(regions::RegionsArgs),
     /// How many round trips a write takes in a group across three regions
     RoundTrips(round_trips::RoundTripsArgs),
+    /// How many round trips between regions a transaction across groups takes
+    Transactions(transactions::TransactionsArgs),
     /// Processor time and log of three nodes with waiting workers, and with many idle groups
     Idle(idle::IdleArgs),
     /// Start time, links, memory and idle processor time of a demo with many nodes
@@ -204,6 +207,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Scale(command) => scale::run(command),
         Command::Regions(args) => regions::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
+        Command::Transactions(args) => transactions::run(args),
         Command::Idle(args) => idle::run(args),
         Command::Ring(args) => ring::run(args),
         Command::Directory(args) => directory::run(args),

@@ -1,7 +1,7 @@
 //! Frameworks as their users have them, at the versions pinned in `clients/`: job queues (BullMQ,
 //! Celery, RQ) and caches (Django's own, django-redis). None of them supports clusters; each is
-//! used through a node that runs alone, through followers, and with its keys in another region than
-//! the clients.
+//! used through a node that runs alone, through followers, with its keys in another region than the
+//! clients, and with its keys scattered over three groups.
 //!
 //! The scripts in `clients/` define the tests. Only RQ has key names that cannot be configured.
 
@@ -11,6 +11,7 @@ use std::process::Command;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::server::Launch;
+use bailiwick_harness::slots::scattered;
 use bailiwick_tests::libraries::{self, SCRIPTS, run};
 
 /// Directory in which libraries are installed.
@@ -39,6 +40,10 @@ fn everywhere(mut script: impl FnMut(&[String])) {
     let world = World::start(&layout).unwrap();
     let ports = ["eu", "us"].map(|region| world.cluster.address(world.node_in(region)).port());
     script(&ports.map(|port| port.to_string()));
+    drop(world);
+
+    let cluster = scattered(Options::direct(3).with("--fsync", "never")).unwrap();
+    script(&[2, 3].map(|node| cluster.address(node).port().to_string()));
 }
 
 fn python(script: &str, arguments: &[&str]) {

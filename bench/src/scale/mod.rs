@@ -6,6 +6,7 @@ mod clients;
 mod groups;
 mod grow;
 mod nodes;
+mod several_keys;
 mod shards;
 
 use anyhow::{Result, ensure};
@@ -21,6 +22,8 @@ pub(crate) enum ScaleCommand {
     Grow(grow::ResizeArgs),
     /// The busiest leader's share and the processor time of a request with 1, 2 and 4 groups
     Groups(groups::GroupsArgs),
+    /// The processor time of MGET and MSET over three groups, as transactions and split
+    SeveralKeys(several_keys::SeveralKeysArgs),
     /// The rate of a script that computes, on one node with one shard and with more
     Shards(shards::ShardsArgs),
 }
@@ -30,6 +33,7 @@ pub(crate) fn run(command: &ScaleCommand) -> Result<()> {
     match command {
         ScaleCommand::Grow(args) => grow::run(args),
         ScaleCommand::Groups(args) => groups::run(args),
+        ScaleCommand::SeveralKeys(args) => several_keys::run(args),
         ScaleCommand::Shards(args) => shards::run(args),
     }
 }

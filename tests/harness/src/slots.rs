@@ -9,7 +9,9 @@ use std::ops::RangeInclusive;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::client::{Address, Client, Value};
+use crate::cluster::{Cluster, Options};
 use crate::regions::in_map;
+use crate::server::wait_until;
 
 /// The number of slots.
 pub const SLOTS: u16 = 16_384;
@@ -143,6 +145,42 @@ pub fn keys_by_group(ranges: &[HeldSlots]) -> BTreeMap<&str, u64> {
         *sums.entry(&*range.group).or_default() += range.keys.unwrap_or_default();
     }
     sums
+}
+
+/// Starts three nodes, each the only member of a group, with the empty prefix spread evenly over
+/// these. The planner is paused, so the slots stay.
+///
+/// # Errors
+/// A node does not start, or the slots do not arrive.
+pub fn scattered(mut options: Options) -> Result<Cluster> {
+    (options.nodes, options.group) = (3, vec![1]);
+    let cluster = Cluster::start(&options)?;
+    let mut client = cluster.connect(1)?;
+    // Two spaces make an empty word.
+    for order in [
+        "CLUSTER PLAN PAUSE",
+        "GROUP CREATE a NODES 2",
+        "GROUP CREATE b NODES 3",
+        "PREFIX SET  SPREAD GROUPS root a b",
+        "PREFIX MOVE  SLOTS 0-5439 GROUP a",
+        "PREFIX MOVE  SLOTS 5440-10879 GROUP b",
+    ] {
+        wait_until(order, || {
+            client.run(order).is_ok_and(|it| it == Value::ok())
+        })?;
+    }
+    // One wait for each range, since all of them together take long on a busy machine.
+    for (slot, node) in (0..10_880)
+        .step_by(64)
+        .map(|it| (it, 1))
+        .chain([(10_879, 2), (10_879, 3)])
+    {
+        let (mut client, group) = (cluster.connect(node)?, if slot < 5440 { "a" } else { "b" });
+        wait_until("a range has arrived", || {
+            held_slots(&mut client, "").is_ok_and(|it| holder_of(&it, slot) == Some(group))
+        })?;
+    }
+    Ok(cluster)
 }
 
 #[cfg(test)]

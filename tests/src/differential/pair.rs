@@ -144,8 +144,10 @@ impl Pair {
         if let Some(difference) = self.connect(Protocol::Resp2)?.run(&looks)? {
             return Ok(Some(difference));
         }
-        let copy = Box::new(self.ours.connect_to_copy()?);
-        self.beside(copy, Protocol::Resp2)?.run(&digests)
+        match self.ours.connect_to_copy()? {
+            Some(copy) => self.beside(Box::new(copy), Protocol::Resp2)?.run(&digests),
+            None => Ok(None),
+        }
     }
 }
 

@@ -47,8 +47,8 @@ impl Deployment for Http {
         }))
     }
 
-    fn connect_to_copy(&self) -> Result<Client> {
-        self.cluster.connect(1)
+    fn connect_to_copy(&self) -> Result<Option<Client>> {
+        self.cluster.connect(1).map(Some)
     }
 
     fn confirm(&self) -> Result<()> {

@@ -6,6 +6,7 @@
 mod http;
 mod moving;
 mod nodes;
+mod scattered;
 
 use anyhow::Result;
 use bailiwick_frame::Protocol;
@@ -22,6 +23,7 @@ pub static WAYS: &[Way] = &[
     Way::new("cluster-port", nodes::cluster_port),
     Way::new("moving", moving::start).without(moving::LEFT_OUT),
     Way::new("spread", moving::start_spread).without(moving::LEFT_OUT),
+    Way::new("scattered", scattered::start).without(scattered::LEFT_OUT),
     Way::new("http", http::start).without(http::LEFT_OUT),
 ];
 
@@ -74,8 +76,9 @@ pub(super) trait Deployment {
     /// Opens a connection that goes this way.
     fn connect(&self, protocol: Protocol) -> Result<Box<dyn Connection>>;
 
-    /// Connects to a node that has all keys in its own copy, which is what `DEBUG` looks at.
-    fn connect_to_copy(&self) -> Result<Client>;
+    /// Connects to a node that has all keys in its own copy, which is what `DEBUG` looks at; `None` if
+    /// there is none.
+    fn connect_to_copy(&self) -> Result<Option<Client>>;
 
     /// Fails unless the last sequence went this way.
     fn confirm(&self) -> Result<()>;

@@ -143,12 +143,12 @@ impl Deployment for Moving {
         speaking(self.cluster.connect(CLIENTS_NODE)?, protocol)
     }
 
-    fn connect_to_copy(&self) -> Result<Client> {
+    fn connect_to_copy(&self) -> Result<Option<Client>> {
         if self.group.get() != "root" {
             self.move_to("root")?;
         }
         self.settle()?;
-        self.cluster.connect(CLIENTS_NODE)
+        self.cluster.connect(CLIENTS_NODE).map(Some)
     }
 
     fn confirm(&self) -> Result<()> {

@@ -32,8 +32,8 @@ impl Deployment for Alone {
         speaking(self.0.connect()?, protocol)
     }
 
-    fn connect_to_copy(&self) -> Result<Client> {
-        self.0.connect()
+    fn connect_to_copy(&self) -> Result<Option<Client>> {
+        self.0.connect().map(Some)
     }
 
     fn confirm(&self) -> Result<()> {
@@ -133,11 +133,11 @@ impl Deployment for OneGroup {
         speaking(client, protocol)
     }
 
-    fn connect_to_copy(&self) -> Result<Client> {
+    fn connect_to_copy(&self) -> Result<Option<Client>> {
         let mut client = self.cluster.connect(self.follower)?;
         // After a read, the follower has applied all that was acknowledged.
         client.run("EXISTS a")?;
-        Ok(client)
+        Ok(Some(client))
     }
 
     fn confirm(&self) -> Result<()> {
