@@ -38,6 +38,7 @@ use crate::config::BufferLimit;
 use crate::session::Session;
 use crate::worker::linger::{self, LastBatch};
 use crate::worker::{READ_BYTES, Socket, Stream, Worker, current_span};
+use execute::Resumption;
 use measure::meter::Meter;
 use measure::trace::BatchTrace;
 use wire::foreign;
@@ -147,6 +148,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         is_relayed,
         carried_bytes: 0,
         splices: Splices::new(),
+        resumption: Resumption::new(),
         last_batch: LastBatch::default(),
         meter: Meter::of(worker),
         trace: None,
@@ -215,6 +217,7 @@ pub(crate) struct Connection {
     /// Large values that belong into the replies. Invariant: the replies are sent before anything
     /// else is done with them.
     splices: Splices,
+    resumption: Resumption,
     last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.
     meter: Option<Box<Meter>>,

@@ -60,6 +60,7 @@ pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u
                 writer.proxied_transaction(*protocol, &transaction.watched, steps);
             }
             (None, LoggedItem::Author(number)) => writer.author(*number),
+            (None, LoggedItem::Pipeline(head)) => _ = writer.pipeline(*head),
             // A proxied proposal has no other items.
             (None, _) => {}
         }

@@ -2,7 +2,7 @@
 
 use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::CommandRef;
+use bailiwick_state_machine::commands::{CommandRef, finds_keys};
 use bailiwick_state_machine::state::Watched;
 
 const OK: &[u8] = b"+OK\r\n";
@@ -50,6 +50,16 @@ impl Item {
             Self::Command { request, .. } => Some(*request),
             Self::Transaction(transaction) => transaction.multi,
             Self::Expire(_) => None,
+        }
+    }
+
+    /// Whether it may change data.
+    #[must_use]
+    pub fn is_write(&self) -> bool {
+        match self {
+            Self::Command { command, .. } => command.is_write(),
+            Self::Transaction(transaction) => transaction.has_write(),
+            Self::Expire(_) => true,
         }
     }
 
@@ -122,6 +132,13 @@ impl Transaction {
     #[must_use]
     pub fn runs_script(&self) -> bool {
         self.commands().any(|(command, ..)| command.runs_script())
+    }
+
+    /// Whether one of its commands may use keys that it does not name.
+    #[must_use]
+    pub fn finds_keys(&self) -> bool {
+        self.commands()
+            .any(|(command, _, args)| finds_keys(&command, args))
     }
 
     /// Whether it may change data.

@@ -6,7 +6,8 @@
 //!
 //! **Long replies.** Whoever answers a proposal may *hand back* the reads at its end, when the
 //! replies so far are long or there is no room for the next. The connection sends what it has, and
-//! asks again. So a pipeline of reads pauses for a slow client on every way that it can take.
+//! asks again. So a pipeline of reads pauses for a slow client on every way that it can take. The
+//! connection itself hands back what follows an item that was not served.
 
 mod item;
 mod mailbox;
@@ -76,6 +77,29 @@ impl Proposal {
         }
         self.request.items.truncate(at);
         self.outcome.answered = self.outcome.answered.min(at);
+    }
+
+    /// Finds the first unserved item behind which nothing has had an effect, and hands back all items
+    /// behind it: they must not be answered from a state that lacks it. Returns its index.
+    pub fn hand_back_behind_unserved(&mut self) -> Option<usize> {
+        let (items, outcome) = (&self.request.items, &mut self.outcome);
+        let is_void = |at: &usize| {
+            let unserved = outcome.unserved.binary_search_by_key(at, |it| it.item);
+            items[*at].first_request().is_some()
+                && (!items[*at].is_write()
+                    || unserved.is_ok()
+                    || outcome.refused.binary_search(at).is_ok())
+        };
+        let settled = (1..items.len()).rfind(|at| !is_void(at)).unwrap_or(0);
+        let first = outcome.unserved.iter().position(|it| it.item >= settled)?;
+        outcome.unserved.truncate(first + 1);
+        let (item, end) = (
+            outcome.unserved[first].item,
+            outcome.unserved[first].reply.end,
+        );
+        outcome.replies.truncate(end);
+        self.hand_back(item + 1);
+        Some(item)
     }
 
     /// Appends the reply to the item at this index, which was made elsewhere and has no

@@ -27,6 +27,8 @@ pub struct ProposalOutcome {
     pub ends: Vec<usize>,
     /// Items that were not run because the group does not serve their keys, in order.
     pub unserved: Vec<Unserved>,
+    /// Writes behind such an item that were refused without being logged, in order.
+    pub refused: Vec<usize>,
     /// True if a transaction in it was not run.
     pub is_discarded: bool,
     /// True if parts of it may have been executed, or may yet be, although its client gets an
@@ -73,6 +75,7 @@ impl ProposalOutcome {
         self.ends.clear();
         self.failures.clear();
         self.unserved.clear();
+        self.refused.clear();
         self.is_discarded = false;
         self.ran_here = false;
         self.denied.clear();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol, Requests};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler};
+use bailiwick_state_machine::commands::{Answers, CommandRef, Flag, Handler, finds_keys};
+use bailiwick_state_machine::state::PipelineHead;
 
 use super::{Item, Target};
 use crate::trace::SpanContext;
@@ -44,6 +45,10 @@ pub struct ProposalRequest {
     pub may_be_stale: bool,
     /// True if an item whose keys turn out to belong to several groups runs as a transaction.
     pub is_atomic: bool,
+    /// True if the writes behind an item that is not served must not run.
+    pub keeps_order: bool,
+    /// The reads before this item are logged, so that all replicas know whether they are served.
+    pub logs_reads_before: usize,
     /// The answers that this node has given to its scripts, and whether a script may ask for more;
     /// in that case it is the only item. Requires that the group's log supports such answers
     /// ([`Level::V6`]).
@@ -71,6 +76,8 @@ impl Default for ProposalRequest {
             runs_script: false,
             may_be_stale: false,
             is_atomic: false,
+            keeps_order: false,
+            logs_reads_before: 0,
             given: None,
             trace: None,
         }
@@ -127,10 +134,33 @@ impl ProposalRequest {
     /// Whether it changes nothing, so that it needs no log entry.
     #[must_use]
     pub fn is_read_only(&self) -> bool {
-        self.items.iter().all(|item| match item {
-            Item::Command { command, .. } => !command.is_write(),
-            Item::Transaction(transaction) => !transaction.has_write(),
+        !self.items.iter().any(Item::is_write)
+    }
+
+    /// Whether one of the items may use keys that it does not name.
+    #[must_use]
+    pub fn finds_keys(&self) -> bool {
+        self.items.iter().any(|item| match item {
+            Item::Command {
+                request, command, ..
+            } => finds_keys(command, self.args(*request)),
+            Item::Transaction(transaction) => transaction.finds_keys(),
             Item::Expire(_) => false,
+        })
+    }
+
+    /// What precedes the items in the log if all are logged; `None` if they need nothing.
+    #[inline]
+    pub(crate) fn pipeline_head(&self) -> Option<PipelineHead> {
+        let is_needed = self.keeps_order
+            && match &self.items[..] {
+                [Item::Transaction(transaction)] => self.is_atomic && transaction.finds_keys(),
+                items => items.len() > 1,
+            };
+        is_needed.then_some(PipelineHead {
+            requests: self.items.len() as u32,
+            hides_reads: false,
+            is_atomic: self.is_atomic,
         })
     }
 

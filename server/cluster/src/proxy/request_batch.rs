@@ -97,7 +97,12 @@ pub(super) fn pack_writes(
     let mut writer = ProposalWriter::new(&mut out, origin, sequence, floor);
     let mut author = 0;
     for proposal in proposals {
-        if proposal.request.author != author {
+        let head = proposal.request.pipeline_head();
+        if let Some(head) = head {
+            writer.pipeline(head);
+        }
+        // An earlier build takes the head for another author.
+        if proposal.request.author != author || head.is_some() && author != 0 {
             author = proposal.request.author;
             writer.author(author);
         }

@@ -90,9 +90,13 @@ impl RetryPolicy {
         {
             return Next::Refused(keyless_in_transaction(&command));
         }
-        if let (Item::Command { command, .. }, NotServed::Held { prefix }) =
-            (&proposal.request.items[0], not_served)
-            && command.runs_script()
+        let runs_script = || match &proposal.request.items[0] {
+            Item::Command { command, .. } => command.runs_script(),
+            Item::Transaction(transaction) => transaction.runs_script(),
+            Item::Expire(_) => false,
+        };
+        if let NotServed::Held { prefix } = not_served
+            && runs_script()
             && routes.is_some_and(|routes| matches!(routes.target_of(prefix), Target::Open(_)))
         {
             // The home group holds these keys for as long as they are open.
@@ -100,6 +104,10 @@ impl RetryPolicy {
         }
         if let NotServed::Scattered { .. } = not_served {
             return Next::FanOut;
+        }
+        if *not_served == NotServed::Postponed {
+            let (target, pause) = (proposal.request.target, Duration::ZERO);
+            return Next::Ask { target, pause };
         }
         let route = match routes.map(|routes| (route_of(routes, proposal), routes)) {
             Some((Ok(Route::To(target)), routes)) => {

@@ -1,4 +1,4 @@
-//! Rollback of the changes made by a script.
+//! Rollback of the changes made by a script, or by a transaction with scripts.
 //!
 //! While an undo is open, the keyspace records the original entry of each key when it is first
 //! changed, and the table of each database that is cleared. Entries are shared, not copied, so
@@ -8,7 +8,8 @@
 //! awaited keys. So a replica after a rollback has the same state as one that never started, and it
 //! does not matter on how many replicas a script needed a second attempt.
 //!
-//! An undo is opened and closed within one command. Partitions do not change meanwhile.
+//! An undo is opened and closed within one request. Partitions do not change meanwhile. Undos nest:
+//! only the innermost records, and it passes its records on if its changes are kept.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -40,6 +41,8 @@ pub(super) struct Undo {
     /// Old values of all creation slots, saved when databases were first swapped.
     all_creations: Option<Box<[u32]>>,
     before: Counters,
+    /// The undo that was open when this one began.
+    outer: Option<Box<Undo>>,
 }
 
 /// Counters and lengths of lists when the undo was opened.
@@ -78,6 +81,34 @@ impl Undo {
         }
         let touched = &mut self.touched[database];
         !touched.contains(key) && touched.insert(key.into())
+    }
+
+    fn note_key(&mut self, database: usize, key: &[u8], entry: Option<Entry>) {
+        let range = self.keys.len()..self.keys.len() + key.len();
+        self.keys.extend_from_slice(key);
+        self.steps.push(Step::Key(database, range, entry));
+    }
+
+    /// Takes over the records of an undo within this one, except those of keys that it has itself.
+    #[cold]
+    fn absorb(&mut self, inner: &mut Self) {
+        for step in std::mem::take(&mut inner.steps) {
+            match step {
+                Step::Key(database, key, entry)
+                    if self.touch(database, &inner.keys[key.clone()]) =>
+                {
+                    self.note_key(database, &inner.keys[key], entry);
+                }
+                known @ Step::Key(..) => inner.steps.push(known),
+                Step::Cleared(slot, database, table) => self.note_cleared(slot, database, table),
+                Step::Swapped(first, second) => self.note_swapped(first, second),
+            }
+        }
+        inner.touched.clear();
+        if self.all_creations.is_none() {
+            self.creations.append(&mut inner.creations);
+            self.all_creations = inner.all_creations.take();
+        }
     }
 
     pub(super) fn note_cleared(&mut self, slot: usize, database: usize, table: Table) {
@@ -119,18 +150,14 @@ fn set_aside(entry: &Entry) -> Entry {
 
 impl Keyspace {
     /// Starts to record changes, until [`Keyspace::keep_changes`] or [`Keyspace::roll_back`].
-    ///
-    /// # Panics
-    /// If changes are being recorded already.
     pub fn begin_undo(&mut self) {
-        assert!(self.undo.is_none(), "an undo within an undo");
         let before = Counters {
             version: self.version,
             fence: self.fence,
             awaited: self.awaited.touched_len(),
         };
         let mut undo = self.spare_undo.take().unwrap_or_default();
-        undo.before = before;
+        (undo.before, undo.outer) = (before, self.undo.take());
         self.undo = Some(undo);
     }
 
@@ -141,6 +168,10 @@ impl Keyspace {
         };
         let is_small = undo.steps.len().max(undo.creations.len()) <= FEW_STEPS
             && undo.keys.len() <= SPARE_KEY_BYTES;
+        if let Some(mut outer) = undo.outer.take() {
+            outer.absorb(&mut undo);
+            self.undo = Some(outer);
+        }
         for step in undo.steps.drain(..) {
             match step {
                 Step::Key(_, _, Some(entry)) if entry.is_heavy() => {
@@ -178,6 +209,7 @@ impl Keyspace {
             }
         }
         // This comes last, because the steps above have changed the counters as well.
+        self.undo = undo.outer.take();
         self.put_counters_back(*undo);
     }
 
@@ -202,9 +234,7 @@ impl Keyspace {
         if undo.touch(database, key) {
             let table = self.partitions[slot].tables.get(database);
             let entry = table.and_then(|table| table.get(key)).map(set_aside);
-            let range = undo.keys.len()..undo.keys.len() + key.len();
-            undo.keys.extend_from_slice(key);
-            undo.steps.push(Step::Key(database, range, entry));
+            undo.note_key(database, key, entry);
         }
     }
 
@@ -354,6 +384,37 @@ mod tests {
             keyspace.roll_back();
             assert_eq!((shown(&keyspace), keyspace.creations.clone()), before);
         }
+    }
+
+    #[test]
+    fn an_undo_takes_back_what_the_undos_within_it_have_kept() {
+        let mut keyspace = filled();
+        let seen = |it: &Keyspace| (shown(it), watched(it), it.creations.clone());
+        let before = seen(&keyspace);
+        keyspace.begin_undo();
+        set(&mut keyspace, 0, b"a", b"outer");
+        for round in 0..4 {
+            let between = seen(&keyspace);
+            keyspace.begin_undo();
+            set(&mut keyspace, 0, b"a", &[round]);
+            (0..20 + round).for_each(|key| set(&mut keyspace, 0, &[key], &[round]));
+            match round {
+                0 => set_field(&mut keyspace, b"w"),
+                2 => keyspace.swap(0, 1),
+                _ => keyspace.clear(1),
+            }
+            if round == 1 {
+                keyspace.roll_back();
+                assert_eq!(seen(&keyspace), between);
+            } else {
+                keyspace.keep_changes();
+                assert_ne!(seen(&keyspace), between);
+            }
+            set(&mut keyspace, 1, b"b", &[round]);
+        }
+        keyspace.roll_back();
+        assert_eq!(seen(&keyspace), before);
+        keyspace.check_invariants();
     }
 
     #[test]

@@ -96,7 +96,9 @@ impl Connection {
         mut next: usize,
     ) -> (usize, Option<CommandRef>) {
         let (database, mut last) = (self.session.database, None);
-        while next < proposal.request.requests.len() {
+        let room = (self.resumption.max_items).saturating_sub(proposal.request.items.len());
+        let end = (proposal.request.requests.len()).min(next.saturating_add(room));
+        while next < end {
             let args = proposal.request.args(next);
             let Some(command) =
                 self.simple_command(run.routes.as_ref(), proposal.request.target, args)

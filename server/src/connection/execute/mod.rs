@@ -10,7 +10,8 @@
 //! A proposal is for one group. Where prefixes have other owners (`routing`), a request for another
 //! group begins the next proposal once this one is answered, so nothing is overtaken. Only
 //! consecutive reads go to their groups at the same time (`scatter`). Requests that concern several
-//! groups run separately (`across`, `fan_out`).
+//! groups run separately (`across`, `fan_out`). Behind a request that its group does not serve,
+//! the pipeline begins again (`resumption`).
 //!
 //! In a group of several nodes, reads run at once while the leader's lease holds, or if the client
 //! asked for it with READONLY. Otherwise they take the path of writes, without an entry in the log.
@@ -28,6 +29,7 @@ mod node_command;
 mod overtaking;
 mod reads;
 mod renaming;
+mod resumption;
 mod scatter;
 mod track;
 mod transaction;
@@ -59,6 +61,7 @@ use crate::worker::Stream;
 use admission::Admission;
 use overtaking::TiedKeys;
 pub(super) use reads::Reads;
+pub(super) use resumption::Resumption;
 use scatter::Scatter;
 use whole_transaction::is_multi;
 
@@ -142,6 +145,7 @@ impl Connection {
             Box::pin(self.supply_scripts()).await;
         }
         self.count_requests();
+        self.resumption.begin_batch();
         // Number of reads that may be scattered. Long replies narrow it, so that few are dropped.
         let mut window = usize::MAX;
         while next < self.proposal().request.requests.len() {
@@ -208,6 +212,9 @@ impl Connection {
         proposal.request.times_each = self.guard.worker.node.hotkeys.is_on();
         proposal.request.listener = self.listener();
         proposal.request.is_atomic = self.session.is_atomic;
+        if self.guard.worker.node.core.host().is_some() {
+            self.resumption.prepare(&mut proposal.request);
+        }
         match self.session.reply_mode {
             ReplyMode::On | ReplyMode::Off => proposal.request.allow_hand_back(),
             // What is skipped depends on the number of replies.
@@ -294,10 +301,12 @@ impl Connection {
             out = worker.reply_buffers.take();
         }
         let group_replicas = worker.node.core.group_replicas.all();
+        let routes = worker.node.core.routes();
+        let is_divided = routes.is_some();
         let mut run = Run {
-            routes: worker.node.core.routes(),
+            routes,
             reads: Reads::new(&worker, &group_replicas, &self.session),
-            tied: worker.node.core.host().map(|_| TiedKeys::default()),
+            tied: worker.node.core.host().map(|_| TiedKeys::new(is_divided)),
             lacks_memory: None,
         };
         let stop = loop {
@@ -306,6 +315,9 @@ impl Connection {
             }
             if out.len() >= FLUSH_BYTES && proposal.request.items.is_empty() {
                 // There is nothing to propose; send the replies before gathering more.
+                break Stop::Propose;
+            }
+            if proposal.request.items.len() >= self.resumption.max_items {
                 break Stop::Propose;
             }
             match self.step(&mut run, &mut proposal, next, &mut out) {

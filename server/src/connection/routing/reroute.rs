@@ -8,6 +8,9 @@
 //! [`fan_out`](super::fan_out)). A key that a transaction across groups has locked is waited for in
 //! the same way, and reserved if other transactions keep coming first.
 //!
+//! The requests behind such a one are handed back, and run after it. Only if a later write has run
+//! nevertheless are the unserved ones before it repeated one by one.
+//!
 //! Invariant: a request that was not served gets exactly one reply in the end, in the place that
 //! was kept for it ([`Proposal::answered`]).
 
@@ -30,12 +33,17 @@ impl Connection {
     /// Executes the unserved items where they belong. Those for which there is no time left keep
     /// the error that stands in their place.
     pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
+        let (target, awaited) = (proposal.request.target, self.resumption.hand_back(proposal));
+        proposal.outcome.refused.clear();
         let unserved = std::mem::take(&mut proposal.outcome.unserved);
         let replies = std::mem::take(&mut proposal.outcome.replies);
         let mut written = 0;
-        let deadline = deadline(&self.guard.worker);
+        let deadline = match self.resumption.is_stalled(target) {
+            true => Instant::now(),
+            false => deadline(&self.guard.worker),
+        };
         for lost in unserved {
-            if Instant::now() >= deadline {
+            if Instant::now() >= deadline && awaited != Some(lost.item) {
                 self.guard
                     .worker
                     .node
@@ -67,7 +75,14 @@ impl Connection {
                 Item::Transaction(transaction) => transaction.multi.take(),
                 _ => None,
             };
-            let internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
+            let mut internal_request = single(self.guard.worker.clone().ticket(), proposal, item);
+            if !matches!(
+                lost.not_served,
+                NotServed::Held { .. } | NotServed::Gone { .. }
+            ) {
+                // After a move, the next group may be of a level that takes no answers.
+                internal_request.1.request.given = proposal.request.given.clone();
+            }
             let mut found = match pursue(
                 &self.guard.worker,
                 internal_request,
@@ -81,6 +96,10 @@ impl Connection {
             };
             // One reply replaces one placeholder.
             found.check_answered();
+            if found.outcome.replies.starts_with(b"-") && Instant::now() >= deadline {
+                self.resumption.note_stalled(target);
+            }
+            proposal.outcome.denied.append(&mut found.outcome.denied);
             if let Some(Item::Transaction(mut transaction)) = found.request.items.pop() {
                 transaction.multi = multi;
                 proposal.request.items[lost.item] = Item::Transaction(transaction);
@@ -136,6 +155,7 @@ fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) 
     proposal.request.author = of.request.author;
     proposal.request.client = of.request.client;
     proposal.request.is_atomic = of.request.is_atomic;
+    proposal.request.keeps_order = of.request.keeps_order;
     let item = match item {
         Item::Command {
             request,

@@ -29,6 +29,8 @@ pub enum NotServed {
     Locked { key: Vec<u8> },
     /// A script or SORT has met a key of another group after one of this group.
     Scattered { key: Vec<u8> },
+    /// It has to wait for an earlier request of its [pipeline](crate::state::PipelineHead).
+    Postponed,
     /// A script needs the answer of the client's node to this
     /// [`Question`](crate::commands::Question).
     Asks {
@@ -63,7 +65,20 @@ impl NotServed {
     pub fn prefix(&self) -> &[u8] {
         match self {
             Self::Held { prefix } | Self::Gone { prefix, .. } => prefix,
-            Self::Locked { .. } | Self::Scattered { .. } | Self::Asks { .. } => b"",
+            Self::Locked { .. } | Self::Scattered { .. } | Self::Postponed | Self::Asks { .. } => {
+                b""
+            }
+        }
+    }
+
+    /// Whether a transaction is undone if one of its steps meets this. One that may not run across
+    /// groups only waits for locks; otherwise its step fails, as below level 7.
+    #[must_use]
+    pub fn undoes_transaction(&self, is_atomic: bool) -> bool {
+        match self {
+            Self::Locked { .. } => true,
+            Self::Asks { .. } => false,
+            _ => is_atomic,
         }
     }
 
@@ -92,6 +107,10 @@ impl NotServed {
                 out.push(HELD);
                 put_bytes(out, &[SCATTERED, key].concat());
             }
+            Self::Postponed => {
+                out.push(HELD);
+                put_bytes(out, POSTPONED);
+            }
             Self::Asks { question } => {
                 out.push(ASKS);
                 put_bytes(out, question);
@@ -111,6 +130,7 @@ impl NotServed {
             HELD if bytes.starts_with(SCATTERED) => Self::Scattered {
                 key: bytes[SCATTERED.len()..].to_vec(),
             },
+            HELD if bytes == POSTPONED => Self::Postponed,
             HELD => Self::Held { prefix: bytes },
             GONE => {
                 let malformed = DecodeError::Malformed(reader.at());
@@ -143,6 +163,7 @@ const ASKS: u8 = 2;
 /// These reasons travel as held prefixes, so that a node of an earlier build asks again.
 const LOCKED: &[u8] = b"\xff\0locked:";
 const SCATTERED: &[u8] = b"\xff\0scattered:";
+const POSTPONED: &[u8] = b"\xff\0postponed";
 
 /// The error for keys of several groups where they cannot be used together.
 pub(crate) const CROSSSLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot: they \
@@ -172,6 +193,9 @@ impl fmt::Display for NotServed {
                 key[..key.len().min(SHOWN_KEY_BYTES)].escape_ascii()
             ),
             Self::Scattered { .. } => f.write_str(CROSSSLOT),
+            Self::Postponed => f.write_str(
+                "TRYAGAIN An earlier request of the pipeline was not served in time. Nothing was done",
+            ),
             Self::Asks { .. } => f.write_str(
                 "TRYAGAIN The script asks for what this node knows, and was not run again in time",
             ),
@@ -197,7 +221,7 @@ mod tests {
             question: b"\x02\x04INFO".to_vec(),
         };
         let gone_far = gone(Some(GroupId(u32::MAX)), u64::MAX);
-        for not_served in [held, gone(None, 0), gone_far, asks] {
+        for not_served in [held, gone(None, 0), gone_far, asks, NotServed::Postponed] {
             let mut bytes = Vec::new();
             not_served.put(&mut bytes);
             assert_eq!(NotServed::decode(&bytes), Ok(not_served));

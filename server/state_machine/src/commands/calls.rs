@@ -118,14 +118,24 @@ impl Calls {
 
     /// Runs a script, and drops its denials if it is to run again on another thread.
     pub(super) fn unless_repeated(&self, run: impl FnOnce() -> Outcome) -> Outcome {
-        let before = self.denied.borrow().as_ref().map_or(0, Vec::len);
+        let before = self.denials();
         let outcome = run();
-        if let (Err(CommandError::StepBudget), Some(denied)) =
-            (&outcome, &mut *self.denied.borrow_mut())
-        {
-            denied.truncate(before);
+        if outcome == Err(CommandError::StepBudget) {
+            self.drop_denials(before);
         }
         outcome
+    }
+
+    /// The number of denials so far.
+    pub(super) fn denials(&self) -> usize {
+        self.denied.borrow().as_ref().map_or(0, Vec::len)
+    }
+
+    /// Drops the denials behind the first so many.
+    pub(super) fn drop_denials(&self, kept: usize) {
+        if let Some(denied) = &mut *self.denied.borrow_mut() {
+            denied.truncate(kept);
+        }
     }
 
     /// Removes and returns the records; `None` if there are none.

@@ -27,6 +27,7 @@ mod command;
 mod comparison;
 mod connection;
 mod context;
+mod counters_mark;
 mod cross_group;
 mod decimal;
 mod diagnostics;
@@ -114,6 +115,8 @@ pub use command::{
     Timeout, WriteHandler,
 };
 pub use context::{Counters, Published, ReadContext};
+pub(crate) use counters_mark::CountersMark;
+pub(crate) use cross_group::finds_keys_to_read;
 pub use cross_group::{PartCommand, finds_keys, needs_whole_groups};
 pub use dump::restored_entry;
 pub use error::CommandError;

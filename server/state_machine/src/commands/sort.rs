@@ -123,8 +123,11 @@ fn output<'a>(
     let source = SortSource::find(ctx, key)?;
     let range = options.range(source.len());
     // A stored result must not depend on the internal order of a set, nor must the result seen by a
-    // script.
-    let is_ordered = options.store.is_some() || ctx.level >= Level::V6 && ctx.is_scripted;
+    // script, nor the key at which the command is not served.
+    let checks_keys = ctx.script.scope.is_some() || !ctx.authority.serves_all();
+    let is_ordered = options.store.is_some()
+        || ctx.level >= Level::V6 && ctx.is_scripted
+        || ctx.level >= Level::V7 && checks_keys && !options.get.is_empty();
     let order = match options.order {
         SortOrder::Kept if is_ordered && matches!(source, SortSource::Set(_)) => {
             SortOrder::Elements { alpha: true }

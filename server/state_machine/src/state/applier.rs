@@ -4,6 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
+use super::execute::PipelineProgress;
 use super::{
     ASK_FOR_DIGEST, Admission, DIGEST_EVERY, EntryHead, Member, PROXIED, ProposalHead, Ran,
     ReadView, State, digest, empty_keyspace, end_reply, not_served_by,
@@ -40,6 +41,7 @@ pub(super) struct EntryProgress {
     pub(super) refuses_growth: bool,
     /// What is left of the memory that the leader has allowed.
     pub(super) budget: MemoryBudget,
+    pub(super) pipeline: PipelineProgress,
 }
 
 /// Returns the start of the random sequence of an entry's next writing command.

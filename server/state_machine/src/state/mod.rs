@@ -43,8 +43,9 @@ pub use checkpoint::{CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, 
 pub use digest::{ASK_FOR_DIGEST, DIGEST_EVERY, REMEMBERED_DIGESTS};
 pub use entry::{
     ENTRY_VERSION, EntryBytes, EntryHead, EntryWriter, MAX_PENDING_PROPOSALS, Origin,
-    PROPOSAL_HEAD_BYTES, PROXIED, ProposalHead, ProposalWriter, Proposals, ProxiedStep, Watched,
-    decode_head, decode_proposal_head, is_seal, may_bind_groups, proposals_of, split_proposals,
+    PROPOSAL_HEAD_BYTES, PROXIED, PipelineHead, ProposalHead, ProposalWriter, Proposals,
+    ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_bind_groups,
+    proposals_of, split_proposals,
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};

@@ -115,17 +115,15 @@ impl ReadView<'_> {
     }
 }
 
-/// Runs a command of a transaction, whose keys were found to be served here. Only a script can still
-/// use a key that is not served, if it names it while running. The transaction has begun, so no
-/// other group can run it; the command fails with an error of its own.
+/// Runs a command of a transaction, whose keys were found to be served here. Only a script or SORT
+/// can still meet a key that is not served. The command then fails with an error of its own, which
+/// stays unless the whole transaction [is undone](NotServed::undoes_transaction).
 pub fn as_step(out: &mut Encoder<'_>, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) -> Outcome {
     let start = out.position();
     let error = match run(out) {
         Err(CommandError::NotServed(not_served)) => match *not_served {
-            NotServed::Held { .. } | NotServed::Locked { .. } | NotServed::Asks { .. } => {
-                CommandError::composed(not_served.to_string())
-            }
             NotServed::Gone { .. } | NotServed::Scattered { .. } => CommandError::CROSSSLOT,
+            _ => CommandError::composed(not_served.to_string()),
         },
         outcome => return outcome,
     };

@@ -63,6 +63,8 @@ pub(crate) struct ClientReplies<'a> {
     script: ScriptInput<'a>,
     /// The next step of the current transaction.
     step: usize,
+    /// Where its reply and its failures begin.
+    begun: (usize, usize),
     /// The keys of the reads before this item have been prefetched.
     prefetched: usize,
     timer: CommandTimer,
@@ -84,6 +86,7 @@ impl<'a> ClientReplies<'a> {
             counters,
             script,
             step: 0,
+            begun: (0, 0),
             prefetched: 0,
             timer: CommandTimer::default(),
         };
@@ -127,7 +130,7 @@ impl<'a> ClientReplies<'a> {
         loop {
             let at = self.current.outcome.answered;
             match self.current.request.items.get(at) {
-                Some(item) if is_logged(item, self.refusals) => return true,
+                Some(_) if is_logged(&self.current.request, at, self.refusals) => return true,
                 Some(_) => {
                     if self.current.has_enough_before(at) || !self.answer_unlogged(view) {
                         self.current.hand_back(at);
@@ -156,6 +159,9 @@ impl<'a> ClientReplies<'a> {
         if at >= self.prefetched && at + 1 < asked.items.len() {
             self.prefetched = at + LOOK_AHEAD;
             (view.state.keyspace).prefetch(asked.keys_read(at..self.prefetched));
+        }
+        if !outcome.unserved.is_empty() && asked.items[at].is_write() {
+            outcome.refused.push(at);
         }
         let given = asked.given.as_ref();
         let script = &ScriptInput {
@@ -210,8 +216,8 @@ impl ReplySink for ClientReplies<'_> {
 
     #[inline(always)]
     fn begin_request(&mut self, view: &ReadView<'_>, _: Option<Protocol>) {
-        let next = (self.current.request.items).get(self.current.outcome.answered);
-        if !next.is_some_and(|item| is_logged(item, self.refusals)) {
+        let at = self.current.outcome.answered;
+        if !is_logged(&self.current.request, at, self.refusals) {
             assert!(self.catch_up(view), "{DIFFERENT}");
         }
     }
@@ -224,8 +230,8 @@ impl ReplySink for ClientReplies<'_> {
         if wanted == 1 || request.wants_ends || request.times_each {
             return 1;
         }
-        let next = request.items[outcome.answered..].iter().take(wanted);
-        next.take_while(|item| is_logged(item, self.refusals))
+        (outcome.answered..outcome.answered + wanted)
+            .take_while(|at| is_logged(request, *at, self.refusals))
             .count()
     }
 
@@ -253,12 +259,18 @@ impl ReplySink for ClientReplies<'_> {
     }
 
     fn begin_transaction(&mut self, _: usize) {
+        self.begun = self.writer().position();
         self.step = self.writer().begin_transaction();
     }
 
     fn step(&mut self, run: impl FnOnce(&mut Encoder<'_>) -> Outcome) {
         let step = self.step;
         self.step = self.writer().step(step, run);
+    }
+
+    fn take_back_transaction(&mut self) {
+        let begun = self.begun;
+        self.writer().rewind(begun);
     }
 
     fn end_transaction(&mut self) {

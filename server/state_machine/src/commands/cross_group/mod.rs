@@ -23,6 +23,7 @@ use std::collections::BTreeSet;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::GroupId;
 
+pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
 pub use whole_group::needs_whole_groups;
 

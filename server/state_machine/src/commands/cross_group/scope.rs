@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_frame::Args;
 
-use crate::commands::{Command, Handler, Keys, find, sort_patterns};
+use crate::commands::{Command, Keys, lookup_logged, sort_patterns};
 
 /// Number of uses of keys after the first missing one, and bytes of missing keys, at which a step is
 /// ended.
@@ -21,7 +21,6 @@ pub struct KeyScope<'a> {
     missing: RefCell<BTreeSet<Box<[u8]>>>,
     guesses: Cell<usize>,
     missing_bytes: Cell<usize>,
-    may_write: Cell<bool>,
 }
 
 /// Whether a request may use keys that it does not name.
@@ -31,6 +30,18 @@ pub fn finds_keys(command: &Command, args: Args<'_>) -> bool {
         || matches!(command.keys, Keys::Sorted { .. }) && !sort_patterns(args).is_empty()
 }
 
+/// Whether a request only reads, and may use keys that it does not name. Replicas need not agree on
+/// which keys these are.
+pub(crate) fn finds_keys_to_read(command: &Command, args: Args<'_>) -> bool {
+    match command.keys {
+        Keys::Inner { at } => {
+            let inner = args.from(at.into());
+            !inner.is_empty() && lookup_logged(inner).is_ok_and(|it| finds_keys_to_read(&it, inner))
+        }
+        _ => !command.is_write() && finds_keys(command, args),
+    }
+}
+
 impl<'a> KeyScope<'a> {
     pub(super) fn new(known: impl Iterator<Item = &'a [u8]>) -> Self {
         Self {
@@ -38,7 +49,6 @@ impl<'a> KeyScope<'a> {
             missing: RefCell::default(),
             guesses: Cell::new(0),
             missing_bytes: Cell::new(0),
-            may_write: Cell::new(true),
         }
     }
 
@@ -51,21 +61,6 @@ impl<'a> KeyScope<'a> {
         self.guesses
             .set(self.guesses.get() + usize::from(!missing.is_empty()));
         self.guesses.get() <= MAX_GUESSES && self.missing_bytes.get() <= MAX_MISSING_BYTES
-    }
-
-    /// The handler of the next step. The keys that a read-only script uses decide about the commit, so
-    /// it runs like a logged script, the same on all replicas.
-    pub(in crate::commands) fn handler_of(&self, command: &Command) -> Handler {
-        let name = command.name.strip_suffix("_ro");
-        let logged = name.filter(|_| command.runs_script());
-        let logged = logged.and_then(|name| find(name.as_bytes()));
-        self.may_write.set(logged.is_none());
-        logged.map_or(command.handler, |it| it.handler)
-    }
-
-    /// Whether the script of the current step may write.
-    pub(in crate::commands) fn may_write(&self) -> bool {
-        self.may_write.get()
     }
 
     pub(super) fn take_missing(&self) -> BTreeSet<Box<[u8]>> {

@@ -106,6 +106,7 @@ impl<'a> Scratch<'a> {
         let script = ScriptInput {
             scope: Some(&self.scope),
             may_be_killed: false,
+            is_step: true,
             ..*ctx.script
         };
         let (counters, changes) = (ctx.counters, ctx.counters.changes.get());
@@ -214,9 +215,12 @@ fn write_step(
     }
     let first_change = key_changes.len();
     ctx.database = step.database;
-    let outcome = match scope.handler_of(command) {
+    let logged = ctx.script.logged_form(command);
+    let outcome = match logged.map_or(command.handler, |it| it.0.handler) {
         Handler::Write(handler) => {
-            check_writable(ctx.upstream.mode, command).and_then(|()| handler(ctx, args, out))
+            let script = logged.map_or(*ctx.script, |it| it.1);
+            check_writable(ctx.upstream.mode, command)
+                .and_then(|()| ctx.with_script(&script, |ctx| handler(ctx, args, out)))
         }
         _ => {
             let chance = Cell::new(ctx.next_random());

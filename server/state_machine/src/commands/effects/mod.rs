@@ -21,6 +21,7 @@ mod tests;
 
 use bailiwick_frame::{Args, Encoder};
 
+pub(crate) use recording::EffectsMark;
 pub use recording::{Effects, EntryEffects};
 
 use super::{Command, Group, Outcome, WriteContext, WriteHandler};

@@ -274,6 +274,9 @@ fn run_script(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let (source, flags) = compiled(digest, text, ctx.level, ctx.script)?;
+    if ctx.script.is_read_only && flags.is_some_and(|flags| flags & NO_WRITES == 0) {
+        return Err(CANNOT_WRITE);
+    }
     flags::check_memory(flags, ctx.lacks_memory)?;
     let terms = RunOptions {
         request: call.request,

@@ -201,6 +201,9 @@ fn fcall(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     let (library, name) = find(ctx.scripts, args)?;
     let call = parse_call(args)?;
     let flags = library.functions[&name].flags;
+    if ctx.script.is_read_only && flags & NO_WRITES == 0 {
+        return Err(CANNOT_WRITE);
+    }
     flags::check_memory(Some(flags), ctx.lacks_memory)?;
     let terms = RunOptions {
         request: call.request,

@@ -1,8 +1,8 @@
 //! What a script gets from its caller, beside its request and the state.
 //!
 //! *Invariant: what a logged script does to the state depends only on those inputs that come from
-//! its log entry:* `memory_bytes`, `answers`, `limits` and `scope`. The others decide who watches it, and on which thread it
-//! runs.
+//! its log entry:* `memory_bytes`, `answers`, `limits`, `scope`, `is_step` and `is_read_only`. The
+//! others decide who watches it, and on which thread it runs.
 
 use std::cell::Cell;
 
@@ -10,6 +10,7 @@ use super::answers::GivenAnswers;
 use super::limited::Limits;
 use super::observer::ScriptObserver;
 use crate::commands::cross_group::KeyScope;
+use crate::commands::{Command, CommandRef, find};
 
 /// Step budget of a read-only script on a thread that serves other clients: at most a few
 /// milliseconds. A script that exceeds it is restarted on a thread of its group, so this work is
@@ -33,6 +34,10 @@ pub struct ScriptInput<'a> {
     pub limits: Option<&'a Limits>,
     /// The keys at hand, in a transaction across groups.
     pub scope: Option<&'a KeyScope<'a>>,
+    /// True in a transaction whose fate depends on the keys that the script uses.
+    pub is_step: bool,
+    /// True if it was called by a read-only command, and runs in its [logged form](Self::logged_form).
+    pub is_read_only: bool,
 }
 
 impl<'a> ScriptInput<'a> {
@@ -45,7 +50,24 @@ impl<'a> ScriptInput<'a> {
         answers: None,
         limits: None,
         scope: None,
+        is_step: false,
+        is_read_only: false,
     };
+
+    /// Returns the command and the inputs with which a read-only script runs as a step. All replicas
+    /// must see it use the same keys, which only the logged commands ensure.
+    #[inline]
+    pub(crate) fn logged_form(&self, command: &Command) -> Option<(CommandRef, Self)> {
+        if !self.is_step || !command.runs_script() {
+            return None;
+        }
+        let logged = find(command.name.strip_suffix("_ro")?.as_bytes())?;
+        let input = Self {
+            is_read_only: true,
+            ..*self
+        };
+        Some((logged, input))
+    }
 
     /// Returns these inputs for a thread that must not block, and so needs no observer.
     #[must_use]

@@ -91,10 +91,8 @@ pub(super) fn run_wrapped(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let command = lookup_logged(request)?;
-    let handler = script
-        .scope
-        .map_or(command.handler, |it| it.handler_of(&command));
-    ctx.with_script(script, |ctx| match handler {
+    let (command, script) = script.logged_form(&command).unwrap_or((command, *script));
+    ctx.with_script(&script, |ctx| match command.handler {
         Handler::Write(handler) => effects::run(ctx, &command, handler, request, out),
         Handler::Read(handler) => handler(&ctx.reader(), request, out),
         Handler::Node(_) | Handler::Container => Err(MALFORMED),

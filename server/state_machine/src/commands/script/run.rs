@@ -355,8 +355,7 @@ impl<'a, 'b> Running<'a, 'b> {
             access,
             input,
             level,
-            may_write: terms.is_some_and(|terms| terms.may_write)
-                && input.scope.is_none_or(|scope| scope.may_write()),
+            may_write: terms.is_some_and(|terms| terms.may_write) && !input.is_read_only,
             may_grow: terms.is_none_or(|terms| terms.may_grow),
             protocol: Protocol::Resp2,
             database,
@@ -373,7 +372,7 @@ impl<'a, 'b> Running<'a, 'b> {
             ended: None,
             is_out_of_memory: false,
             is_collecting: false,
-            is_at_home: terms.is_none_or(|terms| terms.is_at_home),
+            is_at_home: terms.is_none_or(|terms| terms.is_at_home) || input.is_step,
             told_us: None,
             is_loading: false,
             has_logged: false,

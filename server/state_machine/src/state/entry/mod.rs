@@ -15,6 +15,7 @@
 //!           | PROXIED protocol u8 database argument*       a command whose reply is kept
 //!           | PROXIED_TRANSACTION protocol u8 watched* step*   a transaction whose reply is
 //!           | AUTHOR number                         client that makes the following changes
+//!           | AUTHOR 2^63 + 4 requests + flags      the following requests are one pipeline
 //!           | BUDGET growth script                  memory for the following items, in bytes
 //! ```
 //!
@@ -37,6 +38,9 @@
 //!
 //! **Authors** are only recorded for clients that do not want to be notified of their own changes,
 //! so that their nodes can recognize these changes. No state depends on it.
+//!
+//! **Pipelines** ([`PipelineHead`]) are written as authors that no client has. So they may be proposed
+//! to a group of any level and build, which ignores them below level 7.
 //!
 //! **Levels.** An entry's first byte is its version and also the [`Level`] whose rules apply to it:
 //! the effect of a logged command on the state may differ between levels, and a command that was
@@ -96,6 +100,9 @@ const REFUSE_GROWTH: u8 = 10;
 const AUTHOR: u8 = 11;
 const BUDGET: u8 = 12;
 
+/// The bit of an author that makes it the head of a pipeline.
+const PIPELINE: u64 = 1 << 63;
+
 const STEP_COMMAND: u8 = 0;
 const STEP_ANSWERED: u8 = 1;
 
@@ -135,6 +142,34 @@ impl Origin {
     #[must_use]
     pub fn is_proxied(self) -> bool {
         self.node & PROXIED != 0
+    }
+}
+
+/// Precedes consecutive requests of one client. From [`Level::V7`] on, those behind one that is not
+/// served are [postponed](crate::authority::NotServed::Postponed).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PipelineHead {
+    /// The number of its commands and transactions in the log.
+    pub requests: u32,
+    /// True if one of them follows a read that is not logged. Other replicas cannot tell whether that
+    /// read meets a lock, so all requests are postponed if the group has any.
+    pub hides_reads: bool,
+    /// True if its transactions may run across groups.
+    pub is_atomic: bool,
+}
+
+impl PipelineHead {
+    fn number(self) -> u64 {
+        let flags = u64::from(self.hides_reads) << 1 | u64::from(self.is_atomic);
+        PIPELINE | u64::from(self.requests) << 2 | flags
+    }
+
+    fn of_number(number: u64) -> Self {
+        Self {
+            requests: (number >> 2) as u32,
+            hides_reads: number & 2 != 0,
+            is_atomic: number & 1 != 0,
+        }
     }
 }
 

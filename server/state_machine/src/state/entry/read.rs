@@ -11,8 +11,8 @@ use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, GENESIS,
-    NO_SPLICES, PROXIED_COMMAND, PROXIED_TRANSACTION, REFUSE_GROWTH, SEAL, STEP_ANSWERED,
-    STEP_COMMAND, TRANSACTION, Watched,
+    NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead, REFUSE_GROWTH, SEAL,
+    STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::MemoryBudget;
 use crate::configuration::take_members;
@@ -33,6 +33,7 @@ pub(crate) enum LoggedItem<'a> {
     Budget(MemoryBudget),
     /// The client that makes the following changes; 0 for none.
     Author(u64),
+    Pipeline(PipelineHead),
     /// The removal of up to this many expired keys.
     Expire(u64),
     /// The removal of a key from a database, to make room.
@@ -330,7 +331,10 @@ impl<'a> ItemReader<'a> {
                 growth_bytes: reader.varint()?,
                 script_bytes: reader.varint()?,
             }),
-            AUTHOR => LoggedItem::Author(reader.varint()?),
+            AUTHOR => match reader.varint()? {
+                number @ PIPELINE.. => LoggedItem::Pipeline(PipelineHead::of_number(number)),
+                number => LoggedItem::Author(number),
+            },
             EXPIRE => LoggedItem::Expire(reader.varint()?),
             EVICT => LoggedItem::Evict(reader.length()?, reader.string()?),
             GENESIS => LoggedItem::Genesis {

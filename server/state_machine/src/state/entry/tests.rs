@@ -35,6 +35,7 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
         LoggedItem::RefuseGrowth => "refuse growth".to_owned(),
         LoggedItem::Budget(budget) => format!("{budget:?}"),
         LoggedItem::Author(number) => format!("author {number}"),
+        LoggedItem::Pipeline(head) => format!("{head:?}"),
         LoggedItem::Expire(limit) => format!("expire {limit}"),
         LoggedItem::Evict(database, key) => format!("evict {database} {key:?}"),
         LoggedItem::Genesis {

@@ -11,14 +11,16 @@ use bytes::Bytes;
 use super::super::Member;
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_PENDING_PROPOSALS,
-    Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, ProxiedStep, REFUSE_GROWTH,
-    SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead, ProxiedStep,
+    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
 
 /// Size up to which an argument is copied together with the bytes behind it.
 const PADDED_BYTES: usize = 32;
+/// Size of the head of a pipeline: a tag, and a number whose highest bit is set.
+const PIPELINE_BYTES: usize = 1 + 10;
 
 /// Writes one entry: a head and any number of proposals. The buffer is reused from entry to entry,
 /// and holds a complete entry after each proposal.
@@ -213,6 +215,23 @@ impl<'a> ProposalWriter<'a> {
         put_varint(self.out, number);
     }
 
+    /// Adds the head of a pipeline, and returns its position.
+    pub fn pipeline(&mut self, head: PipelineHead) -> usize {
+        self.items += 1;
+        self.out.extend_from_slice(&pipeline_item(head));
+        self.out.len() - PIPELINE_BYTES
+    }
+
+    /// Replaces the head at this position, once its requests are known. It is removed if nothing
+    /// follows it.
+    pub fn revise_pipeline(&mut self, at: usize, head: PipelineHead) {
+        if self.out.len() == at + PIPELINE_BYTES {
+            self.items -= 1;
+            return self.out.truncate(at);
+        }
+        self.out[at..at + PIPELINE_BYTES].copy_from_slice(&pipeline_item(head));
+    }
+
     /// Adds the removal of up to `limit` keys that have expired.
     pub fn expire(&mut self, limit: u64) {
         self.item(EXPIRE);
@@ -307,6 +326,15 @@ impl<'a> ProposalWriter<'a> {
             _ => self.out.extend_from_slice(arg),
         }
     }
+}
+
+fn pipeline_item(head: PipelineHead) -> [u8; PIPELINE_BYTES] {
+    let number = head.number();
+    std::array::from_fn(|at| match at {
+        0 => AUTHOR,
+        1..10 => (number >> (7 * (at - 1))) as u8 | 0x80,
+        _ => 1,
+    })
 }
 
 fn runs_script(args: Args<'_>) -> bool {

@@ -5,26 +5,22 @@ use std::iter::once;
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::LOOK_AHEAD;
 use bailiwick_replication::LogIndex;
-use smallvec::SmallVec;
 
 use super::error::EntryFault;
+use super::pipeline::PipelineProgress;
 use super::sink::{Ran, ReplySink};
 use super::stopwatch::{RequestPlace, Stopwatch};
+use crate::authority::NotServed;
 use crate::commands::{
     self, Command, CommandError, CommandRef, Counters, Flag, LOOK_STEPS, Outcome, ScriptInput,
-    StepBudget,
+    StepBudget, finds_keys_to_read,
 };
-use crate::state::entry::{LoggedCall, LoggedTransaction};
-use crate::state::{
-    Applier, ItemReader, LoggedItem, LoggedStep, MAX_DATABASES, TransactionRefusal, as_step, refuse,
-};
+use crate::state::entry::LoggedCall;
+use crate::state::{Applier, ItemReader, LoggedItem, MAX_DATABASES, PipelineHead, refuse};
 
-const SKIPPED: CommandError = CommandError::text(
+pub(super) const SKIPPED: CommandError = CommandError::text(
     "ERR the operator has skipped the log entry of this command, so it had no effect",
 );
-
-/// A transaction of up to this many commands is run without an allocation.
-const USUAL_STEPS: usize = 8;
 
 /// An entry while it is executed.
 pub(super) struct Execution<'a> {
@@ -40,6 +36,8 @@ pub(super) struct Execution<'a> {
     pub(super) stopwatch: Option<Stopwatch<'a>>,
     /// The place of the next request.
     pub(super) place: RequestPlace,
+    /// A head that was read ahead, and that no command has followed yet.
+    pub(super) next_pipeline: Option<PipelineHead>,
 }
 
 /// Consecutive items that call one command in the same way.
@@ -48,6 +46,8 @@ struct RepeatedCalls {
     first: LoggedCall,
     count: usize,
     protocol: Option<Protocol>,
+    /// The head that precedes them.
+    pipeline: Option<PipelineHead>,
 }
 
 impl<'a> Execution<'a> {
@@ -68,10 +68,15 @@ impl<'a> Execution<'a> {
         loop {
             let other = self.read_commands(&mut batch)?;
             if batch.is_empty() && other.is_none() {
+                (self.applier.progress.pipeline, self.next_pipeline) = Default::default();
                 sink.end_proposal(&self.applier.view());
                 return Ok(None);
             }
             for calls in &batch {
+                if let Some(head) = calls.pipeline {
+                    self.begin_pipeline(head);
+                    at += 1;
+                }
                 if !self.commands(calls, sink) {
                     return Ok(Some(at));
                 }
@@ -79,11 +84,20 @@ impl<'a> Execution<'a> {
                 self.place.request += calls.count;
             }
             if let Some(item) = other {
+                if let Some(head) = self.next_pipeline.take() {
+                    self.begin_pipeline(head);
+                    at += 1;
+                }
                 self.other_item(&item, sink)?;
                 self.reader.recycle(item);
                 at += 1;
             }
         }
+    }
+
+    fn begin_pipeline(&mut self, head: PipelineHead) {
+        let (level, authority) = (self.applier.head.level, &self.applier.state.authority);
+        self.applier.progress.pipeline = PipelineProgress::begin(head, level, authority);
     }
 
     /// Decodes the next few commands, and fetches their keys into the cache together. Returns the
@@ -98,6 +112,10 @@ impl<'a> Execution<'a> {
         while total < LOOK_AHEAD && other.is_none() {
             let (first, protocol) = match self.reader.next_item()? {
                 Some(LoggedItem::Command(call, protocol)) if !self.is_skipped => (call, protocol),
+                Some(LoggedItem::Pipeline(head)) if self.next_pipeline.is_none() => {
+                    self.next_pipeline = Some(head);
+                    continue;
+                }
                 None => break,
                 item => {
                     other = item;
@@ -122,6 +140,7 @@ impl<'a> Execution<'a> {
                 first,
                 count,
                 protocol,
+                pipeline: self.next_pipeline.take(),
             });
             total += count;
             has_scripts |= command.runs_script();
@@ -167,6 +186,12 @@ impl<'a> Execution<'a> {
         let stopwatch = self.stopwatch.as_ref().filter(|_| !S::IS_LOCAL);
         while done < calls.count {
             sink.begin_request(&applier.view(), calls.protocol);
+            if applier.progress.pipeline.is_halted() {
+                sink.commands(postpone);
+                applier.progress.pipeline.advance(1, true);
+                done += 1;
+                continue;
+            }
             // Repeats have as many arguments as the first call, and no large ones.
             let timed = stopwatch.and_then(|stopwatch| {
                 let args = self
@@ -181,7 +206,8 @@ impl<'a> Execution<'a> {
                 calls.count - done
             };
             let (end, mut reply_bytes) = (done + sink.commands_at_once(wanted), 0);
-            let all = self.reader.repeated_args(calls.first, done..end);
+            let mut all = self.reader.repeated_args(calls.first, done..end);
+            let (before, mut is_served) = (done, true);
             applier.is_proxied = calls.protocol.is_some();
             sink.commands(|out| {
                 let ran = if applier.lacks_memory_for(command) {
@@ -195,14 +221,26 @@ impl<'a> Execution<'a> {
                     });
                     goes_on = ran.outcome != Err(CommandError::StepBudget);
                     ran
+                } else if !S::WANTS_READS && !command.is_write() {
+                    // It is logged only because later requests depend on whether it is served.
+                    let args = all.next().expect("there is a call");
+                    let not_served = applier.state.not_served(command, args);
+                    let refusal = not_served.map(|it| CommandError::NotServed(Box::new(it)));
+                    Ran::once(out, |_| refusal.map_or(Ok(()), Err))
                 } else {
                     applier.answer(command, database, all, script, out)
                 };
+                is_served = !matches!(ran.outcome, Err(CommandError::NotServed(_)));
                 done += ran.calls;
                 reply_bytes = out.position().saturating_sub(ran.last_start);
                 ran
             });
             applier.is_proxied = false;
+            let halts = !is_served
+                && (self.reader.repeated_args(calls.first, done - 1..done))
+                    .all(|args| !finds_keys_to_read(command, args));
+            let answered = if goes_on { done - before } else { 0 };
+            applier.progress.pipeline.advance(answered, halts);
             applier.serve();
             if let Some((stopwatch, began_ns, args)) = timed {
                 let place = RequestPlace {
@@ -230,7 +268,8 @@ impl<'a> Execution<'a> {
             }
             LoggedItem::Transaction(ref transaction, protocol) => {
                 sink.begin_request(&applier.view(), protocol);
-                self.transaction(transaction, protocol, sink)?;
+                let is_served = self.transaction(transaction, protocol, sink)?;
+                self.applier.progress.pipeline.advance(1, !is_served);
                 self.place.request += 1;
             }
             LoggedItem::Expire(_) | LoggedItem::Evict(..) if self.is_skipped => {}
@@ -250,6 +289,7 @@ impl<'a> Execution<'a> {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
             }
             LoggedItem::Author(number) => applier.counters.key_changes.set_author_number(number),
+            LoggedItem::Pipeline(head) => self.begin_pipeline(head),
             LoggedItem::Genesis {
                 databases,
                 hash_seed,
@@ -277,77 +317,8 @@ impl<'a> Execution<'a> {
         Ok(())
     }
 
-    fn transaction<S: ReplySink>(
-        &mut self,
-        transaction: &LoggedTransaction<'_>,
-        protocol: Option<Protocol>,
-        sink: &mut S,
-    ) -> Result<(), EntryFault> {
-        if self.is_skipped {
-            sink.refuse_transaction(TransactionRefusal::Failed(SKIPPED));
-            return Ok(());
-        }
-        for watched in &transaction.watched {
-            self.check_database(watched.database)?;
-        }
-        let (keys, len) = self.reader.peek_transactions();
-        if len > 1 {
-            (self.applier.state.keyspace).prefetch(keys[..len].iter().copied());
-        }
-        let mut commands = SmallVec::<[_; USUAL_STEPS]>::new();
-        for step in &transaction.steps {
-            if let LoggedStep::Command(call) = *step {
-                self.check_database(call.database)?;
-                let args = self.reader.args(call);
-                commands.push((look_up(args).ok_or_else(|| unknown(args))?, args));
-            }
-        }
-        let (applier, script) = (&mut self.applier, &self.script);
-        applier.is_proxied = protocol.is_some();
-        let lacks_memory = commands.iter().any(|(it, _)| applier.lacks_memory_for(it));
-        applier.is_proxied = false;
-        let all = commands.iter().map(|(command, args)| (&**command, *args));
-        let refusal = applier.view().check_transaction(&transaction.watched, all);
-        let no_memory = || TransactionRefusal::Failed(CommandError::OUT_OF_MEMORY.aborting_exec());
-        if let Some(refusal) = refusal.err().or_else(|| lacks_memory.then(no_memory)) {
-            sink.refuse_transaction(refusal);
-            if protocol.is_some() {
-                // Released builds do so, which shows in the first entry of a level.
-                applier.serve();
-            }
-            return Ok(());
-        }
-        sink.begin_transaction(transaction.steps.len());
-        let mut commands = commands.iter().copied();
-        let stopwatch = self.stopwatch.as_ref().filter(|_| !S::IS_LOCAL);
-        for step in &transaction.steps {
-            match *step {
-                LoggedStep::Answered(reply) => sink.answered_step(reply),
-                LoggedStep::Command(call) => {
-                    let (command, args) = commands.next().expect("each was looked up");
-                    if S::WANTS_READS || command.is_write() {
-                        let run = |out: &mut Encoder<'_>| {
-                            let began_ns = stopwatch.and_then(|it| it.start(&command, args));
-                            let ran =
-                                applier.answer(&command, call.database, once(args), script, out);
-                            if let Some((stopwatch, began_ns)) = stopwatch.zip(began_ns) {
-                                let reply_bytes = out.position().saturating_sub(ran.last_start);
-                                stopwatch.stop(began_ns, (command, args), self.place, reply_bytes);
-                            }
-                            ran.outcome
-                        };
-                        sink.step(|out| as_step(out, run));
-                    }
-                }
-            }
-        }
-        sink.end_transaction();
-        applier.serve();
-        Ok(())
-    }
-
     #[inline]
-    fn check_database(&self, database: usize) -> Result<(), EntryFault> {
+    pub(super) fn check_database(&self, database: usize) -> Result<(), EntryFault> {
         match database < self.applier.state.keyspace.databases() {
             true => Ok(()),
             false => Err(EntryFault::Unfit("it names a database that does not exist")),
@@ -355,13 +326,19 @@ impl<'a> Execution<'a> {
     }
 }
 
+#[cold]
+fn postpone(out: &mut Encoder<'_>) -> Ran {
+    let error = CommandError::NotServed(Box::new(NotServed::Postponed));
+    Ran::once(out, |out| refuse(error, out))
+}
+
 /// Looks up the command of a call. The entry may come from a peer, so it need not exist.
 #[inline(always)]
-fn look_up(args: Args<'_>) -> Option<CommandRef> {
+pub(super) fn look_up(args: Args<'_>) -> Option<CommandRef> {
     (!args.is_empty()).then(|| commands::lookup_logged(args).ok())?
 }
 
-fn unknown(args: Args<'_>) -> EntryFault {
+pub(super) fn unknown(args: Args<'_>) -> EntryFault {
     match args.get(0) {
         Some(name) => EntryFault::UnknownCommand(String::from_utf8_lossy(name).into_owned()),
         None => EntryFault::Unfit("it holds a command without a name"),

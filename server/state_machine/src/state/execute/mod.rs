@@ -24,18 +24,21 @@
 
 mod error;
 mod item;
+mod pipeline;
 mod proxied;
 mod single;
 mod sink;
 mod stopwatch;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{AccessClock, AccessPolicy};
 use bailiwick_replication::LogIndex;
 
 pub use error::ExecuteError;
+pub(super) use pipeline::PipelineProgress;
 pub use proxied::{ProxiedReply, ReplyLimits, decode_replies};
 pub use single::execute_single;
 pub use sink::{LocalClients, Ran, ReplySink};
@@ -187,6 +190,7 @@ impl Executor {
                 confirmed: None,
                 stopwatch: environment.stopwatch,
                 place: RequestPlace::default(),
+                next_pipeline: None,
             };
             self.run_proposals(execution, suspension, clients)
         };

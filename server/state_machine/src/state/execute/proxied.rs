@@ -200,6 +200,10 @@ impl ReplySink for KeptReplies<'_> {
         self.transaction.extend_from_slice(reply);
     }
 
+    fn take_back_transaction(&mut self) {
+        self.transaction.clear();
+    }
+
     fn end_transaction(&mut self) {
         ProxiedReply::Done(&std::mem::take(&mut self.transaction)).put(&mut self.replies);
     }

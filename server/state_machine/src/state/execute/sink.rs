@@ -80,6 +80,9 @@ pub trait ReplySink {
     /// Adds a reply that the client's node has logged with the transaction.
     fn answered_step(&mut self, _reply: &[u8]) {}
 
+    /// Takes back the reply of the transaction, which is undone and will be refused.
+    fn take_back_transaction(&mut self) {}
+
     /// Ends the reply of the transaction.
     fn end_transaction(&mut self) {}
 

@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use bailiwick_frame::Encoder;
+use bailiwick_replication::Level;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, ScriptInput};
 use bailiwick_state_machine::state::{Ran, ReadView, TransactionRefusal, as_step, replace_reply};
@@ -65,7 +66,12 @@ impl<'a> ReplyWriter<'a> {
                 out.rewind(start);
                 return false;
             }
-            Err(CommandError::NotServed(not_served)) => self.note_not_served(start, *not_served),
+            Err(CommandError::NotServed(not_served)) => {
+                if *not_served == NotServed::Postponed {
+                    self.timer.undo();
+                }
+                self.note_not_served(start, *not_served);
+            }
             Err(error) => self.outcome.failures.push((command, error)),
         }
         self.end_item();
@@ -100,12 +106,42 @@ impl<'a> ReplyWriter<'a> {
         if let Err(refusal) = view.check_transaction(&transaction.watched, all) {
             return self.refuse_transaction(refusal);
         }
+        let is_atomic = self.asked.keeps_order && self.asked.is_atomic;
+        let script = &ScriptInput {
+            is_step: view.state.level >= Level::V7,
+            ..*script
+        };
+        let (begun, mut obstacle) = (self.position(), None);
         let mut step = self.begin_transaction();
         for (command, database, args) in commands {
-            let run = |out: &mut Encoder<'_>| view.answer(&command, database, args, script, out);
+            let run = |out: &mut Encoder<'_>| {
+                let outcome = view.answer(&command, database, args, script, out);
+                if let Err(CommandError::NotServed(not_served)) = &outcome
+                    && script.is_step
+                    && not_served.undoes_transaction(is_atomic)
+                {
+                    obstacle = Some((**not_served).clone());
+                }
+                outcome
+            };
             step = self.step(step, |out| as_step(out, run));
+            if let Some(not_served) = obstacle.take() {
+                self.rewind(begun);
+                return self.refuse_transaction(TransactionRefusal::NotServed(not_served));
+            }
         }
         self.end_item();
+    }
+
+    /// The size of the replies, and the number of failures.
+    pub(super) fn position(&self) -> (usize, usize) {
+        (self.outcome.replies.len(), self.outcome.failures.len())
+    }
+
+    /// Takes back what was written since that [position](ReplyWriter::position).
+    pub(super) fn rewind(&mut self, (replies, failures): (usize, usize)) {
+        self.outcome.replies.truncate(replies);
+        self.outcome.failures.truncate(failures);
     }
 
     /// Begins the reply of a transaction, and returns the step of its first command.

@@ -15,8 +15,8 @@ use crate::group::order::member::Member;
 use crate::group::order::member::forwarding::Forwarded;
 use crate::proposal::{Item, Proposal, Unserved};
 
-/// Maximum number of served items that are turned away with an unserved one. Their connection asks
-/// for them one by one, and must be done within its timeout.
+/// Maximum number of served items that are turned away with an unserved one. Their connection needs
+/// further round trips for them.
 const BYSTANDERS_MAX: usize = 64;
 
 impl Member {

@@ -1,0 +1,84 @@
+//! [`Resumption`]: how a pipeline goes on behind a request that was not served.
+//!
+//! That request is repeated by itself, and those behind it are handed back and proposed again. What
+//! is kept here bounds the work and the time if that happens over and over.
+
+use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest, Target};
+use bailiwick_state_machine::authority::NotServed;
+
+/// Number of proposals whose reads are logged after one has met a lock.
+const WARY_PROPOSALS: u16 = 256;
+/// From the second time on that items are handed back, the next proposal is this many times shorter.
+const NARROWING: usize = 4;
+
+/// What a connection has learned from requests that were not served.
+pub(crate) struct Resumption {
+    /// Maximum number of items in the next proposal.
+    pub(super) max_items: usize,
+    /// The groups for which a request of this batch has waited in vain.
+    stalled: Vec<Target>,
+    wary_proposals: u16,
+}
+
+impl Resumption {
+    pub(crate) fn new() -> Self {
+        Self {
+            max_items: usize::MAX,
+            stalled: Vec::new(),
+            wary_proposals: 0,
+        }
+    }
+
+    #[inline]
+    pub(super) fn begin_batch(&mut self) {
+        self.max_items = usize::MAX;
+        self.stalled.clear();
+    }
+
+    /// Decides how a proposal in a cluster keeps its order.
+    #[inline]
+    pub(super) fn prepare(&mut self, request: &mut ProposalRequest) {
+        self.max_items = self.max_items.saturating_mul(2);
+        // What is not repeated cannot be overtaken.
+        request.keeps_order = !self.is_stalled(request.target) || request.finds_keys();
+        request.logs_reads_before = 0;
+        if self.wary_proposals > 0 && request.keeps_order {
+            self.wary_proposals -= 1;
+            request.logs_reads_before = request.items.iter().rposition(Item::is_write).unwrap_or(0);
+        }
+    }
+
+    /// Whether the requests of this batch no longer wait for that group's keys.
+    pub(crate) fn is_stalled(&self, target: Target) -> bool {
+        self.stalled.contains(&target)
+    }
+
+    /// Notes that a request has waited for the whole timeout.
+    pub(crate) fn note_stalled(&mut self, target: Target) {
+        if !self.is_stalled(target) {
+            self.stalled.push(target);
+        }
+    }
+
+    /// Hands back what has to wait for an unserved item of an answered proposal. Returns that item.
+    pub(crate) fn hand_back(&mut self, proposal: &mut Proposal) -> Option<usize> {
+        let (target, asked) = (proposal.request.target, proposal.request.items.len());
+        if target.group().is_none() || self.is_stalled(target) && !proposal.request.keeps_order {
+            return None;
+        }
+        let item = proposal.hand_back_behind_unserved()?;
+        let reason = proposal.outcome.unserved.last().map(|it| &it.not_served);
+        if matches!(
+            reason,
+            Some(NotServed::Locked { .. } | NotServed::Postponed)
+        ) {
+            self.wary_proposals = WARY_PROPOSALS;
+        }
+        self.max_items = match self.max_items {
+            usize::MAX if item + 1 == asked => usize::MAX,
+            usize::MAX => asked,
+            _ => (2 * (item + 1)).max(asked / NARROWING),
+        };
+        Some(item)
+    }
+}
