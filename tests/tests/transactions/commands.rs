@@ -153,7 +153,7 @@ fn scripts_and_functions_find_their_keys_in_any_groups() {
         )
     };
     assert_eq!(
-        client.call(&format!("MSET{}", (0..40).map(link).collect::<String>())),
+        client.call(&format!("MSET{}", (0..100).map(link).collect::<String>())),
         "+OK"
     );
     let refused = client.call(&format!("EVAL \"{endless}\" 1 eu:0"));
@@ -165,8 +165,8 @@ fn scripts_and_functions_find_their_keys_in_any_groups() {
         client,
         &[
             ("MGET eu:0 us:1", "*2|$4|us:1|$4|eu:2"),
-            (&format!("EVAL \"{endless}\" 1 eu:20"), "$-1"),
-            ("MGET eu:20 us:39", "*2|$1|x|$1|x"),
+            (&format!("EVAL \"{endless}\" 1 eu:80"), "$-1"),
+            ("MGET eu:80 us:99", "*2|$1|x|$1|x"),
         ],
     );
 

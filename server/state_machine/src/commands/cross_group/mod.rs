@@ -12,6 +12,7 @@
 //! The first three reply with an array: the replies of the steps, if they count, and a
 //! [`PartReport`]. After an error, nothing was done.
 
+mod discovery;
 mod install;
 mod part;
 mod scope;
@@ -30,13 +31,15 @@ pub use whole_group::needs_whole_groups;
 use super::authority::{MALFORMED, group_at};
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::{
-    Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
+    Command, CommandError, CountersMark, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext,
+    WriteContext,
 };
 use crate::authority::Share;
 use crate::transactions::{
     CommitRecord, MAX_LOAN_BYTES, PartReport, PreparedPart, Priority, TransactionId, Verdict,
     WriteSet,
 };
+use discovery::run_decisive;
 use install::install;
 use part::{GroupPart, report_only};
 use scratch::{Scratch, read_step};
@@ -275,10 +278,11 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         if let Some(report) = obstacle(ctx, &part, false)? {
             return report_only(&report, start, out);
         }
-        let published = ctx.counters.published.borrow().len();
+        let mark = CountersMark::new(ctx.counters);
         let committed = commit(ctx, &part, out);
-        if committed != Ok(true) {
-            ctx.counters.published.borrow_mut().truncate(published);
+        match committed {
+            Ok(true) => mark.keep(),
+            _ => mark.roll_back(),
         }
         committed.map(drop)
     })
@@ -291,15 +295,9 @@ fn commit(
     out: &mut Encoder<'_>,
 ) -> Result<bool, CommandError> {
     let (head, start) = (&part.head, out.position());
-    let mut scratch = Scratch::new(part, part.keys, ctx.keyspace, ctx.now_ms)?;
-    scratch.run(part, ctx, out)?;
-    let missing = scratch.take_missing();
-    if !missing.is_empty() {
-        // The names of the missing keys may follow from these, so they must not change meanwhile.
-        (ctx.authority.transactions).reserve(part.keys.iter(), head.priority, true, ctx.now_ms);
-        return report_missing(&missing, start, out).map(|()| false);
-    }
-    let (own, lent) = scratch.into_writes(part)?;
+    let Some((own, lent)) = run_decisive(ctx, part, out)? else {
+        return Ok(false);
+    };
     let verdict = |set: &WriteSet| Some(Verdict::Commit(&set.encode(MAX_LOAN_BYTES)?).encode());
     let Some(verdicts) = lent.iter().map(verdict).collect::<Option<Vec<_>>>() else {
         return report_only(&PartReport::TooLarge, start, out).map(|()| false);

@@ -1,0 +1,57 @@
+//! Runs the decider's steps again as long as they meet keys that its own group can add.
+//!
+//! Nothing else happens within an entry, so these keys need no lock, and no further attempt.
+
+use std::collections::BTreeSet;
+use std::iter::once;
+
+use bailiwick_frame::{Encoder, RequestBuf};
+
+use super::part::GroupPart;
+use super::report_missing;
+use super::scratch::Scratch;
+use crate::authority::Place;
+use crate::commands::{CommandError, CountersMark, WriteContext};
+use crate::transactions::WriteSet;
+
+/// Maximum number of runs in one entry. Each may take as long as a script can.
+const MAX_RUNS: usize = 8;
+
+/// Returns the changes of the group's own keys, and those for each loan. `None` if keys are missing,
+/// which has been reported then.
+pub(super) fn run_decisive(
+    ctx: &mut WriteContext<'_>,
+    part: &GroupPart<'_>,
+    out: &mut Encoder<'_>,
+) -> Result<Option<(WriteSet, Vec<WriteSet>)>, CommandError> {
+    let (priority, start, growth_left) = (part.head.priority, out.position(), *ctx.growth_left);
+    let (mut found, mut runs) = (BTreeSet::<Box<[u8]>>::new(), 0);
+    loop {
+        let added = found.iter().map(|key| &**key);
+        let widened = (runs > 0).then(|| RequestBuf::of(part.keys.iter().chain(added)));
+        let keys = widened.as_ref().map_or(part.keys, |it| it.get(0));
+        let mut scratch = Scratch::new(part, keys, ctx.keyspace, ctx.now_ms)?;
+        let mark = CountersMark::new(ctx.counters);
+        let ran = scratch.run(part, ctx, out);
+        let mut missing = scratch.take_missing();
+        if ran.is_err() || missing.is_empty() {
+            mark.keep();
+            return ran.and_then(|()| scratch.into_writes(part)).map(Some);
+        }
+        mark.roll_back();
+        out.rewind(start);
+        (*ctx.growth_left, runs) = (growth_left, runs + 1);
+        let (authority, known) = (&mut *ctx.authority, found.len());
+        let is_free = |key: &[u8]| {
+            authority.place(key) == Place::Here
+                && (authority.transactions.conflict(once(key), priority, false)).is_none()
+        };
+        found.extend(missing.iter().filter(|key| is_free(key)).cloned());
+        if found.len() == known || runs == MAX_RUNS {
+            // The names of the missing keys may follow from these, so they must not change meanwhile.
+            (authority.transactions).reserve(keys.iter(), priority, true, ctx.now_ms);
+            missing.append(&mut found);
+            return report_missing(&missing, start, out).map(|()| None);
+        }
+    }
+}
