@@ -7,6 +7,7 @@ mod chaos;
 mod commands;
 mod conflicts;
 mod failures;
+mod flush;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};

@@ -133,6 +133,7 @@ fn listings_and_exports_have_open_and_strong_keys_once() {
         ("DBSIZE", ":0"),
     ];
     check(&mut other.lines(), &all);
+    check(&mut client, &[("SWAPDB 0 1", "those of open prefixes")]);
     check(&mut client, &all);
     for node in [1, 2] {
         world.cluster.kill(node).unwrap();

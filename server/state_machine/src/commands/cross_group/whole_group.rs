@@ -137,3 +137,6 @@ impl<'a> WholeGroup<'a> {
         Some((self.changes, written.into_iter().collect()))
     }
 }
+
+#[cfg(test)]
+mod tests;
