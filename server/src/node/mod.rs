@@ -23,6 +23,7 @@ pub mod system;
 pub mod thresholds;
 pub mod topology;
 mod users;
+pub mod wait_lines;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -130,6 +131,8 @@ pub struct Node {
     pub pause: Pause,
     /// The order of this node's transactions across groups.
     pub key_turns: Arc<KeyTurns>,
+    /// The requests that wait for keys of several groups.
+    pub wait_lines: Arc<wait_lines::WaitLines>,
     /// Following Redis servers.
     pub following: Following,
     /// The last count of keys by size.
@@ -315,6 +318,7 @@ impl Node {
             pubsub,
             pause: Pause::default(),
             key_turns: Arc::default(),
+            wait_lines: Arc::default(),
             following: Following::default(),
             status_reports: Mutex::default(),
             latency: Mutex::default(),

@@ -8,6 +8,9 @@
 //!   ([`Standby::summon_for`]);
 //! * after any entry that has left something in its key (`Standby::note_applied`).
 //!
+//! The *lookouts* of requests for keys of several groups are only told that a key has changed
+//! ([`Standby::add_lookout`]).
+//!
 //! Invariant: if a key has something for requests that stand by, one of them is summoned, or the
 //! key is in `unchecked`. So requests are added under the read lock of the state and checked under
 //! the lock that changes it. The state is locked before the table.
@@ -22,7 +25,7 @@ use bailiwick_state_machine::commands::{CommandRef, Supply};
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::waiters::AwaitedType;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::wakeups::{WakeReason, Waker, Wakeup};
 use crate::proposal::{Item, ProposalRequest};
@@ -45,6 +48,8 @@ struct StandbyTable {
     /// By their numbers, which are in the order of arrival.
     requests: BTreeMap<u64, StandbyRequest>,
     queues: HashMap<u64, StandbyQueue>,
+    /// By the hash of their key, and their number.
+    lookouts: BTreeMap<(u64, u64), KeyLookout>,
     last_number: u64,
     last_arrival_ms: i64,
     /// Keys to check again, because a summoned request may have left something in them.
@@ -72,6 +77,18 @@ struct StandbyRequest {
     hashes: Vec<u64>,
     /// Present once it is summoned, and closed when it leaves.
     summons: Option<watch::Sender<()>>,
+}
+
+struct KeyLookout {
+    database: usize,
+    key: Box<[u8]>,
+    changed: Arc<Notify>,
+}
+
+/// The place of a lookout, which is given up when this is dropped.
+pub struct LookoutPlace {
+    standby: Arc<Standby>,
+    at: (u64, u64),
 }
 
 /// The place of a request that stands by. It is dropped when the wait is over or the group has
@@ -161,6 +178,30 @@ impl Standby {
         })
     }
 
+    /// Has `changed` notified after each entry that may have changed a key or the group's prefixes.
+    /// The caller reads the state afterwards, so that it misses nothing.
+    #[must_use]
+    pub fn add_lookout(
+        self: &Arc<Self>,
+        (database, key): (usize, &[u8]),
+        changed: Arc<Notify>,
+    ) -> LookoutPlace {
+        let mut table = self.table.lock();
+        table.last_number += 1;
+        let at = (ChangeLog::hash(self.seed, database, key), table.last_number);
+        let lookout = KeyLookout {
+            database,
+            key: key.into(),
+            changed,
+        };
+        table.lookouts.insert(at, lookout);
+        self.is_in_use.store(true, Ordering::Release);
+        LookoutPlace {
+            standby: self.clone(),
+            at,
+        }
+    }
+
     /// For a request that goes to the log at once: the time of arrival that puts it behind those
     /// that stand by, if the log's own may not.
     #[must_use]
@@ -220,6 +261,7 @@ impl Standby {
             // The group decides whether their keys are frozen or have moved.
             table.summon_all();
         }
+        table.notify_lookouts(changes.as_ref().and_then(ChangeLog::hashes));
         let StandbyTable {
             queues, unchecked, ..
         } = &mut *table;
@@ -248,9 +290,10 @@ impl Standby {
     #[must_use]
     pub fn keys(&self) -> Vec<(usize, Box<[u8]>, bool)> {
         let table = self.table.lock();
-        let queues = table.queues.values();
+        let (queues, lookouts) = (table.queues.values(), table.lookouts.values());
         queues
             .map(|queue| (queue.database, queue.key.clone(), queue.or_absent > 0))
+            .chain(lookouts.map(|it| (it.database, it.key.clone(), false)))
             .collect()
     }
 }
@@ -263,6 +306,25 @@ impl StandbyTable {
 
     fn summon_all(&mut self) {
         self.requests.values_mut().for_each(StandbyRequest::summon);
+        self.notify_lookouts(None);
+    }
+
+    /// Notifies the lookouts of the keys with these hashes, or of all keys.
+    fn notify_lookouts(&self, hashes: Option<&[u64]>) {
+        let Some(hashes) = hashes.filter(|_| !self.lookouts.is_empty()) else {
+            return self
+                .lookouts
+                .values()
+                .for_each(|it| it.changed.notify_one());
+        };
+        for &hash in hashes {
+            let lookouts = self.lookouts.range((hash, 0)..=(hash, u64::MAX));
+            lookouts.for_each(|(_, it)| it.changed.notify_one());
+        }
+    }
+
+    fn is_in_use(&self) -> bool {
+        !self.requests.is_empty() || !self.lookouts.is_empty()
     }
 
     /// Summons the first requests of a key that can use up a supply. Adds them to `numbers`, and
@@ -354,8 +416,15 @@ impl Drop for StandbyPlace {
                 table.unchecked.push(hash);
             }
         }
-        let is_in_use = !table.requests.is_empty();
-        self.standby.is_in_use.store(is_in_use, Ordering::Release);
+        (self.standby.is_in_use).store(table.is_in_use(), Ordering::Release);
+    }
+}
+
+impl Drop for LookoutPlace {
+    fn drop(&mut self) {
+        let mut table = self.standby.table.lock();
+        table.lookouts.remove(&self.at);
+        (self.standby.is_in_use).store(table.is_in_use(), Ordering::Release);
     }
 }
 

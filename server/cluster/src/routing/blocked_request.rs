@@ -42,7 +42,7 @@ use crate::group::wakeups::{WakeReason, Wakeup};
 /// Interval for checking for a reply that was never announced.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 /// Delay before a group that could not be asked is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+pub const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// For `_BLOCK`: the client arrives now.
 const NOW: i64 = 0;
@@ -50,7 +50,8 @@ const NOW: i64 = 0;
 /// The error for a request that may or may not have been served.
 const UNCERTAIN: &str = "UNCERTAIN The command waited for keys, and whether it was served could \
                          not be learnt: it may have been done. Read the keys before repeating it";
-const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+/// The error for a request that `CLIENT UNBLOCK` has ended.
+pub const UNBLOCKED: &str = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
 
 /// A blocked request's view of its node.
 pub trait BlockingContext {
@@ -253,6 +254,12 @@ impl BlockedRequest {
     #[must_use]
     pub fn wakeup(&self) -> &Wakeup {
         &self.wakeup
+    }
+
+    /// The read that asks its group whether it still waits there.
+    #[must_use]
+    pub fn inquiry(&self) -> RequestBuf {
+        about(b"_WAITS", self.wakeup.id())
     }
 
     /// Its first key.
@@ -506,14 +513,7 @@ impl BlockedRequest {
         if reply.starts_with(b"-UNCERTAIN") {
             return BlockOutcome::Unknown(reply.to_vec());
         }
-        let refusals: [&[u8]; 5] = [
-            b"-BUSY",
-            b"-CLUSTERDOWN",
-            b"-TRYAGAIN",
-            b"-MISCONF",
-            b"-OOM",
-        ];
-        if refusals.iter().any(|refusal| reply.starts_with(refusal)) {
+        if is_turned_away(reply) {
             self.is_settled = !self.was_asked;
             return BlockOutcome::Refused(reply.to_vec());
         }
@@ -548,9 +548,23 @@ impl BlockedRequest {
     }
 }
 
-/// Whether a read has found nothing.
-fn is_null(reply: &[u8]) -> bool {
-    reply == b"*-1\r\n" || reply == b"_\r\n"
+/// Whether a request has found nothing.
+#[must_use]
+pub fn is_null(reply: &[u8]) -> bool {
+    matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
+}
+
+/// Whether a request has had no effect, for a reason that may pass.
+#[must_use]
+pub fn is_turned_away(reply: &[u8]) -> bool {
+    let refusals: [&[u8]; 5] = [
+        b"-BUSY",
+        b"-CLUSTERDOWN",
+        b"-TRYAGAIN",
+        b"-MISCONF",
+        b"-OOM",
+    ];
+    refusals.iter().any(|refusal| reply.starts_with(refusal))
 }
 
 #[cfg(test)]

@@ -78,14 +78,17 @@ impl<'a, G: Groups> TransactionAttempt<'a, G> {
                 });
             }
         }
-        let mut words = Vec::new();
+        let (mut words, popped) = (Vec::new(), answers.first().and_then(PartAnswer::element));
         for planned in &to.steps {
             let before = words.len();
-            planned.put_words(self.request, &mut words);
+            planned.put_words(self.request, popped, &mut words);
             let database = self.request.steps[planned.step].database;
-            part.steps.push((database, words.len() - before));
+            if words.len() > before {
+                part.steps.push((database, words.len() - before));
+            }
         }
         part.lent = to.lent.len();
+        part.is_one_command = self.plan.is_one_command;
         self.groups
             .send(to.group, &part_command(command, &part, to.keys(), &words))
     }

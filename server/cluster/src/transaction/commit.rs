@@ -16,7 +16,15 @@ use super::reply::PartAnswer;
 use crate::proposal::ProposalOutcome;
 
 /// The errors after which a command is known not to have run.
-const REFUSALS: [&str; 5] = ["CLUSTERDOWN ", "BUSY ", "LOADING ", "MISCONF ", "OOM "];
+const REFUSALS: [&str; 7] = [
+    "CLUSTERDOWN ",
+    "BUSY ",
+    "LOADING ",
+    "MISCONF ",
+    "OOM ",
+    "WRONGTYPE ",
+    "NOGROUP ",
+];
 
 const UNPREPARED: CommandError = CommandError::text(
     "CLUSTERDOWN A group of the keys has not answered in time; see CLUSTER STATUS. Nothing was done",

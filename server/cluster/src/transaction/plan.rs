@@ -5,16 +5,24 @@
 //! patterns. Central steps run in the decider, which borrows the values of their keys. A step about
 //! all keys runs in every group of the [`Census`].
 //!
+//! Queues can be long, so their commands avoid loans. XREAD is split into its streams. Outside of
+//! MULTI, so is XREADGROUP, and LMOVE becomes a pop in a participant and a push in the decider; if one
+//! of these pieces fails, the attempt has no effect. A pop is decided by the group of its last key: the
+//! client's node has cut it off behind the first that has something.
+//!
 //! *Invariant: all steps that use a key run in one group, in their order.* So a step that shares a
 //! key with a central one is central, too.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use bailiwick_keyspace::list::End;
 use bailiwick_keyspace::slot_range::covers;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::commands::{CommandError, FanOut, finds_keys, needs_whole_groups};
+use bailiwick_state_machine::commands::{
+    CommandError, FanOut, SourceUse, Sources, finds_keys, needs_whole_groups,
+};
 
 use super::request::{RequestStep, TransactionRequest};
 use super::{Distance, Groups};
@@ -40,11 +48,13 @@ pub(super) struct Findings {
 }
 
 /// A step, or what one group does of a step that is split.
-pub(super) struct PlannedStep {
+pub(super) struct PlannedStep<'a> {
     /// Index into the request's steps.
     pub(super) step: usize,
     /// Indexes of the arguments that are its keys, if the step is split.
     pub(super) keys: Option<Vec<usize>>,
+    /// Those of the whole step, if it is split and has any.
+    sources: Option<Sources<'a>>,
     /// `None` if it is central.
     home: Option<GroupId>,
 }
@@ -56,7 +66,7 @@ pub(super) struct Assignment<'a> {
     pub(super) kept: Vec<&'a [u8]>,
     /// Those that it lends to the decider.
     pub(super) lent: Vec<&'a [u8]>,
-    pub(super) steps: Vec<PlannedStep>,
+    pub(super) steps: Vec<PlannedStep<'a>>,
     /// Its share, if the whole group takes part.
     pub(super) share: Option<&'a [u8]>,
 }
@@ -65,6 +75,8 @@ pub(super) struct Assignment<'a> {
 pub(super) struct TransactionPlan<'a> {
     pub(super) decider: Assignment<'a>,
     pub(super) participants: Vec<Assignment<'a>>,
+    /// True if the steps are pieces of one write that may fail.
+    pub(super) is_one_command: bool,
 }
 
 type Homes<'a> = BTreeMap<&'a [u8], GroupId>;
@@ -93,8 +105,8 @@ impl Findings {
     }
 }
 
-impl PlannedStep {
-    fn key_names<'a>(&self, request: &TransactionRequest<'a>) -> Vec<&'a [u8]> {
+impl<'a> PlannedStep<'a> {
+    fn key_names(&self, request: &TransactionRequest<'a>) -> Vec<&'a [u8]> {
         let step = request.steps[self.step];
         match &self.keys {
             Some(keys) => keys.iter().map(|at| step.args.arg(*at)).collect(),
@@ -102,16 +114,35 @@ impl PlannedStep {
         }
     }
 
-    /// Appends its command and arguments.
-    pub(super) fn put_words<'a>(
+    /// Appends its command and arguments, if it has anything to do. `popped` is the element that a
+    /// participant has replied with.
+    pub(super) fn put_words<'w>(
         &self,
         request: &TransactionRequest<'a>,
-        words: &mut Vec<&'a [u8]>,
-    ) {
+        popped: Option<&'w [u8]>,
+        words: &mut Vec<&'w [u8]>,
+    ) where
+        'a: 'w,
+    {
         let step = request.steps[self.step];
         let Some(keys) = &self.keys else {
-            return words.extend(step.args.iter());
+            return step.args.iter().for_each(|word| words.push(word));
         };
+        if let Some(sources) = &self.sources {
+            let (key, number) = (step.args.arg(keys[0]), sources.number_at(keys[0]));
+            return match (sources.usage, number, popped) {
+                (SourceUse::Move { from, .. }, 0, _) => {
+                    words.extend([if from == End::Front { b"LPOP" } else { b"RPOP" }, key])
+                }
+                (SourceUse::Move { to, .. }, _, Some(popped)) => words.extend([
+                    if to == End::Front { b"LPUSH" } else { b"RPUSH" },
+                    key,
+                    popped,
+                ]),
+                (SourceUse::Move { .. }, _, None) => {}
+                _ => (sources.words_for_stream(number)).for_each(|word| words.push(word)),
+            };
+        }
         let width = 1 + usize::from(is_mset(step));
         words.push(step.args.arg(0));
         words.extend((keys.iter().flat_map(|at| *at..at + width)).map(|at| step.args.arg(at)));
@@ -168,6 +199,10 @@ impl<'a> TransactionPlan<'a> {
         let candidates = all.iter().map(|(group, central)| (*group, *central));
         let candidates = candidates.filter(|it| census.is_empty() || census.contains_key(&it.0));
         let forced = findings.decider.filter(|it| all.contains_key(it));
+        let is_one_command = !request.only_reads()
+            && request.is_command
+            && steps.iter().any(|it| it.sources.is_some());
+        let forced = forced.or_else(|| Some(homes[last_list_key(request)?]));
         let decider =
             forced.unwrap_or_else(|| choose_decider(groups, candidates, request.only_reads()));
         if !central.is_empty() {
@@ -190,6 +225,7 @@ impl<'a> TransactionPlan<'a> {
         Ok(Self {
             decider: all.remove(&decider).expect("it was added"),
             participants: all.into_values().collect(),
+            is_one_command,
         })
     }
 
@@ -202,6 +238,29 @@ impl<'a> TransactionPlan<'a> {
 
 fn is_mset(step: RequestStep<'_>) -> bool {
     step.command.name == "mset" && step.args.len() % 2 == 1
+}
+
+/// The last key of a pop or a move outside of MULTI.
+fn last_list_key<'a>(request: &TransactionRequest<'a>) -> Option<&'a [u8]> {
+    let step = request.steps.first().filter(|_| request.is_command)?;
+    match step.sources()?.usage {
+        SourceUse::Read | SourceUse::ReadGroup { .. } => None,
+        _ => step.keys().last(),
+    }
+}
+
+/// The sources of a step that is split into one piece for each key.
+fn split_sources<'a>(
+    request: &TransactionRequest<'a>,
+    step: RequestStep<'a>,
+) -> Option<Sources<'a>> {
+    step.sources().filter(|sources| match sources.usage {
+        SourceUse::Read => sources.is_divisible(),
+        SourceUse::ReadGroup { .. } => request.is_command && sources.is_divisible(),
+        // The pieces would not check a time-out.
+        SourceUse::Move { .. } => request.is_command && !step.command.name.starts_with('b'),
+        SourceUse::PopList | SourceUse::PopSortedSet => false,
+    })
 }
 
 /// The group of each key. A watched key stays with the group that has reported its state.
@@ -232,7 +291,11 @@ fn locate<'a>(
     Ok(homes)
 }
 
-fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>, census: &Census) -> Vec<PlannedStep> {
+fn split<'a>(
+    request: &TransactionRequest<'a>,
+    homes: &Homes<'_>,
+    census: &Census,
+) -> Vec<PlannedStep<'a>> {
     let mut planned = Vec::with_capacity(request.steps.len());
     for (at, &step) in request.steps.iter().enumerate() {
         let (command, args) = (step.command, step.args);
@@ -240,6 +303,7 @@ fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>, census: &Census) -
             planned.extend(census.keys().map(|group| PlannedStep {
                 step: at,
                 keys: None,
+                sources: None,
                 home: Some(*group),
             }));
             continue;
@@ -252,7 +316,19 @@ fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>, census: &Census) -
             planned.extend(parts.into_iter().map(|part| PlannedStep {
                 step: at,
                 keys: Some(part.keys),
+                sources: None,
                 home: part.target.group(),
+            }));
+            continue;
+        }
+        if parts.len() > 1
+            && let Some(sources) = split_sources(request, step)
+        {
+            planned.extend(command.keys.indexes(args).map(|key| PlannedStep {
+                step: at,
+                keys: Some(vec![key]),
+                sources: Some(sources.clone()),
+                home: Some(homes[args.arg(key)]),
             }));
             continue;
         }
@@ -264,6 +340,7 @@ fn split(request: &TransactionRequest<'_>, homes: &Homes<'_>, census: &Census) -
         planned.push(PlannedStep {
             step: at,
             keys: None,
+            sources: None,
             home,
         });
     }
@@ -296,7 +373,7 @@ fn choose_decider(
 /// Makes the steps central that share a key with a central one.
 fn widen<'a>(
     request: &TransactionRequest<'a>,
-    steps: &mut [PlannedStep],
+    steps: &mut [PlannedStep<'a>],
     central: &mut BTreeSet<&'a [u8]>,
 ) {
     let mut users = BTreeMap::<&[u8], Vec<usize>>::new();

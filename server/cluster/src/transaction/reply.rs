@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bailiwick_frame::{Encoder, Protocol, ReplyRef, reply};
-use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut, Keys};
 use bailiwick_state_machine::state::replace_reply;
 use bailiwick_state_machine::transactions::PartReport;
 
@@ -45,6 +45,11 @@ impl PartAnswer {
             .expect("it was decoded before")
     }
 
+    /// The string with which its first step has replied.
+    pub(super) fn element(&self) -> Option<&[u8]> {
+        ReplyRef::bulk(&self.outcome.replies[self.steps.first()?.clone()])
+    }
+
     /// The size of the values that the group has lent.
     pub(super) fn loan_bytes(&self) -> usize {
         match self.report() {
@@ -70,7 +75,7 @@ pub(super) fn write_reply(
     outcome: &mut ProposalOutcome,
 ) {
     outcome.denied = std::mem::take(&mut answers[0].outcome.denied);
-    let mut by_step = vec![Vec::new(); request.steps.len()];
+    let mut by_step = vec![Vec::<PartReply<&[u8]>>::new(); request.steps.len()];
     for (assignment, answer) in std::iter::once(&plan.decider)
         .chain(&plan.participants)
         .zip(&answers)
@@ -81,6 +86,9 @@ pub(super) fn write_reply(
                 reply: &answer.outcome.replies[range.clone()],
             });
         }
+    }
+    for parts in &mut by_step {
+        parts.sort_by_key(|part| part.keys.first().copied());
     }
     let (start, quota) = (outcome.replies.len(), outcome.room.quota(false));
     let out = &mut Encoder::limited(&mut outcome.replies, request.protocol, &quota);
@@ -125,7 +133,11 @@ fn write_step(
             merge(how, step.args.len() - 1, parts, out)
         }
         (_, [_, _, ..]) if how == FanOut::Keys => concatenate(parts, out),
-        // The parts of MSET, FLUSHALL and their like all have the same reply.
+        (_, [_, _, ..]) if matches!(step.command.keys, Keys::Streams { .. }) => {
+            write_streams(parts, out);
+            Ok(())
+        }
+        // The parts of MSET, FLUSHALL and their like all have the same reply. LMOVE has that of its pop.
         (error, [first, ..]) => {
             out.raw(first.reply);
             return error.map(|error| (step.command, error));
@@ -144,4 +156,17 @@ fn concatenate(parts: &[PartReply<&[u8]>], out: &mut Encoder<'_>) -> Result<(), 
     out.array(lists.iter().map(Vec::len).sum());
     lists.iter().flatten().for_each(|element| out.raw(element));
     Ok(())
+}
+
+/// Joins the replies for single streams, each of which is null or has that one stream.
+fn write_streams(parts: &[PartReply<&[u8]>], out: &mut Encoder<'_>) {
+    let streams = parts.iter().filter_map(|part| {
+        (part.reply.strip_prefix(b"*1\r\n")).or_else(|| part.reply.strip_prefix(b"%1\r\n"))
+    });
+    match (streams.clone().count(), out.protocol()) {
+        (0, _) => out.null_array(),
+        (count, Protocol::Resp2) => out.array(count),
+        (count, Protocol::Resp3) => out.map(count),
+    }
+    streams.for_each(|stream| out.raw(stream));
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_keyspace::WatchState;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandRef, FanOut, Keys, needs_whole_groups};
+use bailiwick_state_machine::commands::{CommandRef, FanOut, Keys, Sources, needs_whole_groups};
 use bailiwick_state_machine::state::{Watched, is_removal};
 
 use crate::proposal::{Item, ProposalRequest};
@@ -24,6 +24,8 @@ pub(super) struct TransactionRequest<'a> {
     /// Each with the group that has reported its state.
     pub(super) watched: Vec<(GroupId, &'a Watched)>,
     pub(super) protocol: Protocol,
+    /// True for a command outside of MULTI.
+    pub(super) is_command: bool,
 }
 
 /// The keys that the only item of a proposal names or watches; some of them several times.
@@ -47,6 +49,11 @@ impl<'a> RequestStep<'a> {
     pub(super) fn keys(self) -> impl Iterator<Item = &'a [u8]> {
         let indexes = self.command.keys.indexes(self.args);
         indexes.map(move |at| self.args.arg(at))
+    }
+
+    /// The keys from which it takes or reads elements.
+    pub(super) fn sources(self) -> Option<Sources<'a>> {
+        Sources::of(&self.command, self.args, 0)
     }
 
     /// The SHA-1 of the script that it calls by that name.
@@ -89,6 +96,7 @@ impl<'a> TransactionRequest<'a> {
             steps,
             watched,
             protocol: proposal.protocol,
+            is_command: matches!(proposal.items[0], Item::Command { .. }),
         }
     }
 

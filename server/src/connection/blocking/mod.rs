@@ -10,6 +10,9 @@
 //!
 //! A request for an idle queue stays out of the log until there may be something for it (`standby`).
 //!
+//! One whose keys belong to several groups, from the start or after a move, waits on this node
+//! (`across`).
+//!
 //! `routing::blocked_request` decides what to ask when, and what the answers mean.
 //!
 //! **The log decides.** To end the waiting, `_UNBLOCK` is proposed. Either it finds the request
@@ -28,8 +31,11 @@
 //! `-UNCERTAIN`, and the waiter is given up in the background (`abandoned_waiters`), as is that of
 //! a client that has disconnected.
 
+mod across;
 mod copies;
+mod lookout;
 mod standby;
+mod taking;
 mod waiting;
 
 pub(super) use standby::{await_summoned, summon};
@@ -41,6 +47,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::group::wakeups::Wakeup;
 use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
+use bailiwick_frame::Args;
 use bailiwick_state_machine::commands::{CommandRef, lookup, timeout_of};
 use tokio::io::Interest;
 use tokio::time::Instant;
@@ -51,6 +58,7 @@ use crate::clients::bump;
 use crate::clock;
 use crate::node::Shutdown;
 use crate::worker::READ_BYTES;
+use taking::Taking;
 use waiting::Waiting;
 
 /// Maximum read-ahead from a waiting client. Beyond it, the node only checks whether the client is
@@ -69,6 +77,21 @@ pub(super) enum BlockedEvent {
     PushQueue,
     /// The client's rights may have changed.
     Rights,
+}
+
+/// How a request that may wait has ended.
+struct BlockingEnd {
+    reply: Vec<u8>,
+    /// Time that it took to execute.
+    nanos: u64,
+    /// True if its client has lost the right to make it.
+    is_refusal: bool,
+}
+
+/// The end of a wait that begins now; `None` if there is none.
+fn deadline_in(timeout_ms: u64) -> Option<Instant> {
+    let timeout = Some(Duration::from_millis(timeout_ms)).filter(|it| !it.is_zero());
+    Instant::now().checked_add(timeout?)
 }
 
 impl Connection {
@@ -95,7 +118,7 @@ impl Connection {
             .group_replicas
             .wakeups
             .register(self.guard.client.author());
-        let (reply, nanos, is_refusal) = match (timeout_ms, key, wakeup) {
+        let end = match (timeout_ms, key, wakeup) {
             (Some(Ok(timeout_ms)), Some(key), Some(wakeup)) => {
                 let session = (self.guard.client.id, database, protocol);
                 let wait = Waiting::new(&worker, wakeup, session, command, (args, key));
@@ -106,14 +129,21 @@ impl Connection {
             // The request cannot wait, and its reply will say why.
             _ => {
                 let mut answered = ask(&worker, args, database, protocol).await;
-                (
-                    std::mem::take(&mut answered.outcome.replies),
-                    nanos_of(&answered),
-                    false,
-                )
+                BlockingEnd {
+                    reply: std::mem::take(&mut answered.outcome.replies),
+                    nanos: nanos_of(&answered),
+                    is_refusal: false,
+                }
             }
         };
-        if is_refusal {
+        self.answer_blocking(command, request, &end);
+        Ok(())
+    }
+
+    /// Counts a request that has ended, and writes its reply.
+    fn answer_blocking(&mut self, command: CommandRef, request: usize, end: &BlockingEnd) {
+        let (worker, reply, nanos) = (self.guard.worker.clone(), &end.reply, end.nanos);
+        if end.is_refusal {
             // It has not run.
             bump(&worker.stats.commands[command.id()].rejected, 1);
             let text = String::from_utf8_lossy(reply[1..].trim_ascii_end()).into_owned();
@@ -126,13 +156,12 @@ impl Connection {
                 reply.len(),
                 None,
             );
-            self.note_blocking(command, request, &reply, nanos);
+            self.note_blocking(command, request, reply, nanos);
         }
         let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
         self.carry_pushes_before(replies.len(), &mut replies);
         self.proposal().outcome.replies = replies;
-        self.reply_later(&reply);
-        Ok(())
+        self.reply_later(reply);
     }
 
     /// Records the statistics of a request that has been answered.
@@ -156,17 +185,14 @@ impl Connection {
         }
     }
 
-    /// Repeats the request until it is served or times out. Returns the reply, how long it took to
-    /// execute, and whether the client was refused instead.
+    /// Repeats the request until it is served or times out.
     async fn wait_for_keys(
         &mut self,
         mut wait: Waiting,
         timeout_ms: u64,
         has_looked: bool,
-    ) -> Result<(Vec<u8>, u64, bool), End> {
-        let timeout = Duration::from_millis(timeout_ms);
-        let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
-        let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
+    ) -> Result<BlockingEnd, End> {
+        let deadline = deadline_in(timeout_ms);
         // A wait without an end is logged only once anyway.
         let is_idle = std::mem::take(&mut self.session.has_timed_out) && deadline.is_some();
         let mut step = wait.begin(has_looked, is_idle).await;
@@ -179,8 +205,19 @@ impl Connection {
                     wait.happened(event.ok_or(End::Closed)?)
                 }
                 WaitStep::Reply(reply) => {
-                    let is_refusal = wait.blocked_request().is_refusal(&reply);
-                    return Ok((reply, wait.nanos, is_refusal));
+                    let (command, request) = (wait.command, wait.blocked_request());
+                    let args = request.request();
+                    if reply.starts_with(b"-CROSSSLOT") && self.takes_across(command, args) {
+                        // A move has divided its keys, and it is a waiter nowhere.
+                        let taking = Taking::new(&self.guard.worker, &self.session, command, args);
+                        drop(wait);
+                        return Box::pin(self.wait_across(taking, deadline)).await;
+                    }
+                    return Ok(BlockingEnd {
+                        is_refusal: request.is_refusal(&reply),
+                        nanos: wait.nanos,
+                        reply,
+                    });
                 }
                 WaitStep::Close => return Err(End::Closed),
             };
@@ -201,8 +238,8 @@ impl Connection {
         loop {
             // A command that takes a right away waits until this check is done.
             let changes = client.rights_changes();
-            if let Some(event) = self.refused(wait) {
-                return Some(event);
+            if let Some(reason) = self.refusal_of(wait.command, wait.blocked_request().request()) {
+                return Some(WaitEvent::Refused { reason });
             }
             client.note_rights(changes);
             let recheck_at = wait.recheck_at().filter(|at| *at < look_at);
@@ -224,12 +261,10 @@ impl Connection {
         }
     }
 
-    /// Returns the event that ends a request if its client may no longer make it.
-    fn refused(&self, wait: &Waiting) -> Option<WaitEvent> {
-        let (command, request) = (wait.command, wait.blocked_request().request());
+    /// Returns the error that ends a request if its client may no longer make it.
+    fn refusal_of(&self, command: CommandRef, request: Args<'_>) -> Option<String> {
         let denied = self.session.user.denies(command, request)?;
-        let reason = self.deny(denied, command, request).to_string();
-        Some(WaitEvent::Refused { reason })
+        Some(self.deny(denied, command, request).to_string())
     }
 
     pub(super) async fn listen(

@@ -26,11 +26,11 @@ use crate::connection::routing::join::all;
 use crate::worker::Worker;
 
 /// Interval between two checks that a script has released a group's state.
-const LOOK_AGAIN: Duration = Duration::from_millis(5);
+pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
 /// Bounds of the time between two checks for idle entries, each of which is an entry in the log.
-const RECHECK_MIN: Duration = Duration::from_millis(100);
-const RECHECK_MAX: Duration = Duration::from_secs(5);
+pub(super) const RECHECK_MIN: Duration = Duration::from_millis(100);
+pub(super) const RECHECK_MAX: Duration = Duration::from_secs(5);
 
 /// A request that may wait in a group's state.
 pub(crate) struct Waiting {
@@ -204,7 +204,11 @@ impl BlockingContext for Worker {
 }
 
 /// Sends a group a command about a waiter.
-async fn ask_after(worker: &Rc<Worker>, words: &RequestBuf, group: GroupId) -> Box<Proposal> {
+pub(super) async fn ask_after(
+    worker: &Rc<Worker>,
+    words: &RequestBuf,
+    group: GroupId,
+) -> Box<Proposal> {
     let (ticket, mut proposal, _) = prepared(worker, words.get(0), 0, Protocol::Resp2);
     proposal.request.target = group.into();
     ticket.submit(proposal).await

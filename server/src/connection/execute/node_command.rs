@@ -157,6 +157,11 @@ impl Connection {
             self.count_separate(request);
             return Ok(());
         }
+        if matches!(pending, Pending::FanOut) && self.is_taking(request) {
+            Box::pin(self.run_taking(request)).await?;
+            self.count_separate(request);
+            return Ok(());
+        }
         if let Pending::Copies(asked) = pending {
             return self.wait_for_copies(*asked, request).await;
         }

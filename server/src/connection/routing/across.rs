@@ -8,13 +8,12 @@ use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_group
 use bailiwick_frame::Args;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
-    CommandRef, FanOut, Keys, check_flush_options, needs_whole_groups, timeout_of,
+    CommandRef, FanOut, Keys, check_flush_options, needs_whole_groups,
 };
 
 use super::ask::prepared;
 use super::census;
 use super::node_groups::NodeGroups;
-use crate::clock;
 use crate::connection::Connection;
 use crate::worker::Worker;
 
@@ -30,9 +29,9 @@ pub(crate) fn can_span<'k>(worker: &Worker, mut keys: impl Iterator<Item = &'k [
     core.host().is_some() && core.lasting_level() >= Level::V7 && !keys.any(is_open)
 }
 
-/// Whether a command can be a transaction by itself.
-fn is_transactional(command: CommandRef, args: Args<'_>) -> bool {
-    command.keys != Keys::None && timeout_of(&command, args, clock::now_ms()).is_none()
+/// Whether a command can be a transaction by itself. One that may wait does not do so there.
+fn is_transactional(command: CommandRef) -> bool {
+    command.keys != Keys::None
 }
 
 /// Whether a command is by itself a transaction about all keys. One that only reads is a listing.
@@ -67,11 +66,7 @@ pub(super) fn applies_to_all_keys(worker: &Worker, request: &ProposalRequest) ->
 /// Whether the only item of a proposal, which no single group can run, is to be [run] as a transaction.
 pub(super) fn applies(worker: &Worker, request: &ProposalRequest) -> bool {
     let fits = match &request.items[0] {
-        Item::Command {
-            request: at,
-            command,
-            ..
-        } => is_transactional(*command, request.args(*at)),
+        Item::Command { command, .. } => is_transactional(*command),
         Item::Transaction(_) => true,
         Item::Expire(_) => false,
     };
@@ -106,11 +101,9 @@ pub(super) async fn run(
 
 impl Connection {
     /// Whether a command whose keys belong to several groups runs as a transaction.
-    pub(super) fn runs_across(&self, command: CommandRef, args: Args<'_>) -> bool {
+    pub(crate) fn runs_across(&self, command: CommandRef, args: Args<'_>) -> bool {
         let keys = command.keys.indexes(args).map(|at| args.arg(at));
-        self.session.is_atomic
-            && is_transactional(command, args)
-            && can_span(&self.guard.worker, keys)
+        self.session.is_atomic && is_transactional(command) && can_span(&self.guard.worker, keys)
             || changes_all_keys(command, args) && self.may_lock_whole_groups()
     }
 

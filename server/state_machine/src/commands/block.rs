@@ -94,7 +94,7 @@ const MALFORMED: CommandError = CommandError::text("ERR malformed internal comma
 /// Maximum size in bytes of a request whose client may wait, as every replica keeps the request
 /// until then.
 const WAITING_MAX_BYTES: usize = 256 << 10;
-const TOO_LONG: CommandError =
+pub(super) const TOO_LONG: CommandError =
     CommandError::text("ERR a request of more than 256 KiB cannot wait for keys");
 
 /// Handles a command that has found nothing to reply with: it waits, or, if it may not wait, sends
@@ -279,6 +279,7 @@ impl Blocked {
         let request = waiter.request();
         let first_key = StreamOptions::of(request).first_key;
         if waiter.kind == AwaitedType::Stream
+            && !request.arg(0).starts_with(b"_")
             && let Some(first) = first_key
         {
             for id in request.iter().skip((first + request.len()) / 2) {
@@ -386,7 +387,7 @@ fn expire_node(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
     Ok(())
 }
 
-fn waiter_id(args: Args<'_>) -> Result<WaiterId, CommandError> {
+pub(super) fn waiter_id(args: Args<'_>) -> Result<WaiterId, CommandError> {
     Ok(WaiterId {
         node: u32::try_from(number(args.arg(1))?).map_err(|_| MALFORMED)?,
         incarnation: number(args.arg(2))?,

@@ -11,6 +11,7 @@ use super::key_change::{ChangeKind, KeyChanges};
 use super::{CommandError, ScriptInput, Scripts, StringRef};
 use crate::authority::Authority;
 use crate::copies::Copies;
+use crate::waiters::Waiters;
 
 /// Statistics about the commands that have run; not part of the state.
 #[derive(Debug, Default)]
@@ -64,6 +65,8 @@ pub struct ReadContext<'a> {
     pub authority: &'a Authority,
     /// Scripts known to the group.
     pub scripts: &'a Scripts,
+    /// Clients waiting for keys.
+    pub waiters: &'a Waiters,
     /// The connection's database.
     pub database: usize,
     /// Time that determines which keys have expired: the leader's for a local read, the entry's for

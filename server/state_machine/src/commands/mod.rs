@@ -93,11 +93,13 @@ mod set_random;
 mod share;
 mod sort;
 mod sorted_set;
+mod sources;
 mod spread;
 mod stream;
 mod string;
 mod string_multi;
 mod string_ref;
+mod supplied;
 #[cfg(test)]
 mod testing;
 mod thresholds;
@@ -145,8 +147,10 @@ pub use script::{
     trial_of, write_stats as write_function_stats,
 };
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
+pub use sources::{SourceUse, Sources};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
+pub use supplied::{Inspection, is_rejection, supplied_here};
 pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
 pub use would_wait::Supply;

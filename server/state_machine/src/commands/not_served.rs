@@ -25,6 +25,7 @@ pub(crate) fn not_served_of(
 #[inline(never)]
 fn locked_key(authority: &Authority, command: &Command, args: Args<'_>) -> Option<NotServed> {
     if handles_locks(command)
+        || command.name == "_inspect"
         || !command.is_write() && injected_bug::is_on(InjectedBug::LockedKeysRead)
     {
         return None;

@@ -253,6 +253,7 @@ mod tests {
             keyspace: &fixture.keyspace,
             authority: &fixture.authority,
             scripts: &fixture.scripts,
+            waiters: &fixture.waiters,
             database: 0,
             now_ms: fixture.now_ms,
             level: Level::CURRENT,

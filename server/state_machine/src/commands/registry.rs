@@ -91,6 +91,7 @@ static TABLES: &[&[Command]] = &[
     super::cluster_tables::COMMANDS,
     super::levels::COMMANDS,
     super::block::COMMANDS,
+    super::supplied::COMMANDS,
 ];
 
 /// Maximum length of the arguments repeated in the error about an unknown command.

@@ -157,6 +157,7 @@ pub(super) fn execute(
                 keyspace: &fixture.keyspace,
                 authority: &fixture.authority,
                 scripts: &fixture.scripts,
+                waiters: &fixture.waiters,
                 database: fixture.database,
                 now_ms: fixture.now_ms,
                 level: fixture.level,

@@ -69,6 +69,7 @@ impl WriteContext<'_> {
             keyspace: self.keyspace,
             authority: self.authority,
             scripts: self.scripts,
+            waiters: self.waiters,
             database: self.database,
             now_ms: self.now_ms,
             level: self.level,

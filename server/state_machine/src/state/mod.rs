@@ -275,6 +275,7 @@ impl State {
             keyspace: &self.keyspace,
             authority: &self.authority,
             scripts: &self.scripts,
+            waiters: &self.waiters,
             database,
             now_ms,
             level: self.level,

@@ -33,6 +33,8 @@ pub struct TransactionPart<'a> {
     pub loans: Vec<Loan<'a>>,
     /// For the decider: a group that has lent keys is short of memory.
     pub lacks_memory: bool,
+    /// True if the steps are pieces of one command, so that the error of one is that of the part.
+    pub is_one_command: bool,
     /// For a part about all keys of the group: the encoded share that the group must still have.
     pub whole_group: Option<&'a [u8]>,
 }
@@ -141,6 +143,7 @@ impl<'a> TransactionPart<'a> {
             put_bytes(out, loan.values);
         }
         out.push(self.lacks_memory.into());
+        out.push(self.is_one_command.into());
         put_bytes(out, self.whole_group.unwrap_or_default());
         bytes
     }
@@ -167,6 +170,7 @@ impl<'a> TransactionPart<'a> {
                     })
                 })?,
                 lacks_memory: reader.array()? == [1],
+                is_one_command: reader.array()? == [1],
                 whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
             })
         })

@@ -35,6 +35,9 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use waiter::WaiterRequest;
 pub use waiter::{AwaitedType, Awaits, QueuePosition, Waiter, WaiterId, Woken};
 
+/// A database, and a key in it.
+type DatabaseKey = (usize, Box<[u8]>);
+
 /// The waiters of one key, in order.
 type Queue = BTreeMap<QueuePosition, WaiterId>;
 
@@ -48,6 +51,8 @@ pub struct Waiters {
     waiting: BTreeMap<WaiterId, Waiter>,
     /// By database and key, so that a key can be looked up without a copy.
     queues: BTreeMap<usize, BTreeMap<Box<[u8]>, Queue>>,
+    /// For each list that waiters would push to: the keys that they wait for, and how many do.
+    destinations: BTreeMap<Box<[u8]>, BTreeMap<DatabaseKey, usize>>,
     /// Replies that can be fetched.
     served: BTreeMap<WaiterId, Bytes>,
     next_ordinal: u64,
@@ -137,8 +142,12 @@ impl Waiters {
         next.map(|(place, id)| (*place, *id))
     }
 
-    /// Has the waiters of a key look at all their keys: they were passed over while it was locked.
+    /// Has the waiters that use a key look at all their keys: they were passed over while it was
+    /// locked.
     pub(crate) fn recheck(&self, key: &[u8], awaited: &mut Awaited) {
+        for ((database, source), _) in self.destinations.get(key).into_iter().flatten() {
+            awaited.note_set(*database, source);
+        }
         let queues = self.queues.values().filter_map(|it| it.get(key));
         for waiter in queues.flatten().filter_map(|(_, id)| self.get(*id)) {
             for key in &waiter.keys {
@@ -312,6 +321,9 @@ impl Waiters {
         }
         let or_absent = self.waiting.values().filter(|waiter| waiter.or_absent);
         assert_eq!(or_absent.count(), self.or_absent);
+        let moves = self.waiting.values().filter_map(Waiter::moves);
+        let counts = self.destinations.values().flat_map(BTreeMap::values);
+        assert_eq!(moves.count(), counts.sum::<usize>());
     }
 
     /// The number of places in all queues.
@@ -330,6 +342,10 @@ impl Waiters {
             queue.insert(waiter.place, id);
             awaited.add(waiter.database, key, waiter.watches_changes());
         }
+        if let Some((source, destination)) = waiter.moves() {
+            let sources = self.destinations.entry(destination.into()).or_default();
+            *sources.entry((waiter.database, source.into())).or_default() += 1;
+        }
         self.or_absent += usize::from(waiter.or_absent);
         let before = self.waiting.insert(id, waiter);
         assert!(before.is_none(), "{id:?} waits twice");
@@ -338,6 +354,17 @@ impl Waiters {
     fn remove(&mut self, id: WaiterId, awaited: &mut Awaited) -> Option<Waiter> {
         let waiter = self.waiting.remove(&id)?;
         self.or_absent -= usize::from(waiter.or_absent);
+        if let Some((source, destination)) = waiter.moves()
+            && let Some(sources) = self.destinations.get_mut(destination)
+        {
+            let source = (waiter.database, Box::from(source));
+            if let Some(count @ 2..) = sources.remove(&source) {
+                sources.insert(source, count - 1);
+            }
+            if sources.is_empty() {
+                self.destinations.remove(destination);
+            }
+        }
         for key in &waiter.keys {
             let Some(queues) = self.queues.get_mut(&waiter.database) else {
                 continue;

@@ -138,6 +138,15 @@ impl Waiter {
         Args::new(&self.request.bytes, &self.request.ranges)
     }
 
+    /// The source and the destination, if the request moves an element.
+    pub(super) fn moves(&self) -> Option<(&[u8], &[u8])> {
+        let request = self.request();
+        let name = request.get(0)?;
+        let moves =
+            name.eq_ignore_ascii_case(b"blmove") || name.eq_ignore_ascii_case(b"brpoplpush");
+        request.get(1).zip(request.get(2)).filter(|_| moves)
+    }
+
     /// Whether the waiter also checks a key when its value changes or is removed. Lists and sorted
     /// sets do not exist while they are awaited, so they are always set first.
     pub(super) fn watches_changes(&self) -> bool {

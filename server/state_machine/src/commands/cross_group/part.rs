@@ -153,6 +153,7 @@ impl<'a> GroupPart<'a> {
                 Ok(()) => {}
                 // It starts again on another thread.
                 Err(CommandError::StepBudget) => return Err(CommandError::StepBudget),
+                Err(error) if self.head.is_one_command => return Err(error),
                 Err(error) => {
                     out.rewind(start);
                     out.error(&error.to_string());

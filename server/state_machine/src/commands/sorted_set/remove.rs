@@ -241,7 +241,7 @@ fn zmpop(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 }
 
 /// A request for members of the first existing sorted set.
-pub(super) struct SortedSetMultiPop<'a> {
+pub(in crate::commands) struct SortedSetMultiPop<'a> {
     args: Args<'a>,
     keys: Range<usize>,
     end: End,
@@ -250,7 +250,10 @@ pub(super) struct SortedSetMultiPop<'a> {
 
 impl<'a> SortedSetMultiPop<'a> {
     /// Parses the arguments from the number of keys on, which is at `numkeys_at`.
-    pub(super) fn parse(args: Args<'a>, numkeys_at: usize) -> Result<Self, CommandError> {
+    pub(in crate::commands) fn parse(
+        args: Args<'a>,
+        numkeys_at: usize,
+    ) -> Result<Self, CommandError> {
         let (keys, first) = (number(args.arg(numkeys_at), 1, NO_KEYS)?, numkeys_at + 1);
         let behind = keys.saturating_add(first);
         let end = End::parse(args, behind)?;

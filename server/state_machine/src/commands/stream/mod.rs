@@ -20,7 +20,7 @@ mod reply;
 #[cfg(test)]
 mod tests;
 
-pub(super) use read_group::would_wait_in_group;
+pub(super) use read_group::{is_seen, no_group_to_read, would_wait_in_group};
 
 use super::{Category, Command, CommandError, DEFAULT, Group, Keys};
 

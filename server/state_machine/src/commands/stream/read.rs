@@ -54,23 +54,23 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 ];
 
 /// The arguments of XREAD or XREADGROUP.
-pub(super) struct ReadRequest<'a> {
+pub(in crate::commands) struct ReadRequest<'a> {
     args: Args<'a>,
     /// Group and consumer, for XREADGROUP.
-    pub(super) group: Option<(&'a [u8], &'a [u8])>,
+    pub(in crate::commands) group: Option<(&'a [u8], &'a [u8])>,
     pub(super) no_ack: bool,
     /// The argument of CLAIM.
-    pub(super) min_idle_ms: Option<i64>,
+    pub(in crate::commands) min_idle_ms: Option<i64>,
     /// Maximum number of entries from each stream; 0 for all.
     pub(super) count: u64,
     /// True if the client is willing to wait for an entry; the time-out is handled by its node.
-    may_block: bool,
+    pub(in crate::commands) may_block: bool,
     /// Index of the first key.
     first: usize,
 }
 
 impl<'a> ReadRequest<'a> {
-    pub(super) fn parse(
+    pub(in crate::commands) fn parse(
         args: Args<'a>,
         is_group: bool,
         now_ms: i64,
@@ -137,7 +137,9 @@ impl<'a> ReadRequest<'a> {
     }
 
     /// Returns each key with the text of its ID.
-    pub(super) fn streams(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    pub(in crate::commands) fn streams(
+        &self,
+    ) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
         let (args, first) = (self.args, self.first);
         let count = (args.len() - first) / 2;
         (first..first + count).map(move |at| (args.arg(at), args.arg(at + count)))
@@ -225,19 +227,28 @@ pub(super) fn write_stream_header(key: &[u8], out: &mut Encoder<'_>) {
     out.bulk(key);
 }
 
+/// Returns the ID behind which XREAD reads.
+pub(in crate::commands) fn position_in(
+    stream: Option<&Stream>,
+    word: &[u8],
+    level: Level,
+) -> Result<StreamId, CommandError> {
+    match word {
+        b"$" => Ok(stream.map_or(StreamId::MIN, Stream::last_id)),
+        b"+" if level >= Level::V6 => Ok(stream
+            .and_then(|it| it.top_id().previous())
+            .unwrap_or(StreamId::MIN)),
+        b">" => Err(NEW_ONLY),
+        _ => id::strict(word, 0),
+    }
+}
+
 fn xread(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let request = ReadRequest::parse(args, false, ctx.now_ms, ctx.level)?;
     let (mut ids, mut served) = (Vec::new(), Vec::new());
     for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key)?;
-        let behind = match word {
-            b"$" => stream.map_or(StreamId::MIN, Stream::last_id),
-            b"+" if ctx.level >= Level::V6 => stream
-                .and_then(|it| it.top_id().previous())
-                .unwrap_or(StreamId::MIN),
-            b">" => return Err(NEW_ONLY),
-            _ => id::strict(word, 0)?,
-        };
+        let behind = position_in(stream, word, ctx.level)?;
         ids.push(behind);
         if let (Some(stream), Some(start)) = (stream, behind.next())
             && stream.top_id() > behind

@@ -102,12 +102,23 @@ pub(in crate::commands) fn would_wait_in_group(
     for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key).ok()??;
         let group = stream.group(group)?;
-        let unseen_ms = (ctx.now_ms).saturating_sub(group.consumer(group.slot(consumer)?).seen_ms);
-        if word != b">" || stream.top_id() > group.last_id || unseen_ms > UNSEEN_MAX_MS {
+        if word != b">" || stream.top_id() > group.last_id || !is_seen(group, consumer, ctx.now_ms)
+        {
             return None;
         }
     }
     Some(request.awaits(&[]))
+}
+
+/// Whether a consumer exists, and was seen so recently that it may wait outside the log.
+pub(in crate::commands) fn is_seen(group: &Group, consumer: &[u8], now_ms: i64) -> bool {
+    let seen_ms = group.slot(consumer).map(|it| group.consumer(it).seen_ms);
+    seen_ms.is_some_and(|it| now_ms.saturating_sub(it) <= UNSEEN_MAX_MS)
+}
+
+/// Returns the error about a missing stream or group.
+pub(in crate::commands) fn no_group_to_read(key: &[u8], group: &[u8]) -> CommandError {
+    no_group(key, group, " in XREADGROUP with GROUP option")
 }
 
 /// Returns the IDs after which the consumer reads; the highest possible ID stands for new entries.
@@ -119,7 +130,7 @@ fn check(
     let ids = request.streams().map(|(key, word)| {
         let stream = ctx.object::<Stream>(key)?;
         if stream.and_then(|stream| stream.group(group)).is_none() {
-            return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
+            return Err(no_group_to_read(key, group));
         }
         match word {
             b"$" => Err(NO_DOLLAR),

@@ -1,0 +1,255 @@
+//! Runs a pop, a move or a read of streams whose keys belong to several groups, without waiting.
+//!
+//! A *look* reads each key, and finds the first one that has something. A *try* then runs the request
+//! up to that key: in one group if that has all these keys, and else as a transaction across groups.
+//! The look is only a guess. The try is the command itself, so its reply is right unless it is null;
+//! then the keys behind may have something, and another look follows.
+//!
+//! A look takes no locks and writes nothing. If two rounds find all keys empty, unlocked and in the
+//! same versions, they were all empty at one moment between the rounds.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::proposal::Target;
+use bailiwick_cluster::routing::blocked_request::{BlockingContext, is_null};
+use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_keyspace::AccessClock;
+use bailiwick_state_machine::commands::{
+    CommandError, CommandRef, Counters, Inspection, ScriptInput, SourceUse, Sources, is_rejection,
+    lookup_logged, recheck_of,
+};
+use bailiwick_state_machine::state::ReadView;
+
+use super::waiting::{RECHECK_MAX, RECHECK_MIN};
+use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
+use crate::connection::routing::join::{all, leading};
+use crate::connection::routing::reroute::deadline;
+use crate::session::Session;
+use crate::worker::Worker;
+
+/// Number of rounds after which a look ends although its keys keep changing.
+const MAX_ROUNDS: usize = 4;
+
+const OVERTAKEN: CommandError = CommandError::text(
+    "TRYAGAIN Other clients have kept taking the elements first. Nothing was done",
+);
+
+/// The result of a look.
+enum Sight {
+    /// The source with this number has something.
+    Something(usize),
+    /// Each source was empty when it was read; if `is_certain`, all at the same moment.
+    Nothing { is_certain: bool },
+    /// A group could not be asked; this is the error.
+    Failed(Vec<u8>),
+}
+
+/// A request that has [`Sources`].
+pub(super) struct Taking {
+    worker: Rc<Worker>,
+    pub(super) command: CommandRef,
+    /// Once a look has found nothing, `$` and `+` are replaced by what they stood for.
+    words: RequestBuf,
+    database: usize,
+    protocol: Protocol,
+    author: u64,
+    client: u64,
+    /// Time that it took to execute.
+    pub(super) nanos: u64,
+}
+
+impl Taking {
+    pub(super) fn new(
+        worker: &Rc<Worker>,
+        session: &Session,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Self {
+        Self {
+            worker: worker.clone(),
+            command,
+            words: RequestBuf::of(args.iter()),
+            database: session.database,
+            protocol: session.protocol,
+            author: session.client.author(),
+            client: session.client.id,
+            nanos: 0,
+        }
+    }
+
+    pub(super) fn args(&self) -> Args<'_> {
+        self.words.get(0)
+    }
+
+    pub(super) fn sources(&self) -> Sources<'_> {
+        Sources::of(&self.command, self.args(), 0).expect("it was checked on arrival")
+    }
+
+    /// Returns the reply, or `None` if there is nothing. A request that `will_wait` writes nothing to
+    /// make sure of that: it is called if it has missed an element that is still there.
+    pub(super) async fn take(&mut self, will_wait: bool) -> Option<Vec<u8>> {
+        let sources = self.sources();
+        let (last, is_read) = (sources.last(), sources.usage == SourceUse::Read);
+        let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });
+        let has_effect = matches!(
+            sources.usage,
+            SourceUse::ReadGroup {
+                only_waits: false,
+                ..
+            }
+        );
+        if has_effect || !sources.is_divisible() {
+            return self.try_up_to(last).await;
+        }
+        let deadline = deadline(&self.worker);
+        while Instant::now() < deadline {
+            let number = match self.look().await {
+                Sight::Something(number) => number,
+                Sight::Nothing { is_certain } if is_certain || will_wait => return None,
+                Sight::Nothing { .. } => last,
+                Sight::Failed(reply) => return Some(reply),
+            };
+            let reply = self.try_up_to(number).await;
+            // XREAD cannot wait before a look has replaced its `$`.
+            if reply.is_some() || is_of_group || number == last && !is_read {
+                return reply;
+            }
+        }
+        Some(self.error_reply(&OVERTAKEN.to_string()))
+    }
+
+    /// Runs the request on the sources up to this one. Returns its reply, unless that is null.
+    pub(super) async fn try_up_to(&mut self, last: usize) -> Option<Vec<u8>> {
+        let words = self.sources().request_up_to(last);
+        let mut asking = prepared(&self.worker, words.get(0), self.database, self.protocol);
+        let request = &mut asking.1.request;
+        (request.author, request.client, request.is_atomic) = (self.author, self.client, true);
+        let answered = Box::pin(ask_for(&self.worker, asking, words.get(0))).await;
+        self.nanos += nanos_of(&answered);
+        let (reply, sources) = (answered.outcome.replies, self.sources());
+        let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });
+        if is_of_group && is_rejection(&reply) && sources.is_divisible() {
+            // Any of its groups may have been the first to fail, but the error names the first key.
+            let is_rejected = |it: &Inspection| matches!(it, Inspection::Rejected(_));
+            let asked = (0..=sources.last()).map(|number| self.inspect(&sources, number));
+            let mut seen = leading(asked, |it| is_rejected(&it.1)).await;
+            if let Some((_, Inspection::Rejected(first))) = seen.pop() {
+                return Some(first);
+            }
+        }
+        Some(reply).filter(|reply| !is_null(reply))
+    }
+
+    /// For XREADGROUP with CLAIM: the time after which an entry may have become idle.
+    pub(super) async fn next_claim(&self) -> Option<Duration> {
+        recheck_of(&self.command, self.args())?;
+        let sources = self.sources();
+        let asked = (0..=sources.last()).map(async |number| {
+            let words = RequestBuf::of(sources.words_for_stream(number));
+            let words = recheck_of(&self.command, words.get(0))?;
+            let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
+            u64::try_from(ReplyRef::integer(&answered.outcome.replies)?).ok()
+        });
+        let wait_ms = all(asked).await.into_iter().flatten().min();
+        let wait = wait_ms.map_or(RECHECK_MAX, Duration::from_millis);
+        Some(wait.clamp(RECHECK_MIN, RECHECK_MAX))
+    }
+
+    pub(super) fn error_reply(&self, text: &str) -> Vec<u8> {
+        let mut reply = Vec::new();
+        Encoder::new(&mut reply, self.protocol).error(text);
+        reply
+    }
+
+    pub(super) fn null_reply(&self) -> Vec<u8> {
+        let mut reply = Vec::new();
+        Encoder::new(&mut reply, self.protocol).null_array();
+        reply
+    }
+
+    async fn look(&mut self) -> Sight {
+        let sources = self.sources();
+        let (mut before, mut is_certain) = (Vec::new(), false);
+        for round in 0..MAX_ROUNDS {
+            // An empty key is often locked by a request that takes from a later one.
+            let asked = (0..=sources.last()).map(async |number| match round {
+                0 => self.inspect(&sources, number).await,
+                _ => self.inspect_behind_lock(&sources, number).await,
+            });
+            let seen = leading(asked, |it| !matches!(it.1, Inspection::Nothing { .. })).await;
+            match &seen[seen.len() - 1].1 {
+                Inspection::Nothing { .. } => {}
+                Inspection::Failed(reply) => return Sight::Failed(reply.clone()),
+                _ => return Sight::Something(seen.len() - 1),
+            }
+            is_certain =
+                (seen.len() == 1 || seen == before) && !seen.iter().any(|it| is_locked(&it.1));
+            before = seen;
+            if is_certain {
+                break;
+            }
+        }
+        if sources.usage == SourceUse::Read {
+            let ids = before.iter().filter_map(|(_, seen)| match seen {
+                Inspection::Nothing { id, .. } => Some(&id[..]),
+                _ => None,
+            });
+            self.words = sources.request_behind(&ids.collect::<Vec<_>>());
+        }
+        Sight::Nothing { is_certain }
+    }
+
+    /// Like [`Taking::inspect`], but outwaits a lock: its transaction may have been acknowledged.
+    async fn inspect_behind_lock(
+        &self,
+        sources: &Sources<'_>,
+        number: usize,
+    ) -> (Target, Inspection) {
+        let seen = self.inspect(sources, number).await;
+        if !is_locked(&seen.1) {
+            return seen;
+        }
+        let words = RequestBuf::of(sources.supplied(number));
+        let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
+        match is_null(&answered.outcome.replies) {
+            true => self.inspect(sources, number).await,
+            false => (seen.0, Inspection::of_reply(&answered.outcome.replies)),
+        }
+    }
+
+    /// Reads a source, and returns who has answered: versions mean nothing to another group.
+    async fn inspect(&self, sources: &Sources<'_>, number: usize) -> (Target, Inspection) {
+        let words = sources.inspection(number);
+        if let Some(seen) = self.inspect_here(words.get(0)) {
+            return seen;
+        }
+        let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
+        let seen = Inspection::of_reply(&answered.outcome.replies);
+        (answered.request.target, seen)
+    }
+
+    /// Reads this node's copy of the group, if that is up to date.
+    fn inspect_here(&self, args: Args<'_>) -> Option<(Target, Inspection)> {
+        let id = self.worker.owner_of(args.arg(1));
+        let group = self.worker.node.core.group_replicas.get(id)?;
+        let (state, command) = (group.readable(false)?, lookup_logged(args).ok()?);
+        let view = ReadView {
+            state: &state,
+            now_ms: group.time_ms(&state),
+            clock: &AccessClock::default(),
+            counters: &Counters::default(),
+            entry_level: None,
+        };
+        let mut reply = Vec::new();
+        let out = &mut Encoder::new(&mut reply, self.protocol);
+        match view.answer(&command, self.database, args, &ScriptInput::NONE, out) {
+            Err(CommandError::NotServed(_)) => None,
+            _ => Some((id.into(), Inspection::of_reply(&reply))),
+        }
+    }
+}
+
+fn is_locked(seen: &Inspection) -> bool {
+    matches!(seen, Inspection::Nothing { version: None, .. })
+}

@@ -1,0 +1,187 @@
+//! Internal reads for requests that take from keys of several groups ([`Sources`](super::Sources)).
+//! None of them takes anything.
+//!
+//! - `_SUPPLIED key kind argument` replies with the number of waiting requests that the key can
+//!   serve, or with null. Within `_BLOCK` it waits until there is one.
+//! - `_INSPECT key kind argument consumer` tells whether a request would pass over the key:
+//!   [`Inspection`]. It also runs while the key is locked.
+//! - `_WAITS node incarnation number` replies with 1 if there is such a waiter, and else with 0.
+//!
+//! The kinds are `list`, `zset`, `stream` with the ID behind which XREAD reads, and `group` with the
+//! name of a consumer group.
+
+use bailiwick_frame::{Args, Encoder, ReplyRef};
+use bailiwick_keyspace::stream::Stream;
+
+use super::authority::MALFORMED;
+use super::block::{nothing_there, waiter_id};
+use super::context::held;
+use super::flags::{INTERNAL, READONLY};
+use super::stream::{is_seen, no_group_to_read, read::position_in};
+use super::{Command, CommandError, DEFAULT, Flag, Handler, Keys, Outcome, ReadContext};
+use crate::authority::Place;
+use crate::waiters::{AwaitedType, Awaits};
+
+const ROW: Command = Command {
+    arity: 4,
+    flags: READONLY | INTERNAL | Flag::Level7 as u32,
+    keys: Keys::FIRST,
+    ..DEFAULT
+};
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "_supplied",
+        handler: Handler::Read(supplied),
+        ..ROW
+    },
+    Command {
+        name: "_inspect",
+        arity: 5,
+        handler: Handler::Read(inspect),
+        ..ROW
+    },
+    Command {
+        name: "_waits",
+        keys: Keys::None,
+        handler: Handler::Read(waits),
+        ..ROW
+    },
+];
+
+/// Stands for all readers of a stream.
+const ALL_READERS: usize = i32::MAX as usize;
+/// In place of the version of a locked key.
+const LOCKED: &str = "locked";
+
+/// The reply to `_INSPECT`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Inspection {
+    /// The request would find something, or have an effect, or fail.
+    Something,
+    /// XREADGROUP would fail with this reply.
+    Rejected(Vec<u8>),
+    /// It would pass over the key.
+    Nothing {
+        /// Stays the same while the key is not written; `None` if it is locked.
+        version: Option<u64>,
+        /// For XREAD: the ID behind which it reads, which is what `$` and `+` stand for.
+        id: Vec<u8>,
+    },
+    /// The group could not be asked; this is the error.
+    Failed(Vec<u8>),
+}
+
+impl Inspection {
+    /// Parses a reply.
+    #[must_use]
+    pub fn of_reply(reply: &[u8]) -> Self {
+        let text = ReplyRef::bulk(reply).and_then(|it| std::str::from_utf8(it).ok());
+        match text.and_then(|it| it.split_once(' ')) {
+            Some((version, id)) => Self::Nothing {
+                version: version.parse().ok(),
+                id: id.into(),
+            },
+            None if reply.starts_with(b":") => Self::Something,
+            None if is_rejection(reply) => Self::Rejected(reply.to_vec()),
+            None => Self::Failed(reply.to_vec()),
+        }
+    }
+}
+
+/// Whether a reply is an error about what a key holds.
+#[must_use]
+pub fn is_rejection(reply: &[u8]) -> bool {
+    reply.starts_with(b"-WRONGTYPE ") || reply.starts_with(b"-NOGROUP ")
+}
+
+/// The number with which `_SUPPLIED` would reply if its key were not locked; `None` if the key is
+/// not served here.
+#[must_use]
+pub fn supplied_here(ctx: &ReadContext<'_>, args: Args<'_>) -> Option<usize> {
+    let is_here = ctx.authority.place(args.arg(1)) == Place::Here;
+    is_here.then(|| count(ctx, args).unwrap_or(usize::from(is_of_group(args))))
+}
+
+fn is_of_group(args: Args<'_>) -> bool {
+    args.arg(2) == b"group"
+}
+
+fn kind_of(args: Args<'_>) -> AwaitedType {
+    match args.arg(2) {
+        b"list" => AwaitedType::List,
+        b"zset" => AwaitedType::SortedSet,
+        _ => AwaitedType::Stream,
+    }
+}
+
+/// The number of requests that the key can serve, or their error.
+fn count(ctx: &ReadContext<'_>, args: Args<'_>) -> Result<usize, CommandError> {
+    let (key, argument, kind) = (args.arg(1), args.arg(3), kind_of(args));
+    let entry = ctx.peek(key);
+    if entry.is_some_and(|entry| AwaitedType::of(entry) != Some(kind)) {
+        return Err(CommandError::WrongType);
+    }
+    if kind != AwaitedType::Stream {
+        let elements = entry.and_then(|entry| Some(entry.value().elements()?.len()));
+        return Ok(elements.unwrap_or(0));
+    }
+    let stream = entry.map(held::<Stream>).transpose()?;
+    let (behind, count) = match stream.and_then(|it| it.group(argument)) {
+        _ if !is_of_group(args) => (position_in(stream, argument, ctx.level)?, ALL_READERS),
+        // A consumer may take all entries.
+        Some(group) => (group.last_id, 1),
+        None => return Err(no_group_to_read(key, argument)),
+    };
+    let has_new = stream.is_some_and(|it| it.top_id() > behind);
+    Ok(if has_new { count } else { 0 })
+}
+
+fn supplied(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    // Of those that wait, only consumers learn that their key holds something else.
+    let count = count(ctx, args).unwrap_or(usize::from(is_of_group(args)));
+    if count > 0 {
+        out.integer(count as i64);
+        return Ok(());
+    }
+    let awaits = || Awaits {
+        kind: kind_of(args),
+        or_absent: is_of_group(args),
+        keys: vec![args.arg(1).into()],
+        request: None,
+    };
+    nothing_there(ctx.may_wait, awaits, || out.null_array())
+}
+
+fn inspect(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (key, argument) = (args.arg(1), args.arg(3));
+    let count = match count(ctx, args) {
+        Err(error) if is_of_group(args) => return Err(error),
+        count => count.unwrap_or(1),
+    };
+    let stream = ctx.peek(key).and_then(|it| held::<Stream>(it).ok());
+    let is_unseen = || {
+        let group = stream.and_then(|it| it.group(argument));
+        !group.is_some_and(|it| is_seen(it, args.arg(4), ctx.now_ms))
+    };
+    if count > 0 || is_of_group(args) && is_unseen() {
+        out.integer(1);
+        return Ok(());
+    }
+    let version = match ctx.authority.lock_on(key) {
+        Some(_) => LOCKED.to_owned(),
+        None => (ctx.keyspace.watch_state(ctx.database, key, ctx.now_ms).0).to_string(),
+    };
+    let id = match args.arg(2) {
+        b"stream" => position_in(stream, argument, ctx.level)?.to_string(),
+        b"list" | b"zset" | b"group" => String::new(),
+        _ => return Err(MALFORMED),
+    };
+    out.bulk(format!("{version} {id}").as_bytes());
+    Ok(())
+}
+
+fn waits(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    out.integer(ctx.waiters.get(waiter_id(args)?).is_some().into());
+    Ok(())
+}
