@@ -136,6 +136,15 @@ pub fn via_node(name: &str, node: u64) -> String {
     format!("{name} via node {node}").trim_start().to_owned()
 }
 
+/// Returns the name under which a client is shown whose command ran across these groups, if any.
+#[must_use]
+pub fn across_groups(name: &str, groups: &str) -> String {
+    match groups {
+        "" => name.to_owned(),
+        _ => format!("{name} across {groups}").trim_start().to_owned(),
+    }
+}
+
 /// Copies the arguments within the bounds, with a remark in place of what was cut.
 fn shortened(args: Args<'_>) -> Vec<Vec<u8>> {
     let kept = if args.len() > ARGS_MAX {

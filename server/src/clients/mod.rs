@@ -119,6 +119,8 @@ pub struct Client {
     pub closing: AtomicBool,
     /// True while an order of its own changes users.
     pub changes_users: AtomicBool,
+    /// Its transactions across groups that are answered, but whose participants have yet to apply them.
+    pub unreleased: AtomicU32,
     /// One of [`IDLE`], [`WAITS`], and the two orders of `CLIENT UNBLOCK`.
     blocking: AtomicU8,
     unblocked: Notify,
@@ -175,6 +177,7 @@ impl Client {
             busy: AtomicBool::new(false),
             closing: AtomicBool::new(false),
             changes_users: AtomicBool::new(false),
+            unreleased: AtomicU32::new(0),
             blocking: AtomicU8::new(IDLE),
             unblocked: Notify::new(),
             rights_changes: AtomicU64::new(0),

@@ -8,9 +8,13 @@
 //!
 //! Redis replicas of this node count as well, once they have acknowledged the changes so far.
 //!
+//! A transaction across groups is answered before its participants have applied it. Until they have,
+//! only the majorities that have its locks and its commit count.
+//!
 //! It never waits for copies that cannot come: a node that runs alone answers 0 at once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::group::{Group, ROOT_GROUP};
 use bailiwick_cluster::proposal::Target;
@@ -24,6 +28,7 @@ use super::{Flow, NodeContext, NodeOutcome, Pending};
 use crate::clock;
 use crate::node::Node;
 use crate::replicas::Feed;
+use crate::session::Session;
 
 /// Known copies in a group.
 pub(crate) struct KnownCopies {
@@ -48,9 +53,36 @@ pub struct Copies {
     /// Number of Redis replicas that have reached this offset, and number of those that can.
     replicas: u64,
     total_replicas: u64,
+    /// True if participants have yet to apply a transaction, so that there is nothing to look at.
+    pub(crate) is_early: bool,
 }
 
 impl Copies {
+    /// Returns what is known at once of a connection's writes so far.
+    pub(crate) fn of(node: &Node, session: &Session, wanted: &mut WantedCopies) -> Self {
+        let is_early = session.client.unreleased.load(Ordering::Relaxed) > 0;
+        let mut groups = session.marks.written().peekable();
+        let first = groups.peek().is_none().then_some(ROOT_GROUP.into());
+        let seen = groups
+            .chain(first)
+            .map(|group| KnownCopies::of(node, group, is_early));
+        let mut copies = Self {
+            seen: seen.collect(),
+            written_bytes: node.core.group().map_or(0, |group| group.written_bytes()),
+            local: 0,
+            feed: None,
+            replicas: 0,
+            total_replicas: if is_early { u64::MAX } else { 0 },
+            is_early,
+        };
+        if !is_early {
+            copies.ask_replicas(node);
+            copies.look_at_replicas(wanted);
+            copies.look_at_disk(node, wanted);
+        }
+        copies
+    }
+
     pub(crate) fn others(&self) -> u64 {
         let others = self.seen.iter().map(|seen| seen.others);
         others.min().unwrap_or(0) + self.replicas
@@ -107,14 +139,14 @@ impl Copies {
 
 impl KnownCopies {
     /// Returns what is known without asking another node.
-    fn of(node: &Node, target: Target) -> Self {
+    fn of(node: &Node, target: Target, is_early: bool) -> Self {
         let mut seen = Self {
             target,
             entry: None,
             others: 0,
             total: u64::MAX,
         };
-        if let Some(group_replica) = group_replica(node, target) {
+        if let Some(group_replica) = group_replica(node, target).filter(|_| !is_early) {
             seen.look(&group_replica);
         } else if let Some(cluster_node) = node.core.cluster_node() {
             let view = cluster_node.directory.view();
@@ -165,23 +197,7 @@ pub(crate) fn group_replica(node: &Node, target: Target) -> Option<Arc<Group>> {
 /// waits.
 pub(super) fn wait(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     let mut wanted = WantedCopies::parse(which, context.args, clock::now_ms())?;
-    let node = context.node;
-    let mut groups = context.session.marks.written().peekable();
-    let first = groups.peek().is_none().then_some(ROOT_GROUP.into());
-    let seen = groups
-        .chain(first)
-        .map(|group| KnownCopies::of(node, group));
-    let mut copies = Copies {
-        seen: seen.collect(),
-        written_bytes: node.core.group().map_or(0, |group| group.written_bytes()),
-        local: 0,
-        feed: None,
-        replicas: 0,
-        total_replicas: 0,
-    };
-    copies.ask_replicas(node);
-    copies.look_at_replicas(&wanted);
-    copies.look_at_disk(node, &mut wanted);
+    let copies = Copies::of(context.node, context.session, &mut wanted);
     if copies.suffice(&wanted) || context.session.runs_transaction {
         let mut out = Encoder::new(context.out, context.session.protocol);
         wanted.reply(copies.local, copies.others(), &mut out);

@@ -235,6 +235,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         | C::ClusterCountfailurereports
         | C::ClusterRefused => cluster::cluster(which, context),
         C::ClusterSlotStats => cluster::slot_stats::slot_stats(context),
+        C::ClusterTransactions => cluster::transactions::transactions(context),
         C::ClusterStatus => cluster::status::status(context),
         C::Sentinel => sentinel::sentinel(context),
         C::RouteExplain => route::explain(context),

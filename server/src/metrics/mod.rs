@@ -14,6 +14,7 @@ mod groups;
 mod open;
 mod planner;
 mod redis;
+mod transactions;
 
 use std::sync::atomic::Ordering;
 
@@ -47,6 +48,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     commands::write(node, &mut out);
     groups::write(node, &groups, &mut out);
     cluster::write(node, &mut out);
+    transactions::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(SPANS, node.core.tracer());

@@ -22,6 +22,7 @@ pub(crate) mod status_reports;
 pub mod system;
 pub mod thresholds;
 pub mod topology;
+pub mod transaction_stats;
 mod users;
 pub mod wait_lines;
 
@@ -41,7 +42,7 @@ use bailiwick_cluster::node_core::Place;
 use bailiwick_cluster::planner::PlannerService;
 use bailiwick_cluster::reporter::MembershipReporter;
 use bailiwick_frame::Args;
-use bailiwick_replication::NodeId;
+use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -65,7 +66,7 @@ use crate::logging::Logging;
 use crate::notifications::Notifications;
 use crate::pubsub::PubSub;
 use crate::replicas::Replicas;
-use crate::slowlog::Slowlog;
+use crate::slowlog::{Slowlog, across_groups};
 use crate::tls::{Tls, TlsError, peers};
 use key_sizes::KeySizes;
 use rates::Rates;
@@ -463,17 +464,19 @@ impl Node {
         error_counts::add(&mut self.errors.lock(), code, by);
     }
 
-    /// Records a command in the slow log if it is slow enough.
+    /// Records a command in the slow log if it is slow enough. `across` has the groups of its
+    /// transaction, if it was one across groups.
     pub fn note_slow(
         &self,
-        command: CommandRef,
-        args: Args<'_>,
+        (command, args): (CommandRef, Args<'_>),
         micros: u64,
         client: Option<&Client>,
+        across: &[GroupId],
     ) {
         self.record_slow(command, args, micros, || {
             client.map_or_else(Default::default, |client| {
-                (client.address.clone(), client.name.lock().clone())
+                let name = across_groups(&client.name.lock(), &self.group_names(across));
+                (client.address.clone(), name)
             })
         });
     }
@@ -509,7 +512,7 @@ impl Node {
         nanos: u64,
         client: Option<&Client>,
     ) {
-        self.note_slow(command, args, nanos / 1000, client);
+        self.note_slow((command, args), nanos / 1000, client, &[]);
         self.note_run_time(command, nanos);
     }
 

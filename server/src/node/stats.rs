@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bailiwick_state_machine::commands;
 
 use super::prefix_stats::PrefixStats;
+use super::transaction_stats::TransactionStats;
 use crate::clients::bump;
 
 /// Latency buckets: bucket `n` counts calls that took less than `2^(n+1)` microseconds.
@@ -46,6 +47,7 @@ pub struct WorkerStats {
     pub sent_bytes: AtomicU64,
     /// Traffic by prefix.
     pub prefixes: PrefixStats,
+    pub transactions: TransactionStats,
 }
 
 /// Counters of a command, summed over all threads.
@@ -129,6 +131,7 @@ impl Default for WorkerStats {
             received_bytes: AtomicU64::new(0),
             sent_bytes: AtomicU64::new(0),
             prefixes: PrefixStats::default(),
+            transactions: TransactionStats::default(),
         }
     }
 }
@@ -147,6 +150,7 @@ impl WorkerStats {
     /// Resets all counters. Concurrent counts may survive.
     pub fn reset(&self) {
         self.prefixes.reset();
+        self.transactions.reset();
         let zero = |counter: &AtomicU64| counter.store(0, Ordering::Relaxed);
         for stats in &self.commands {
             for counter in [&stats.calls, &stats.nanos, &stats.rejected, &stats.failed] {

@@ -24,7 +24,7 @@ use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::{planner, threads};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::authority::{Placement, SpreadOrder};
+use bailiwick_state_machine::authority::{Placement, SpreadOrder, UseKind};
 use bailiwick_state_machine::commands::CommandError;
 
 use super::own_entry::FIRST_NODE;
@@ -201,7 +201,8 @@ fn drop_shard(
         let is_own = |name: &[u8]| SlotRange::parse(name).is_some_and(|it| it.0.is_empty());
         match dropped {
             Ok(_) | Err(DropError::Unknown) => return true,
-            Err(DropError::InUse(used)) if !is_own(&used.prefix) => {}
+            Err(DropError::InUse(used))
+                if used.kind != UseKind::Decides && !is_own(&used.prefix) => {}
             Err(_) => return false,
         }
     }

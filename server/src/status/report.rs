@@ -104,6 +104,9 @@ pub(crate) struct GroupReport {
     pub(super) ranges: ByPrefix<RangesReport>,
     pub(crate) keys: Option<u64>,
     pub(crate) bytes: Option<u64>,
+    /// The numbers of transactions in doubt, by the names of their deciders.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) in_doubt: BTreeMap<String, u64>,
 }
 
 /// A member, as the leader sees it.
@@ -259,6 +262,13 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
     if let Some(state) = group.glance() {
         report.keys = Some(state.keyspace.len() as u64);
         report.bytes = Some(state.keyspace.memory_bytes() as u64);
+        let now_ms = group.time_ms(&state);
+        for (_, part) in state.authority.transactions.prepared() {
+            if part.is_in_doubt(now_ms) {
+                let decider = node.core.group_name(part.decider);
+                *report.in_doubt.entry(decider).or_default() += 1;
+            }
+        }
     }
     report
 }

@@ -27,6 +27,12 @@ pub fn set(span: Option<SpanContext>) {
 }
 
 impl Worker {
+    /// Begins a span below that of the running requests, if the task is traced.
+    pub(crate) fn begin_span(&self, name: &'static str) -> Option<Box<Span>> {
+        let parent = self.is_tracing.then(|| CURRENT.try_with(Cell::get))?;
+        Some(Box::new(Span::begin(name, Some(parent.ok()??), boot_ns())))
+    }
+
     /// Begins the span of a proposal's way to its group and back, if the task is traced.
     #[inline(never)]
     pub(super) fn trace_proposal(&self, proposal: &mut Proposal) -> Option<Box<Span>> {

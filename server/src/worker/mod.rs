@@ -215,6 +215,11 @@ impl Worker {
         self.clients.borrow_mut().remove(&id);
     }
 
+    /// Returns a client of this thread.
+    pub(crate) fn client(&self, id: u64) -> Option<Arc<Client>> {
+        self.clients.borrow().get(&id).cloned()
+    }
+
     /// Makes a shutdown wait, as for a busy client, until the result is dropped.
     #[must_use]
     pub fn delay_shutdown(&self) -> Rc<()> {

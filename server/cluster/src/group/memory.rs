@@ -93,6 +93,14 @@ pub struct Allowance {
 }
 
 impl Allowance {
+    /// What is left for keys if so much is taken by something else.
+    pub(super) fn less(self, bytes: u64) -> Self {
+        Self {
+            target_bytes: self.target_bytes.saturating_sub(bytes),
+            ceiling_bytes: self.ceiling_bytes.saturating_sub(bytes),
+        }
+    }
+
     pub(super) const UNLIMITED: Self = Self {
         target_bytes: u64::MAX,
         ceiling_bytes: u64::MAX,
@@ -288,7 +296,7 @@ impl Group {
             return DefragStep::Shared;
         };
         let step = state.keyspace.defragment(cursor, placement);
-        self.shared.memory.note(state.keyspace.memory_bytes());
+        self.shared.memory.note(state.memory_bytes());
         step
     }
 

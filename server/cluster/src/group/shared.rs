@@ -75,7 +75,7 @@ impl Shared {
         Self {
             serves_all: AtomicBool::new(state.authority.serves_all()),
             copies: state.copies.clone(),
-            memory: GroupMemory::new(hooks.memory.clone(), state.keyspace.memory_bytes()),
+            memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
             state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),
             totals: Totals::default(),
@@ -167,7 +167,7 @@ impl Shared {
     pub(super) fn note_replaced(&self, group: GroupId, state: &State) {
         self.note_served(state);
         self.hooks.cluster_level.raise(state.level);
-        self.memory.note(state.keyspace.memory_bytes());
+        self.memory.note(state.memory_bytes());
         self.standby.summon_all();
         if let Some(wakeups) = &self.hooks.wakeups {
             wakeups.note_replaced(group, |id| state.waiters.get(id).is_some());

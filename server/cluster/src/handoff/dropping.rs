@@ -8,6 +8,9 @@
 //! order with the same stamp from taking the last step. Cordons that an interrupted order has left
 //! go with the next one.
 //!
+//! Transactions that wait for its verdicts are a use, too. Without a prefix it commits no new ones, so
+//! leaders abort those that still name it as their decider, and drop the verdicts for it.
+//!
 //! *Invariant: no prefix has a dropped group as its owner or destination.* A group that does not
 //! answer is passed over if no other one has a use of it: then it owns no prefix, and so decides
 //! about none. Should it get one later, it is only given orders for a group that has just said that

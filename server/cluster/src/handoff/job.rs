@@ -14,7 +14,8 @@ use super::source::{COMMITTED, LOCKED, Stage};
 use super::step::{Answer, End, Step, code};
 use super::turns::Lane;
 use super::{
-    Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Source, Yield, bootstrap, settlements,
+    Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Settlement, Source, Yield, bootstrap,
+    settlements,
 };
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
@@ -62,13 +63,14 @@ fn settle(node: &NodeCore, group: &Group, other: GroupId) -> End {
     let due = settlements(&state, group.time_ms(&state)).filter(|it| it.other == other);
     let due: Vec<_> = due.take(SETTLED_AT_ONCE).collect();
     drop(state);
+    let is_dropped = (node.cluster_node()).is_some_and(|it| it.directory.view().is_dropped(other));
     let asked: Vec<_> = due
         .iter()
-        .map(|it| send(node, other, &it.request()))
+        .map(|it| (!is_dropped).then(|| send(node, other, &it.request())))
         .collect();
     let (mut concluded, mut failure) = (Vec::new(), None);
     for (settlement, asked) in due.iter().zip(asked) {
-        let answer = asked.wait();
+        let answer = asked.map_or_else(|| Ok(Settlement::answer_of_dropped()), |it| it.wait());
         concluded.extend(
             settlement
                 .conclusion(&answer)

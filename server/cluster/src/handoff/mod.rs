@@ -16,7 +16,8 @@
 //! (`turns`), so those that wait for a lost group hold up no others. [`order`] carries out operators' orders, and
 //! [`bootstrap`] the cluster's file. The root group's leader also has jobs that give other groups
 //! its function libraries (`supplies`), and each leader settles the transactions across groups that
-//! their coordinators have left ([`Settlement`]).
+//! their coordinators have left ([`Settlement`]). Those whose decider is lost end by an operator's
+//! order ([`Survivors`]).
 //!
 //! **Failures.** A job that is refused or cannot reach a group ends, undoes what it can, and is
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
@@ -25,6 +26,7 @@
 pub mod bootstrap;
 pub(crate) mod copy;
 mod dropping;
+mod in_doubt;
 mod job;
 pub mod order;
 mod parent;
@@ -53,6 +55,7 @@ use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex};
 
 pub use dropping::{AskGroups, DropError, drop_group};
+pub use in_doubt::{Survivors, attempt_list};
 pub use parent::Parent;
 pub use progress::{Progress, Sample};
 pub use reclaim::{Keys, Reclaim, ReclaimPlan, RunCommand, Takeover};

@@ -320,6 +320,15 @@ pub fn run(node: &NodeCore, group: GroupId, command: &[Vec<u8>]) -> Result<Reply
     internal_request::run(node, group, &args)
 }
 
+/// Asks groups at the same time, and waits for each.
+#[must_use]
+pub fn run_in_all(node: &NodeCore, groups: &[GroupId], command: &[Vec<u8>]) -> Vec<Answer> {
+    let words: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    let send = |group: &GroupId| internal_request::send(node, *group, &words);
+    let sent: Vec<_> = groups.iter().map(send).collect();
+    sent.into_iter().map(|sent| sent.wait()).collect()
+}
+
 /// Asks groups at the same time, except for those that would only make the others wait.
 #[must_use]
 pub fn ask_groups(node: &NodeCore, groups: &[GroupId], command: &[Vec<u8>]) -> Vec<Answer> {

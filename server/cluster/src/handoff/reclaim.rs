@@ -171,6 +171,18 @@ impl<'a> Reclaim<'a> {
         Ok(plan)
     }
 
+    /// A plan that takes nothing over, and only names the groups that do not answer.
+    ///
+    /// # Errors
+    /// A group has answered with an error.
+    pub fn plan_nothing(&mut self) -> Result<ReclaimPlan, Failure> {
+        self.look(b"")?;
+        Ok(ReclaimPlan {
+            silent: self.silent.clone(),
+            ..ReclaimPlan::default()
+        })
+    }
+
     /// Carries out a plan.
     ///
     /// # Errors

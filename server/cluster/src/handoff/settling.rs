@@ -8,10 +8,11 @@
 //!
 //! Each step may be repeated, by any node and at any time.
 
+use std::sync::Arc;
+
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
-use bailiwick_state_machine::transactions::TransactionId;
-use bytes::Bytes;
+use bailiwick_state_machine::transactions::{CommitRecord, Priority, TransactionId, Verdict};
 
 use super::step::{Answer, Order};
 use crate::routing::internal_request::Reply;
@@ -28,7 +29,7 @@ pub struct Settlement {
 #[derive(Clone, Debug)]
 enum Overdue {
     Locks(TransactionId),
-    Verdict(TransactionId, Bytes),
+    Verdict(TransactionId, Arc<CommitRecord>),
     Reservation,
 }
 
@@ -43,8 +44,8 @@ pub fn settlements(state: &State, now_ms: i64) -> impl Iterator<Item = Settlemen
         .committed()
         .filter(move |it| it.1.due_ms <= now_ms);
     let verdicts = records.flat_map(|(id, record)| {
-        let verdicts = record.verdicts.iter();
-        verdicts.map(move |(group, verdict)| (*group, Overdue::Verdict(id, verdict.clone())))
+        let (groups, shared) = (record.verdicts.keys(), Arc::new(record.clone()));
+        groups.map(move |group| (*group, Overdue::Verdict(id, shared.clone())))
     });
     let lapsed = transactions
         .has_lapsed(now_ms)
@@ -58,11 +59,22 @@ impl Settlement {
     pub fn request(&self) -> Vec<Vec<u8>> {
         match &self.what {
             Overdue::Locks(id) => order("_RESOLVE", *id).group(self.own).into_command(),
-            Overdue::Verdict(id, verdict) => order("_RELEASE", *id)
-                .bytes(verdict.to_vec())
+            Overdue::Verdict(id, record) => order("_RELEASE", *id)
+                .bytes(
+                    record
+                        .delivery(self.other)
+                        .expect("it is one of its groups"),
+                )
                 .into_command(),
             Overdue::Reservation => vec![b"_FORGET".to_vec()],
         }
+    }
+
+    /// Stands in for the answer of a group that was dropped. It had no prefix by then, so it held no
+    /// locks; and it had no verdict left that was waited for.
+    #[must_use]
+    pub fn answer_of_dropped() -> Reply {
+        Reply::Bulk(Some(Verdict::Abort(Priority::default()).encode()))
     }
 
     /// The command for the own group, if one follows from this answer.

@@ -19,6 +19,10 @@ use crate::node_core::NodeCore;
 use crate::open_replicas::OpenService;
 use crate::routing::internal_request::Reply;
 
+/// Maximum wait for the locks of a prefix to end, and the interval between tries.
+const LOCKS_PATIENCE: Duration = Duration::from_secs(10);
+const LOCKS_POLL: Duration = Duration::from_millis(10);
+
 /// Maximum number of open prefixes: each takes two threads on every node.
 const MAX_OPEN_PREFIXES: usize = 64;
 const ASK_AGAIN: Duration = Duration::from_millis(20);
@@ -303,10 +307,21 @@ fn read(node: &NodeCore, home: GroupId, prefix: &[u8]) -> Result<Option<OpenReco
     }
 }
 
-/// Has a home group decide on the next version of a record.
+/// Has a home group decide on the next version of a record. It refuses while keys are locked, and
+/// keeps new locks away until it is asked again.
 pub(super) fn log(node: &NodeCore, home: GroupId, next: &OpenRecord) -> Outcome {
     let command = [b"_OPEN".to_vec(), next.prefix.clone(), next.encode()];
-    order::run(node, home, &command).map_err(|failure| explain(node, &failure))?;
+    let until = Instant::now() + LOCKS_PATIENCE;
+    while let Err(failure) = order::run(node, home, &command) {
+        if failure.code() != "LOCKED" {
+            return Err(explain(node, &failure));
+        }
+        if Instant::now() >= until {
+            let text = "has keys that transactions keep locked; see CLUSTER TRANSACTIONS";
+            return Err(about("TRYAGAIN", &next.prefix, text));
+        }
+        thread::sleep(LOCKS_POLL);
+    }
     cluster_node(node)?.directory.learn_open(next);
     Ok(())
 }

@@ -120,7 +120,7 @@ fn drop_group(node: &NodeCore, name: &str) -> Option<String> {
     let mut ask = |groups: &[GroupId], command: &[Vec<u8>]| ask_groups(node, groups, command);
     match handoff::drop_group(&mut ask, name.as_bytes()) {
         Ok(_) | Err(DropError::Unknown) => None,
-        // Its last range has yet to depart.
+        // Its last range has yet to depart, or its last verdicts to arrive.
         Err(DropError::InUse(_)) => Some(ChangeRefusal::Outdated.to_string()),
         Err(DropError::Silent(group)) => {
             Some(format!("group {} does not answer", node.group_name(group)))

@@ -8,7 +8,7 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
-use bailiwick_state_machine::transactions::{PartReport, TransactionId, Verdict};
+use bailiwick_state_machine::transactions::{PartReport, TransactionId, Verdict, delivery};
 
 use super::Groups;
 use super::attempt::{Setback, TransactionAttempt, release};
@@ -39,19 +39,23 @@ pub struct Releases<S> {
 }
 
 impl<S: Future<Output = ProposalOutcome>> Releases<S> {
-    /// Lets the decider forget the verdicts that arrive. The client need not wait for this.
+    /// Lets the groups forget the verdicts that arrive. The client need not wait for this.
     pub async fn finish(self, groups: &impl Groups<Sent = S>) {
-        let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
+        let (mut applied, are_shared) = (Vec::new(), self.sent.len() > 1);
         for (group, sent) in self.sent {
             if sent.await.replies == b"+OK\r\n" {
-                words.push(group.0.to_string());
+                applied.push(group);
             }
         }
-        if words.len() > 2 {
-            drop(groups.send(
-                self.decider,
-                &RequestBuf::of(words.iter().map(String::as_bytes)),
-            ));
+        if applied.is_empty() {
+            return;
+        }
+        let mut words = vec!["_FORGET".to_owned(), self.id.to_string()];
+        words.extend(applied.iter().map(|it| it.0.to_string()));
+        let words = RequestBuf::of(words.iter().map(String::as_bytes));
+        let keepers = applied.iter().filter(|_| are_shared);
+        for group in keepers.chain([&self.decider]) {
+            drop(groups.send(*group, &words));
         }
     }
 }
@@ -92,11 +96,13 @@ impl<G: Groups> TransactionAttempt<'_, G> {
         })?;
         let mut sent = Vec::new();
         if let PartReport::Committed(verdicts) = decided.report() {
-            for (to, verdict) in participants.iter().zip(verdicts) {
-                sent.push((
-                    to.group,
-                    self.groups.send(to.group, &release(self.head.id, verdict)),
-                ));
+            let all = participants
+                .iter()
+                .map(|it| it.group)
+                .zip(verdicts.iter().copied());
+            for own in all.clone() {
+                let words = release(self.head.id, &delivery(own, all.clone()));
+                sent.push((own.0, self.groups.send(own.0, &words)));
             }
         }
         answers.insert(0, decided);

@@ -79,6 +79,8 @@ pub struct Effort {
 pub struct Conclusion<S> {
     pub effort: Effort,
     pub releases: Option<Releases<S>>,
+    /// The keys that it has used without naming them.
+    pub found: BTreeSet<Box<[u8]>>,
 }
 
 /// The end of a transaction that has no effect, unless the error says otherwise.
@@ -159,6 +161,7 @@ pub async fn run_on_all_keys<G: Groups>(
     let mut conclusion = Conclusion {
         effort: coordinator.effort,
         releases: None,
+        found: coordinator.findings.keys,
     };
     match ended {
         Ok(releases) => conclusion.releases = releases,

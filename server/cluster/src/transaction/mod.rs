@@ -61,6 +61,11 @@ pub trait Groups {
     /// How far a group is.
     fn distance(&self, group: GroupId) -> Distance;
 
+    /// Whether a request for a group would most likely wait in vain.
+    fn seems_lost(&self, _: GroupId) -> bool {
+        false
+    }
+
     /// An id that is higher than all that this node has used.
     fn next_id(&self) -> TransactionId;
 

@@ -359,9 +359,11 @@ fn choose_decider(
     let all = all.map(|(group, central)| (group, central, groups.distance(group)));
     let all: Vec<_> = all.collect();
     let far = all.iter().filter(|it| it.2 == Distance::Far).count();
-    let best = all.into_iter().min_by_key(|&(_, central, distance)| {
+    let best = all.into_iter().min_by_key(|&(group, central, distance)| {
         let is_costly = (distance == Distance::Far) != (only_reads && far == 1);
         (
+            // Locks wait for a lost decider, but not for a lost participant.
+            !only_reads && groups.seems_lost(group),
             is_costly,
             Reverse(central),
             (distance == Distance::Here) == only_reads,

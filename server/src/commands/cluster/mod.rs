@@ -11,6 +11,7 @@ pub(super) mod plan;
 pub(super) mod ring;
 pub(super) mod slot_stats;
 pub(super) mod status;
+pub(super) mod transactions;
 pub(super) mod upgrade;
 
 use std::fmt::Write as _;

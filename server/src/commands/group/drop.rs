@@ -77,6 +77,10 @@ fn explain(node: &NodeCore, name: &str, error: &DropError) -> CommandError {
                 UseKind::Receives => {
                     format!("ERR prefix '{prefix}' is moving to group '{name}'; {wait}")
                 }
+                UseKind::Decides => format!(
+                    "TRYAGAIN Transactions wait for the verdicts of group '{name}'; see CLUSTER \
+                     TRANSACTIONS. If it is lost for good, PREFIX RECLAIM with any prefix ends them"
+                ),
             }
         }
         DropError::Silent(group) => format!(

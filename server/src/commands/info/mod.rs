@@ -12,6 +12,7 @@ mod redis;
 pub(super) mod replication;
 pub(super) mod state;
 mod stats;
+mod transactions;
 
 use std::fmt::Display;
 
@@ -151,6 +152,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Cluster",
         by_default: true,
         content: Content::Port(state::cluster),
+    },
+    InfoSection {
+        title: "Transactions",
+        by_default: false,
+        content: Content::Node(transactions::section),
     },
     InfoSection {
         title: "Keyspace",

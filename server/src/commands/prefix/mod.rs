@@ -4,6 +4,7 @@
 //! the group that owns the parent prefix, wherever that is, while the client waits on a thread that
 //! may block. The keys then begin to move, which is not waited for.
 
+mod in_doubt;
 pub(super) mod open_info;
 pub(super) mod reclaim;
 mod report;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::directory::record::Record;
 use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
 use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
@@ -17,6 +18,7 @@ use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_o
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::in_doubt::{LostDeciders, is_bare};
 use crate::clock::now_ms;
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
@@ -25,6 +27,11 @@ use crate::node::Node;
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two looks at it.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+const STAYS_WITH_ROOT: CommandError = CommandError::text(
+    "ERR the empty prefix stays with the root group; if most of its members are lost, see GROUP \
+     RECOVER",
+);
 
 /// `PREFIX RECLAIM prefix [FORCE]`.
 pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
@@ -51,25 +58,35 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         let mut ask = |group, command: &[Vec<u8>]| order::run(&node.core, group, command);
         let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node));
         let plan = plan(&node, &prefix, &mut reclaim)?;
+        let deciders = LostDeciders::of(&node.core, &plan);
+        let in_doubt = deciders.describe()?;
+        if plan.takeovers.is_empty() && in_doubt.is_empty() {
+            return Err(needless(&node, &view, &prefix, &plan));
+        }
         if !is_forced {
-            let lines = describe(&node, &prefix, &plan);
+            let lines = describe(&node, &prefix, &plan, in_doubt);
             out.array(lines.len());
             lines.iter().for_each(|line| out.simple(line));
             return Ok(());
         }
+        // This comes first, since an order that is repeated finds the lost groups by their prefixes.
+        deciders.settle()?;
         let done = reclaim.carry_out(&plan);
         done.map_err(|failure| order::explain(&node.core, &failure))?;
         for takeover in &plan.takeovers {
             tracing::warn!(
                 prefix = %prefix_of(&takeover.prefix).escape_ascii(),
                 slots = slots_of(&takeover.prefix),
-                from = names(&node, &plan.lost),
+                from = names(&node.core, &plan.lost),
                 to = node.core.group_name(takeover.heir),
                 keys = ?takeover.keys,
                 "a prefix was reclaimed from a group that is lost"
             );
         }
         wait_for_owners(directory, &plan.takeovers);
+        // Requests for the prefixes may have locked further keys meanwhile.
+        deciders.settle()?;
+        deciders.write_off()?;
         out.ok();
         Ok(())
     })
@@ -84,7 +101,7 @@ fn time_ms(node: &Node) -> u64 {
     times.max().unwrap_or_else(now_ms) as u64
 }
 
-/// Finds out what is lost, and refuses if nothing is.
+/// Finds out what is lost.
 fn plan(
     node: &Node,
     prefix: &[u8],
@@ -93,15 +110,17 @@ fn plan(
     let directory = &order::cluster_node(&node.core)?.directory;
     let view = directory.snapshot();
     if prefix.is_empty() && !view.is_spread(prefix) {
-        return Err(CommandError::text(
-            "ERR the empty prefix stays with the root group; if most of its members are lost, see \
-             GROUP RECOVER",
-        ));
+        let core = &node.core;
+        let may_be_lost = |group: GroupId| is_bare(core, group) && core.round_trip(group).is_none();
+        if !core.known_groups().into_iter().any(may_be_lost) {
+            return Err(STAYS_WITH_ROOT);
+        }
+        return (reclaim.plan_nothing()).map_err(|failure| order::explain(core, &failure));
     }
     let parent = order::parent_owner(&view, prefix);
     let shown = prefix.escape_ascii();
     let plan = reclaim.plan(prefix, parent, &claims(directory, &view, prefix));
-    let plan = plan.map_err(|failure: Failure| match failure.code() {
+    plan.map_err(|failure: Failure| match failure.code() {
         "CLUSTERDOWN" => CommandError::composed(format!(
             "CLUSTERDOWN Group '{}', which decides about prefix '{shown}', cannot be reached; \
              reclaim its own prefix first, or see GROUP RECOVER",
@@ -109,10 +128,15 @@ fn plan(
         )),
         "NOPREFIX" => super::report::no_prefix(prefix),
         _ => order::explain(&node.core, &failure),
-    })?;
-    if !plan.takeovers.is_empty() {
-        return Ok(plan);
+    })
+}
+
+/// The refusal of an order that has nothing to do.
+fn needless(node: &Node, view: &View, prefix: &[u8], plan: &ReclaimPlan) -> CommandError {
+    if prefix.is_empty() && !view.is_spread(prefix) {
+        return STAYS_WITH_ROOT;
     }
+    let shown = prefix.escape_ascii();
     let owner = view.home(prefix).1.group;
     let mut below = view.under(prefix);
     let lost = below.find(|(_, owner)| plan.silent.contains(&owner.group));
@@ -126,10 +150,10 @@ fn plan(
             )
         },
     );
-    Err(CommandError::composed(format!(
+    CommandError::composed(format!(
         "ERR group '{}' answers, so prefix '{shown}' need not be reclaimed; {advice}",
         node.core.group_name(owner)
-    )))
+    ))
 }
 
 /// Returns what this node's directory knows of the prefix and those below it, including dropped
@@ -152,9 +176,10 @@ fn claims(directory: &Directory, view: &View, prefix: &[u8]) -> BTreeMap<Vec<u8>
     claims
 }
 
-fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
-    let lost = names(node, &plan.lost);
+fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan, in_doubt: Vec<String>) -> Vec<String> {
+    let lost = names(&node.core, &plan.lost);
     let mut lines = vec![match plan.lost.is_empty() {
+        true if plan.takeovers.is_empty() => "No prefix would change hands".to_owned(),
         true => "An order to reclaim the prefix was interrupted".to_owned(),
         false => format!("Cannot be reached: {lost}"),
     }];
@@ -165,7 +190,7 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
                 let copies: BTreeSet<GroupId> = takeover.copies.keys().copied().collect();
                 let copies = match copies.is_empty() {
                     true => String::new(),
-                    false => format!(", with what may have been copied to {}", names(node, &copies)),
+                    false => format!(", with what may have been copied to {}", names(&node.core, &copies)),
                 };
                 format!(
                     "Prefix {shown} would go to group '{heir}', empty. All its keys are lost{copies}"
@@ -199,11 +224,12 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan) -> Vec<String> {
             spread.escape_ascii()
         ));
     }
-    if !plan.silent.is_empty() {
+    lines.extend(in_doubt);
+    if !plan.silent.is_empty() && !plan.takeovers.is_empty() {
         lines.push(format!(
             "Cannot be reached either, and keeps what it is known to have: {}. If it comes back, wait \
              for it: any unreported data that it has below '{}' would be lost",
-            names(node, &plan.silent),
+            names(&node.core, &plan.silent),
             prefix.escape_ascii()
         ));
     }
@@ -253,8 +279,8 @@ fn in_runs(takeovers: &[Takeover]) -> Vec<(String, &Takeover)> {
 }
 
 /// Formats groups as `group 'us', group 'ap'`.
-fn names(node: &Node, groups: &BTreeSet<GroupId>) -> String {
-    let names = groups.iter().map(|&group| node.core.group_name(group));
+pub(super) fn names(core: &NodeCore, groups: &BTreeSet<GroupId>) -> String {
+    let names = groups.iter().map(|&group| core.group_name(group));
     let names: Vec<String> = names.map(|name| format!("group '{name}'")).collect();
     names.join(", ")
 }

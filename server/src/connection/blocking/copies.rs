@@ -13,12 +13,23 @@ use super::BlockedEvent;
 use crate::commands::copies::{Copies, KnownCopies, group_replica};
 use crate::connection::routing::ask::{ask_on, prepared};
 use crate::connection::{Connection, End};
+use crate::node::Node;
 
 /// Interval between two looks at this node's group replicas; groups elsewhere are asked less often.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// The same at first, and for Redis replicas.
 const LOOK_SOON: Duration = Duration::from_millis(1);
 const ASK_EVERY: Duration = Duration::from_millis(50);
+
+/// Has the members of this node's groups say soon what they have.
+fn hurry(node: &Node, copies: &Copies) {
+    let groups = copies.seen.iter().filter(|_| !copies.is_early);
+    for group in groups.filter_map(|seen| group_replica(node, seen.target)) {
+        if let Some(replica) = group.group_replica() {
+            replica.hurry_copies();
+        }
+    }
+}
 
 impl Connection {
     /// Waits until there are enough copies or time is up, and writes the reply.
@@ -33,12 +44,7 @@ impl Connection {
         let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
         let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
         let mut unblocked = false;
-        let groups = copies.seen.iter().map(|seen| seen.target);
-        for group in groups.filter_map(|group| group_replica(&worker.node, group)) {
-            if let Some(replica) = group.group_replica() {
-                replica.hurry_copies();
-            }
-        }
+        hurry(&worker.node, &copies);
         if let Some(wakeup) = worker
             .node
             .core
@@ -51,6 +57,7 @@ impl Connection {
                 let is_elsewhere =
                     |seen: &KnownCopies| group_replica(&worker.node, seen.target).is_none();
                 let pause = match copies.seen.iter().any(is_elsewhere) {
+                    _ if copies.is_early => LOOK_SOON,
                     true => ASK_EVERY,
                     false if copies.feed.is_some() || started.elapsed() < LOOK_EVERY => LOOK_SOON,
                     false => LOOK_EVERY,
@@ -73,6 +80,11 @@ impl Connection {
                         self.guard.client.end_blocking();
                         return Err(End::Closed);
                     }
+                }
+                if copies.is_early {
+                    copies = Copies::of(&worker.node, &self.session, &mut wanted);
+                    hurry(&worker.node, &copies);
+                    continue;
                 }
                 copies.look_at_replicas(&wanted);
                 copies.look_at_disk(&worker.node, &mut wanted);

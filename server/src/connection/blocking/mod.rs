@@ -48,6 +48,7 @@ use std::time::Duration;
 use bailiwick_cluster::group::wakeups::Wakeup;
 use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
 use bailiwick_frame::Args;
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, lookup, timeout_of};
 use tokio::io::Interest;
 use tokio::time::Instant;
@@ -156,7 +157,7 @@ impl Connection {
                 reply.len(),
                 None,
             );
-            self.note_blocking(command, request, reply, nanos);
+            self.note_blocking(command, request, reply, nanos, &[]);
         }
         let mut replies = std::mem::take(&mut self.proposal().outcome.replies);
         self.carry_pushes_before(replies.len(), &mut replies);
@@ -171,13 +172,17 @@ impl Connection {
         request: usize,
         reply: &[u8],
         nanos: u64,
+        across: &[GroupId],
     ) {
         let worker = self.guard.worker.clone();
         worker.stats.ran(command.id(), 1, nanos);
         let proposal = self.proposal.as_ref().expect("nothing is under way");
         let args = proposal.request.args(request);
         let client = Some(&*self.guard.client);
-        worker.node.note_duration(command, args, nanos, client);
+        worker
+            .node
+            .note_slow((command, args), nanos / 1000, client, across);
+        worker.node.note_run_time(command, nanos);
         if let Some(text) = reply.strip_prefix(b"-") {
             bump(&worker.stats.commands[command.id()].failed, 1);
             let text = String::from_utf8_lossy(text.trim_ascii_end()).into_owned();

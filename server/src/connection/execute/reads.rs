@@ -434,7 +434,10 @@ impl Timer {
         let (command, calls, since_ns) = self.timed.take()?;
         self.now_ns = boot_ns();
         let nanos = self.now_ns - since_ns;
-        worker.stats.ran(command.id(), calls, nanos);
+        // The client's own command is counted in place of its parts.
+        if !command.has(Flag::Internal) {
+            worker.stats.ran(command.id(), calls, nanos);
+        }
         Some((command, calls, nanos))
     }
 }

@@ -118,7 +118,7 @@ impl Connection {
         };
         let mut reply = Vec::new();
         if let Ok(command) = lookup(args) {
-            self.note_asked(command, args, started);
+            self.note_asked(command, args, started, &[]);
             match outcome {
                 Ok(states) => {
                     self.note_watched(states.concat());

@@ -13,6 +13,7 @@ use std::time::Instant;
 
 use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_frame::Args;
+use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandRef, find};
 
 use crate::clients::bump;
@@ -51,7 +52,9 @@ impl Connection {
             let nanos = timing.nanos + waited * timing.calls;
             worker.stats.ran(timing.command.id(), timing.calls, nanos);
         }
-        let is_across = !std::mem::take(&mut proposal.outcome.involved).is_empty();
+        let across = std::mem::take(&mut proposal.outcome.involved);
+        let is_across =
+            matches!(&proposal.request.items[..], [Item::Transaction(it)] if it.across.is_some());
         if is_across || !proposal.outcome.ran_here && self.cause(proposal) == latency::OTHER_GROUP {
             self.note_run_elsewhere(&proposal.request.items, waited);
         }
@@ -76,26 +79,37 @@ impl Connection {
             let Some(request) = timing.request else {
                 continue;
             };
+            let across = if unseen > 0 { &across[..] } else { &[] };
             let micros = (nanos + std::mem::take(&mut unseen)) / 1000;
             if micros >= slow_us {
                 let args = proposal.request.args(request);
                 let client = Some(&*self.guard.client);
-                worker.node.note_slow(timing.command, args, micros, client);
+                worker
+                    .node
+                    .note_slow((timing.command, args), micros, client, across);
             }
         }
         if unseen > 0 && unseen / 1000 >= slow_us {
-            self.note_slow_wait(proposal, unseen / 1000);
+            self.note_slow_wait(proposal, unseen / 1000, &across);
         }
         proposal.outcome.timings = timings;
     }
 
     /// Counts and times a request that was sent to groups separately, wherever they are.
-    pub(crate) fn note_asked(&self, command: CommandRef, args: Args<'_>, began: Instant) {
+    pub(crate) fn note_asked(
+        &self,
+        command: CommandRef,
+        args: Args<'_>,
+        began: Instant,
+        across: &[GroupId],
+    ) {
         let worker = &self.guard.worker;
         let nanos = began.elapsed().as_nanos() as u64;
         worker.stats.ran(command.id(), 1, nanos);
         let client = Some(&*self.guard.client);
-        worker.node.note_slow(command, args, nanos / 1000, client);
+        worker
+            .node
+            .note_slow((command, args), nanos / 1000, client, across);
         worker.node.note_wait(latency::OTHER_GROUP, nanos);
     }
 
@@ -135,7 +149,7 @@ impl Connection {
 
     /// Records the first command of a transaction, or of a proposal that ran elsewhere, in the slow
     /// log.
-    fn note_slow_wait(&self, proposal: &Proposal, micros: u64) {
+    fn note_slow_wait(&self, proposal: &Proposal, micros: u64, across: &[GroupId]) {
         let node = &self.guard.worker.node;
         let client = Some(&*self.guard.client);
         match proposal.request.items.first() {
@@ -143,11 +157,11 @@ impl Connection {
                 command, request, ..
             }) => {
                 let args = proposal.request.args(*request);
-                node.note_slow(*command, args, micros, client);
+                node.note_slow((*command, args), micros, client, across);
             }
             Some(Item::Transaction(transaction)) => {
                 if let Some((command, _, args)) = transaction.commands().next() {
-                    node.note_slow(command, args, micros, client);
+                    node.note_slow((command, args), micros, client, across);
                 }
             }
             Some(Item::Expire(_)) | None => {}

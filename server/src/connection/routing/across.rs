@@ -2,6 +2,7 @@
 //! ([`transaction`]).
 
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::proposal::{Item, Proposal, ProposalRequest};
 use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_groups, named_keys};
@@ -15,6 +16,7 @@ use super::ask::prepared;
 use super::census;
 use super::node_groups::NodeGroups;
 use crate::connection::Connection;
+use crate::connection::measure::across::note_transaction;
 use crate::worker::Worker;
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
@@ -83,15 +85,33 @@ pub(super) async fn run(
 ) -> Effort {
     let groups = NodeGroups::new(worker, &proposal.request);
     proposal.outcome.answered = 0;
-    let Conclusion { effort, releases } = match concerns_all_keys(&proposal.request) {
+    let span = worker.begin_span("transaction");
+    let Conclusion {
+        effort,
+        releases,
+        found,
+    } = match concerns_all_keys(&proposal.request) {
         true => Box::pin(census::run(worker, &groups, proposal)).await,
         false => transaction::run(&groups, proposal, met).await,
     };
     groups.end_turn();
+    note_transaction(
+        worker,
+        (proposal, found.iter().map(|key| &**key)),
+        effort,
+        span,
+    );
     if let Some(releases) = releases {
+        let client = worker.client(proposal.request.client);
+        if let Some(client) = &client {
+            client.unreleased.fetch_add(1, Ordering::Relaxed);
+        }
         let delay = worker.delay_shutdown();
         tokio::task::spawn_local(async move {
             releases.finish(&groups).await;
+            if let Some(client) = client {
+                client.unreleased.fetch_sub(1, Ordering::Relaxed);
+            }
             drop(delay);
         });
     }

@@ -55,7 +55,7 @@ impl Connection {
                 self.ask_several(command, args, &mut weights, &mut reply)
                     .await
             };
-            self.note_asked(command, args, started);
+            self.note_asked(command, args, started, &involved);
             if let Err(error) = outcome {
                 self.note_failure(command, &error, &mut reply);
             }

@@ -30,6 +30,7 @@ pub(super) struct LockWait {
 
 impl LockWait {
     pub(super) fn new(worker: &Rc<Worker>, request: &ProposalRequest) -> Self {
+        worker.stats.transactions.add_lock_wait();
         let groups = NodeGroups::new(worker, request);
         Self {
             priority: groups.priority(),

@@ -124,6 +124,10 @@ impl Groups for NodeGroups {
         }
     }
 
+    fn seems_lost(&self, group: GroupId) -> bool {
+        self.worker.node.core.seems_lost(group)
+    }
+
     fn next_id(&self) -> TransactionId {
         let host = self.worker.node.core.host();
         TransactionId {

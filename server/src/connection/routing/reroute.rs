@@ -109,6 +109,9 @@ impl Connection {
                 .note_answer(found.request.target, found.outcome.ran_here);
             self.session.marks.note_write(found.request.target);
             self.note_involved(&found.outcome.involved, true);
+            if proposal.outcome.involved.is_empty() {
+                proposal.outcome.involved = std::mem::take(&mut found.outcome.involved);
+            }
             if !proposal.add_reply(lost.item, &found.outcome.replies) {
                 return;
             }

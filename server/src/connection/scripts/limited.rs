@@ -170,7 +170,8 @@ impl Connection {
         self.session.marks.note_write(answered.request.target);
         self.note_involved(&answered.outcome.involved, true);
         self.note_reader(&mut answered);
-        self.note_blocking(command, request, &answered.outcome.replies, nanos);
+        let (reply, across) = (&answered.outcome.replies, &answered.outcome.involved);
+        self.note_blocking(command, request, reply, nanos, across);
         self.reply_later(&answered.outcome.replies);
     }
 }

@@ -65,6 +65,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(without_leader(status));
     found.extend(without_room(status));
     found.extend(without_quorum(status));
+    found.extend(status.groups.iter().filter_map(|it| in_doubt(status, it)));
     for node in status.nodes.iter().filter(|node| node.connected) {
         found.extend(of_member(status, node));
         if let Some(report) = &node.report {
@@ -196,6 +197,21 @@ fn without_quorum(status: &ClusterStatus) -> Option<Problem> {
     let short: Vec<_> = (status.prefixes.iter().filter(is_short).map(name_of)).collect();
     let text = "Too few copies are within reach. Requests fail for keys of";
     (!short.is_empty()).then(|| Severity::Outage.says(format!("{text} {}", list(&short))))
+}
+
+fn in_doubt(status: &ClusterStatus, group: &GroupStatus) -> Option<Problem> {
+    let by_decider = &status.report_on(group)?.in_doubt;
+    let transactions = match by_decider.values().sum() {
+        0 => return None,
+        1u64 => "1 transaction".to_owned(),
+        count => format!("{count} transactions"),
+    };
+    Some(Severity::Outage.says(format!(
+        "Group {} has {transactions} in doubt, whose keys stay locked for lack of an answer from {}; \
+         see CLUSTER TRANSACTIONS.",
+        group.name,
+        list(&Vec::from_iter(by_decider.keys()))
+    )))
 }
 
 /// Whether some keys of an open prefix cannot be read or written.

@@ -270,6 +270,11 @@ impl Selector {
         self.has_all_keys || self.keys.iter().any(is_all)
     }
 
+    pub(super) fn reads_key(&self, key: &[u8]) -> bool {
+        let is_meant = |held: &KeyPattern| held.allows.reads && glob_matches(&held.pattern, key);
+        self.has_all_keys || self.keys.iter().any(is_meant)
+    }
+
     fn allows_key(&self, key: &[u8], key_use: KeyUse) -> bool {
         self.has_all_keys
             || self

@@ -220,6 +220,12 @@ impl Rules {
         denied
     }
 
+    /// Whether a pattern lets the user read this key, with whichever commands.
+    #[must_use]
+    pub fn may_read(&self, key: &[u8]) -> bool {
+        self.selectors.iter().any(|it| it.reads_key(key))
+    }
+
     /// Whether nothing is denied.
     pub(super) fn allows_all(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)

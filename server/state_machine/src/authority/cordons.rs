@@ -23,6 +23,8 @@ pub enum UseKind {
     Gives,
     /// The prefix is moving to it, or will once it is closed.
     Receives,
+    /// Transactions wait for its verdicts. There is no prefix.
+    Decides,
 }
 
 /// A reason why a group cannot be dropped.
@@ -44,12 +46,12 @@ impl GroupUse {
     /// Decodes the output of [`GroupUse::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        use UseKind::{Gives, IsHome, Owns, Receives};
+        use UseKind::{Decides, Gives, IsHome, Owns, Receives};
         let (kind, rest) = bytes.split_first()?;
         let (group, prefix) = rest.split_first_chunk()?;
         Some(Self {
             group: GroupId(u32::from_le_bytes(*group)),
-            kind: *[Owns, IsHome, Gives, Receives].get(usize::from(*kind))?,
+            kind: *[Owns, IsHome, Gives, Receives, Decides].get(usize::from(*kind))?,
             prefix: prefix.to_vec(),
         })
     }
@@ -116,6 +118,15 @@ impl Authority {
             group,
             kind,
             prefix: prefix.to_vec(),
+        })
+    }
+
+    /// Returns the use of a group without which transactions could not end.
+    pub(crate) fn use_as_decider(&self, group: GroupId) -> Option<GroupUse> {
+        (self.transactions.depend_on(group, self.group)).then(|| GroupUse {
+            group,
+            kind: UseKind::Decides,
+            prefix: Vec::new(),
         })
     }
 

@@ -22,6 +22,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::slot_range::covers;
 use bailiwick_keyspace::{Keyspace, Layout, Visibility};
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{GroupId, Level, NodeId};
@@ -30,7 +31,7 @@ use super::flags::{INTERNAL, WRITE};
 use super::key_change::ChangeKind;
 use super::spread::{self, drop_staged};
 use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
-use crate::authority::{Delegations, Effect, Refusal};
+use crate::authority::{Delegations, Effect, Place, Refusal};
 use crate::record::{Patches, import_chunk};
 
 const ROW: Command = Command {
@@ -238,6 +239,11 @@ fn reclaim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 
 fn arrive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, from, attempt) = (number(args, 2)?, group_at(args, 3)?, number(args, 4)?);
+    // The prefix was reclaimed while it had locks here. Their commit must not hit the new keys.
+    let is_stale = |key: &[u8]| covers(args.arg(1), key) && ctx.authority.place(key) != Place::Here;
+    if (ctx.authority.transactions.prepared()).any(|it| it.1.keys.iter().any(|key| is_stale(key))) {
+        return Err(Refusal::Locked(args.arg(1).to_vec()).into());
+    }
     let effect = ctx.authority.arrive(args.arg(1), epoch, from, attempt)?;
     carry_out(ctx, args, effect, out)
 }

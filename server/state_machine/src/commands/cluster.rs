@@ -449,6 +449,19 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
         ..DEFAULT
     },
     Command {
+        name: "transactions",
+        arity: 2,
+        flags: CHANGES_GROUP | Flag::SkipSlowlog as u32 | Flag::Level7 as u32,
+        group: Group::Cluster,
+        since: "0.2.0",
+        complexity: "O(N) where N is the number of groups and of their transactions",
+        summary: "Lists the transactions across groups that are under way or in doubt.",
+        parent: "cluster",
+        handler: Handler::Node(NodeCommand::ClusterTransactions),
+        tips: &["nondeterministic_output"],
+        ..DEFAULT
+    },
+    Command {
         name: "upgrade",
         arity: -2,
         flags: CHANGES_GROUP | Flag::Level7 as u32,

@@ -21,7 +21,7 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Read(group_state),
         ..DEFAULT
     },
-    // group... -> a `GroupUse` of one of them, or null.
+    // group... -> a `GroupUse` of one of them, or null. The first is the one to be dropped.
     Command {
         name: "_uses",
         arity: -2,
@@ -66,7 +66,8 @@ fn group_state(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 fn uses(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let groups = (1..args.len()).map(|at| number(args, at).map(GroupId));
     let groups: Vec<GroupId> = groups.collect::<Result<_, _>>()?;
-    match ctx.authority.use_of(&groups) {
+    let found = ctx.authority.use_of(&groups);
+    match found.or_else(|| ctx.authority.use_as_decider(groups[0])) {
         Some(found) => out.bulk(&found.encode()),
         None => out.null(),
     }

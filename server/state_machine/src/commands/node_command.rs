@@ -85,6 +85,7 @@ pub enum NodeCommand {
     ClusterSlots,
     ClusterSlotStats,
     ClusterStatus,
+    ClusterTransactions,
     Sentinel,
     ClusterShards,
     ClusterKeyslot,

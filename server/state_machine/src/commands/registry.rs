@@ -66,6 +66,7 @@ static TABLES: &[&[Command]] = &[
     super::client::COMMANDS,
     super::transaction::COMMANDS,
     super::cross_group::COMMANDS,
+    super::cross_group::lost::COMMANDS,
     super::wait::COMMANDS,
     super::pubsub::COMMANDS,
     super::cluster::COMMANDS,

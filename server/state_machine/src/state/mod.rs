@@ -229,6 +229,12 @@ impl State {
         self.suspension.is_some()
     }
 
+    /// The memory that counts against `maxmemory`: keys, and what is kept for transactions.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.keyspace.memory_bytes() + self.authority.transactions.memory_bytes()
+    }
+
     /// Panics if an invariant does not hold. Slow; for tests.
     pub fn check_invariants(&self) {
         self.authority.check_invariants();

@@ -59,6 +59,7 @@ impl Transactions {
             put_varint(out, part.keys.len() as u64);
             part.keys.iter().for_each(|key| put_bytes(out, key));
             out.push(part.is_whole_group.into());
+            out.push(part.is_disowned.into());
             put_bytes(out, &encode(&part.writes));
         }
         put_varint(out, self.reservations.len() as u64);
@@ -78,6 +79,8 @@ impl Transactions {
         put_varint(out, self.committed.len() as u64);
         for (id, record) in &self.committed {
             id.put(out);
+            put_varint(out, record.decider.0.into());
+            put_time(out, record.since_ms);
             put_time(out, record.due_ms);
             put_varint(out, record.verdicts.len() as u64);
             for (group, verdict) in &record.verdicts {
@@ -101,6 +104,8 @@ impl Transactions {
                 due_ms: take_time(reader)?,
                 keys: take_list(reader, take_key)?,
                 is_whole_group: reader.array()? == [1],
+                is_disowned: reader.array()? == [1],
+                memory_bytes: 0,
                 writes: WriteSet::decode(reader.string()?, seed, databases)
                     .ok_or(DecodeError::Malformed(reader.at()))?,
             })
@@ -114,6 +119,8 @@ impl Transactions {
         };
         let take_commit = |reader: &mut Reader<'_>| {
             Ok(CommitRecord {
+                decider: take_group(reader)?,
+                since_ms: take_time(reader)?,
                 due_ms: take_time(reader)?,
                 verdicts: take_list(reader, |it| {
                     Ok((take_group(it)?, Bytes::copy_from_slice(it.string()?)))
@@ -131,10 +138,12 @@ impl Transactions {
             aborted: take_list(reader, |it| TransactionId::take(it).map(|id| (id.node, id)))?,
             ..Self::default()
         };
-        for (id, part) in &all.prepared {
+        for (id, part) in &mut all.prepared {
+            part.memory_bytes = part.writes.memory_bytes();
             all.locks
                 .extend(part.keys.iter().map(|key| (key.clone(), *id)));
         }
+        all.memory_bytes = all.count_memory();
         all.firm = all.reservations.values().filter(|it| it.is_firm).count();
         match reader.is_done() {
             true => Ok(all),

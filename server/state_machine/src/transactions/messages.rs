@@ -10,6 +10,12 @@ use super::{Priority, TransactionId};
 /// The longest loan, and the longest change of a group's lent keys, in bytes.
 pub const MAX_LOAN_BYTES: usize = 16 << 20;
 
+/// Size up to which the verdicts for the other participants go along with one.
+const MAX_SHARED_BYTES: usize = 256 << 10;
+
+/// The encoded verdicts for the other participants.
+type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
+
 /// What one group is to do in an attempt. Its keys and the words of its steps are further arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionPart<'a> {
@@ -105,7 +111,7 @@ pub(super) fn take_group(reader: &mut Reader<'_>) -> Result<GroupId, DecodeError
 }
 
 /// Decodes all of `bytes`.
-fn decode<'a, T>(
+pub(super) fn decode<'a, T>(
     bytes: &'a [u8],
     take: impl FnOnce(&mut Reader<'a>) -> Result<T, DecodeError>,
 ) -> Option<T> {
@@ -252,12 +258,39 @@ impl<'a> Verdict<'a> {
         out
     }
 
-    pub(crate) fn decode(bytes: &'a [u8]) -> Option<Self> {
-        decode(bytes, |reader| match reader.array()? {
-            [0] => reader.string().map(Self::Commit),
-            [1] => reader.array().map(|it| Self::Retry { is_firm: it == [1] }),
-            [2] => Priority::take(reader).map(Self::Abort),
-            _ => Err(DecodeError::Malformed(0)),
+    /// Decodes a verdict, or a [`delivery`].
+    pub(crate) fn decode(bytes: &'a [u8]) -> Option<(Self, SharedVerdicts<'a>)> {
+        decode(bytes, |reader| {
+            let verdict = match reader.array()? {
+                [0] => Self::Commit(reader.string()?),
+                [1] => Self::Retry {
+                    is_firm: reader.array()? == [1],
+                },
+                [2] => Self::Abort(Priority::take(reader)?),
+                _ => return Err(DecodeError::Malformed(0)),
+            };
+            let mut others = Vec::new();
+            while !reader.is_done() {
+                others.push((take_group(reader)?, reader.string()?));
+            }
+            Ok((verdict, others))
         })
     }
+}
+
+/// The argument that brings a participant its encoded verdict of a commit. It also has those of `all`
+/// other participants, so that the commit reaches them even if the decider is lost.
+#[must_use]
+pub fn delivery<'v>(
+    (to, verdict): (GroupId, &[u8]),
+    all: impl Iterator<Item = (GroupId, &'v [u8])> + Clone,
+) -> Vec<u8> {
+    let (mut out, others) = (verdict.to_vec(), all.filter(|it| it.0 != to));
+    if others.clone().map(|it| it.1.len()).sum::<usize>() <= MAX_SHARED_BYTES {
+        for (group, verdict) in others {
+            put_varint(&mut out, group.0.into());
+            put_bytes(&mut out, verdict);
+        }
+    }
+    out
 }

@@ -14,7 +14,9 @@
 
 mod codec;
 mod ids;
+mod lost;
 mod messages;
+mod summary;
 mod write_set;
 
 use std::collections::BTreeMap;
@@ -25,7 +27,9 @@ use bailiwick_replication::GroupId;
 use bytes::Bytes;
 
 pub use ids::{Priority, TransactionId};
-pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict};
+pub use lost::Remnant;
+pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery};
+pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
 pub(crate) use write_set::{DatabaseChange, KeyWrite, WriteSet};
 
 /// Time for which a reservation outlasts the attempt that made it. It exceeds two round trips
@@ -51,8 +55,10 @@ pub struct Transactions {
     /// Prefixes and ranges whose locks have to end, and until when they get no new ones.
     draining: BTreeMap<Box<[u8]>, i64>,
     committed: BTreeMap<TransactionId, CommitRecord>,
-    /// For each node, the attempt up to which none is committed here any more.
+    /// For each node, the attempt up to which none is prepared or committed here any more.
     aborted: BTreeMap<u64, TransactionId>,
+    /// Of `prepared` and `committed`. Replicas may differ in it.
+    memory_bytes: usize,
     /// Keys that the running command has made available. Empty between commands.
     unlocked: Vec<Box<[u8]>>,
 }
@@ -69,12 +75,19 @@ pub struct PreparedPart {
     pub keys: Vec<Box<[u8]>>,
     /// True if all other keys of the group are locked, too.
     pub is_whole_group: bool,
+    /// True if its decider was declared lost, so that only the operator's order may commit it.
+    pub(crate) is_disowned: bool,
     pub(crate) writes: WriteSet,
+    /// What the writes take beyond the pieces that they share with the keyspace.
+    pub(crate) memory_bytes: usize,
 }
 
-/// An attempt that this group has committed.
+/// An attempt that this group has committed, as its decider or as one of several participants.
 #[derive(Clone, Debug)]
 pub struct CommitRecord {
+    pub decider: GroupId,
+    /// Log time at which it was committed here.
+    pub since_ms: i64,
     /// Log time from which the leader delivers the verdicts.
     pub due_ms: i64,
     /// The encoded [`Verdict`] of each participant that may not have it yet.
@@ -104,7 +117,32 @@ impl PreparedPart {
     }
 }
 
+impl CommitRecord {
+    /// The [`delivery`] for a participant that may not have its verdict yet.
+    #[must_use]
+    pub fn delivery(&self, group: GroupId) -> Option<Vec<u8>> {
+        let all = self.verdicts.iter().map(|(to, verdict)| (*to, &**verdict));
+        Some(delivery((group, self.verdicts.get(&group)?), all))
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.verdicts.values().map(Bytes::len).sum()
+    }
+}
+
 impl Transactions {
+    /// The memory of prepared writes and of verdicts.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    fn count_memory(&self) -> usize {
+        let parts = self.prepared.values().map(|it| it.memory_bytes);
+        let records = self.committed.values().map(CommitRecord::memory_bytes);
+        parts.chain(records).sum()
+    }
+
     /// Whether any key is kept from ordinary requests.
     #[must_use]
     #[inline]
@@ -267,12 +305,14 @@ impl Transactions {
             let other = self.locks.insert(key.clone(), id);
             assert!(other.is_none_or(|it| it == id), "a key is locked twice");
         }
+        self.memory_bytes += part.memory_bytes;
         self.prepared.insert(id, part);
     }
 
     /// Ends the locks of an attempt, if it has any.
     pub(crate) fn unlock(&mut self, id: TransactionId) -> Option<PreparedPart> {
         let part = self.prepared.remove(&id)?;
+        self.memory_bytes -= part.memory_bytes;
         for key in &part.keys {
             self.unlocked
                 .extend(self.locks.remove_entry(key).map(|it| it.0));
@@ -285,7 +325,7 @@ impl Transactions {
         std::mem::take(&mut self.unlocked)
     }
 
-    /// Whether this group may still commit an attempt.
+    /// Whether this group may still prepare or commit an attempt.
     pub(crate) fn may_commit(&self, id: TransactionId) -> bool {
         self.aborted.get(&id.node).is_none_or(|last| *last < id)
             || injected_bug::is_on(InjectedBug::CommittedAfterAbort)
@@ -294,19 +334,26 @@ impl Transactions {
     /// Keeps the verdicts of a committed attempt.
     pub(crate) fn commit(&mut self, id: TransactionId, record: CommitRecord) {
         if !record.verdicts.is_empty() {
-            self.committed.insert(id, record);
+            self.memory_bytes += record.memory_bytes();
+            let replaced = self.committed.insert(id, record);
+            self.memory_bytes -= replaced.map_or(0, |it| it.memory_bytes());
         }
     }
 
-    /// Returns the verdict for a participant if the attempt is committed, and else makes sure that it
-    /// never is. That also hits the earlier attempts of its node, which are then made again; in
-    /// return there is nothing to clean up.
-    pub(crate) fn resolve(&mut self, id: TransactionId, group: GroupId) -> Option<&Bytes> {
+    /// Returns the delivery for a participant if the attempt is committed, and else makes sure that it
+    /// never is.
+    pub(crate) fn resolve(&mut self, id: TransactionId, group: GroupId) -> Option<Vec<u8>> {
         if !self.committed.contains_key(&id) {
-            let last = self.aborted.entry(id.node).or_insert(id);
-            *last = id.max(*last);
+            self.bar(id);
         }
-        self.committed.get(&id)?.verdicts.get(&group)
+        self.committed.get(&id)?.delivery(group)
+    }
+
+    /// Refuses an attempt from now on. That also hits the earlier attempts of its node, which are then
+    /// made again; in return there is nothing to clean up.
+    fn bar(&mut self, id: TransactionId) {
+        let last = self.aborted.entry(id.node).or_insert(id);
+        *last = id.max(*last);
     }
 
     /// Drops the verdict for a participant that has applied it.
@@ -314,8 +361,9 @@ impl Transactions {
         let Some(record) = self.committed.get_mut(&id) else {
             return;
         };
-        record.verdicts.remove(&group);
+        self.memory_bytes -= record.verdicts.remove(&group).map_or(0, |it| it.len());
         if record.verdicts.is_empty() || injected_bug::is_on(InjectedBug::CommitForgottenEarly) {
+            self.memory_bytes -= record.memory_bytes();
             self.committed.remove(&id);
         }
     }
@@ -331,6 +379,7 @@ impl Transactions {
         let firm = self.reservations.values().filter(|it| it.is_firm);
         assert_eq!(self.firm, firm.count());
         assert!(self.committed.values().all(|it| !it.verdicts.is_empty()));
+        assert_eq!(self.memory_bytes, self.count_memory());
         assert!(self.unlocked.is_empty());
     }
 }

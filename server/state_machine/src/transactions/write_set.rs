@@ -67,6 +67,12 @@ pub(crate) struct WriteSet {
 }
 
 impl WriteSet {
+    /// The memory of its values and events, including pieces that they share.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let entries = self.writes.iter().filter_map(|it| it.entry.as_ref());
+        self.events.len() + entries.map(Entry::memory_bytes).sum::<usize>()
+    }
+
     /// Encodes it; `None` if that would take more than `max_bytes`, on every replica alike.
     pub(crate) fn encode(&self, max_bytes: usize) -> Option<Vec<u8>> {
         let mut out = Vec::new();

@@ -71,7 +71,7 @@ impl Group {
         let mut state = self.shared.state.write();
         loaded.outlet = std::mem::take(&mut state.outlet);
         let old = std::mem::replace(&mut *state, loaded);
-        self.shared.memory.note(state.keyspace.memory_bytes());
+        self.shared.memory.note(state.memory_bytes());
         drop(state);
         drop(committer);
         drop(old);

@@ -44,7 +44,7 @@ impl Shared {
     ) -> Applied {
         self.totals.add(counters);
         self.hooks.cluster_level.raise(state.level);
-        self.memory.note(state.keyspace.memory_bytes());
+        self.memory.note(state.memory_bytes());
         self.publish_events(group, counters);
         let mut served = Vec::new();
         for (id, woken) in state.waiters.take_woken() {

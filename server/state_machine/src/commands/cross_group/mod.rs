@@ -4,7 +4,7 @@
 //! - `_PREPARE part numkeys key.. word..` locks the keys, runs the steps aside and lends values.
 //! - `_DECIDE ..` runs the steps with the borrowed values, and commits.
 //! - `_PEEK ..` does either for steps that only read, without locks and without the log.
-//! - `_RELEASE id verdict` applies a verdict, and ends the locks.
+//! - `_RELEASE id verdict` applies a verdict, ends the locks, and keeps the verdicts for the others.
 //! - `_RESOLVE id group` returns the verdict for a participant, and aborts if there is none.
 //! - `_RESERVE part numkeys key..` keeps younger transactions away, for a request that has waited.
 //! - `_FORGET [id group..]` drops verdicts that were applied, and reservations that are over.
@@ -14,6 +14,7 @@
 
 mod discovery;
 mod install;
+pub(super) mod lost;
 mod part;
 mod scope;
 mod scratch;
@@ -22,7 +23,9 @@ mod whole_group;
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::{Entry, Keyspace};
 use bailiwick_replication::GroupId;
+use bytes::Bytes;
 
 pub(crate) use scope::finds_keys_to_read;
 pub use scope::{KeyScope, finds_keys};
@@ -43,6 +46,9 @@ use discovery::run_decisive;
 use install::install;
 use part::{GroupPart, report_only};
 use scratch::{Scratch, read_step};
+
+const DISOWNED: CommandError =
+    CommandError::text("TRYAGAIN the transaction is left to PREFIX RECLAIM; repeat that order");
 
 const PART: Command = Command {
     arity: -3,
@@ -237,6 +243,9 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
         return Err(MALFORMED);
     }
+    if !ctx.authority.transactions.may_commit(part.head.id) {
+        return report_only(&PartReport::Aborted, start, out);
+    }
     with_locks(ctx, |ctx| {
         if let Some(report) = obstacle(ctx, &part, true)? {
             return report_only(&report, start, out);
@@ -249,6 +258,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);
         }
+        let writes = scratch.into_writes(&part)?.0;
         let prepared = PreparedPart {
             priority: part.head.priority,
             decider: GroupId(part.head.decider),
@@ -256,7 +266,9 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
             due_ms: due_ms(ctx, &part),
             keys: part.keys.iter().map(Box::from).collect(),
             is_whole_group: part.head.whole_group.is_some(),
-            writes: scratch.into_writes(&part)?.0,
+            is_disowned: false,
+            memory_bytes: unshared_bytes(&writes, ctx.keyspace, args),
+            writes,
         };
         ctx.authority.transactions.lock(part.head.id, prepared);
         let report = PartReport::Ready {
@@ -267,6 +279,17 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         out.bulk(&report.encode());
         Ok(())
     })
+}
+
+/// Estimates what prepared writes add to the keyspace's memory: a small change of a large value shares
+/// most of it.
+fn unshared_bytes(set: &WriteSet, keyspace: &Keyspace, args: Args<'_>) -> usize {
+    let present = set.writes.iter().filter(|it| it.entry.is_some());
+    let present = present.filter_map(|it| keyspace.entry(it.database, &it.key));
+    let shared = present.map(Entry::memory_bytes).sum::<usize>();
+    let brought = args.iter().map(<[u8]>::len).sum::<usize>();
+    let all = set.memory_bytes();
+    all.saturating_sub(shared).max(brought.min(all))
 }
 
 fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -305,6 +328,8 @@ fn commit(
     out.bulk(&PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()).encode());
     let groups = head.loans.iter().map(|it| it.group);
     let record = CommitRecord {
+        decider: ctx.authority.group(),
+        since_ms: ctx.now_ms,
         due_ms: due_ms(ctx, part),
         verdicts: groups.zip(verdicts.into_iter().map(Into::into)).collect(),
     };
@@ -329,10 +354,18 @@ fn id_at(args: Args<'_>, index: usize) -> Result<TransactionId, CommandError> {
 }
 
 fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (id, verdict) = (
-        id_at(args, 1)?,
-        Verdict::decode(args.arg(2)).ok_or(MALFORMED)?,
-    );
+    // Other participants may have been aborted without the decider. The sender keeps the verdict.
+    if ctx.authority.transactions.is_disowned(id_at(args, 1)?)
+        && matches!(Verdict::decode(args.arg(2)), Some((Verdict::Commit(_), _)))
+    {
+        return Err(DISOWNED);
+    }
+    apply_verdict(ctx, args, out)
+}
+
+fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let id = id_at(args, 1)?;
+    let (verdict, others) = Verdict::decode(args.arg(2)).ok_or(MALFORMED)?;
     let (seed, databases) = (ctx.keyspace.seed(), ctx.keyspace.databases());
     let lent = match verdict {
         Verdict::Commit(changes) => WriteSet::decode(changes, seed, databases).ok_or(MALFORMED)?,
@@ -347,6 +380,14 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         }
         match (verdict, part) {
             (Verdict::Commit(_), Some(part)) => {
+                let others = others.iter().map(|it| (it.0, Bytes::copy_from_slice(it.1)));
+                let record = CommitRecord {
+                    decider: part.decider,
+                    since_ms: ctx.now_ms,
+                    due_ms: ctx.now_ms.saturating_add(part.due_ms - part.since_ms),
+                    verdicts: others.collect(),
+                };
+                transactions.commit(id, record);
                 install(ctx, &part.writes);
                 install(ctx, &lent);
             }
@@ -368,7 +409,7 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 fn resolve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (id, group) = (id_at(args, 1)?, group_at(args, 2)?);
     match ctx.authority.transactions.resolve(id, group) {
-        Some(verdict) => out.bulk(verdict),
+        Some(verdict) => out.bulk(&verdict),
         None => out.bulk(&Verdict::Abort(Priority::default()).encode()),
     }
     Ok(())

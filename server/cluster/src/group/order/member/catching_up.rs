@@ -39,7 +39,7 @@ impl Shared {
             empty.add_partition(prefix, visibility);
         }
         let old = mem::replace(&mut state.keyspace, empty);
-        self.memory.note(state.keyspace.memory_bytes());
+        self.memory.note(state.memory_bytes());
         self.lacks_keys.store(true, Ordering::Relaxed);
         drop(state);
         drop(old);

@@ -111,7 +111,7 @@ impl Member {
         state.copies = old.copies.clone();
         shared.lacks_keys.store(false, Ordering::Relaxed);
         shared.note_served(&state);
-        shared.memory.note(state.keyspace.memory_bytes());
+        shared.memory.note(state.memory_bytes());
         drop(state);
         let (group, keys) = (shared.name(), old.keyspace.len());
         drop(old);

@@ -1,0 +1,115 @@
+//! Counts a transaction across groups, and records its span.
+
+use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::Proposal;
+use bailiwick_cluster::trace::Span;
+use bailiwick_cluster::transaction::{Effort, named_keys};
+use bailiwick_keyspace::slot_range::quoted;
+use bailiwick_replication::GroupId;
+
+use crate::node::transaction_stats::PrefixPair;
+use crate::worker::Worker;
+
+/// Maximum number of prefixes that count for a transaction, and of those in one group.
+const MAX_PREFIXES: usize = 16;
+const MAX_PREFIXES_OF_GROUP: usize = 4;
+
+/// Records a transaction that has ended. `found` are the keys that it has used without naming them.
+pub(crate) fn note_transaction<'k>(
+    worker: &Worker,
+    (proposal, found): (&'k Proposal, impl Iterator<Item = &'k [u8]>),
+    effort: Effort,
+    span: Option<Box<Span>>,
+) {
+    let mut places = Vec::with_capacity(MAX_PREFIXES);
+    if let Some(cluster_node) = worker.node.core.cluster_node() {
+        let view = cluster_node.directory.view();
+        for key in named_keys(&proposal.request).into_iter().chain(found) {
+            let (prefix, owner) = view.owner(key);
+            add_place(&mut places, (prefix, owner.group));
+        }
+    }
+    worker.stats.transactions.add(effort, &pairs_of(&places));
+    if let Some(span) = span {
+        finish_span(worker, *span, (proposal, &places), effort);
+    }
+}
+
+fn add_place<'k>(places: &mut Vec<(&'k [u8], GroupId)>, place: (&'k [u8], GroupId)) {
+    let of_group = places.iter().filter(|it| it.1 == place.1);
+    if places.len() < MAX_PREFIXES
+        && of_group.clone().all(|it| it.0 != place.0)
+        && of_group.count() < MAX_PREFIXES_OF_GROUP
+    {
+        places.push(place);
+    }
+}
+
+/// The pairs of prefixes that are in different groups, each once.
+fn pairs_of<'k>(places: &[(&'k [u8], GroupId)]) -> Vec<PrefixPair<'k>> {
+    let mut pairs = Vec::new();
+    for (at, (one, group)) in places.iter().enumerate() {
+        let apart = places[..at].iter().filter(|it| it.1 != *group);
+        pairs.extend(apart.map(|(other, _)| (*one.min(other), *one.max(other))));
+    }
+    pairs.sort_unstable();
+    pairs.dedup();
+    pairs
+}
+
+#[cold]
+fn finish_span(
+    worker: &Worker,
+    mut span: Span,
+    (proposal, places): (&Proposal, &[(&[u8], GroupId)]),
+    effort: Effort,
+) {
+    let mut prefixes = Vec::from_iter(places.iter().map(|it| quoted(it.0)));
+    prefixes.sort_unstable();
+    prefixes.dedup();
+    let groups = worker.node.group_names(&proposal.outcome.involved);
+    span.add_text("bailiwick.groups", groups);
+    span.add_text("bailiwick.prefixes", prefixes.join(","));
+    let kind = match effort.is_snapshot {
+        true => "snapshot",
+        false => "locks",
+    };
+    span.add_text("bailiwick.transaction.kind", kind);
+    for (name, number) in [
+        ("bailiwick.transaction.attempts", effort.attempts),
+        ("bailiwick.transaction.conflicts", effort.conflicts),
+        ("bailiwick.transaction.reruns", effort.discoveries),
+    ] {
+        span.add_number(name, number.into());
+    }
+    worker.node.core.tracer().finish(span, boot_ns());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pairs(keys: &[(&'static str, u32)]) -> Vec<String> {
+        let mut places = Vec::new();
+        for (prefix, group) in keys {
+            add_place(&mut places, (prefix.as_bytes(), GroupId(*group)));
+        }
+        let shown = |it: PrefixPair<'_>| [it.0, it.1].concat().escape_ascii().to_string();
+        pairs_of(&places).into_iter().map(shown).collect()
+    }
+
+    #[test]
+    fn only_prefixes_in_different_groups_make_a_pair() {
+        assert_eq!(
+            pairs(&[("c", 1), ("a", 1), ("b", 2), ("a", 1)]),
+            ["ab", "bc"]
+        );
+        assert_eq!(pairs(&[("s", 1), ("s", 2), ("s", 3)]), ["ss"]);
+    }
+
+    #[test]
+    fn many_prefixes_of_one_group_leave_room_for_the_others() {
+        let keys = [("a", 1), ("b", 1), ("c", 1), ("d", 1), ("e", 1), ("z", 2)];
+        assert_eq!(pairs(&keys), ["az", "bz", "cz", "dz"]);
+    }
+}

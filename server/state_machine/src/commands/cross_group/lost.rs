@@ -1,0 +1,69 @@
+//! The internal commands with which operators see attempts, and end those of a lost group.
+
+use bailiwick_frame::{Args, Encoder};
+
+use super::{PART, apply_verdict, id_at};
+use crate::commands::authority::group_at;
+use crate::commands::flags::{INTERNAL, READONLY};
+use crate::commands::{Command, Flag, Handler, Keys, Outcome, ReadContext, WriteContext};
+
+const ROW: Command = Command {
+    keys: Keys::None,
+    ..PART
+};
+
+pub(in crate::commands) static COMMANDS: &[Command] = &[
+    // [OF decider..] -> an `AttemptList`: of all attempts, or of the locks that these groups have left.
+    Command {
+        name: "_attempts",
+        arity: -1,
+        flags: READONLY | INTERNAL | Flag::Level7 as u32,
+        handler: Handler::Read(attempts),
+        ..ROW
+    },
+    // id.. -> a `Remnant` for each, as a byte.
+    Command {
+        name: "_disown",
+        arity: -2,
+        handler: Handler::Write(disown),
+        ..ROW
+    },
+    // id verdict -> OK. Like `_RELEASE`, also for an attempt that is disowned.
+    Command {
+        name: "_conclude",
+        arity: 3,
+        handler: Handler::Write(apply_verdict),
+        ..ROW
+    },
+    // group -> OK. Drops the verdicts for it.
+    Command {
+        name: "_writeoff",
+        arity: 2,
+        handler: Handler::Write(write_off),
+        ..ROW
+    },
+];
+
+fn attempts(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let deciders = (2..args.len()).map(|at| group_at(args, at));
+    let deciders = deciders.collect::<Result<Vec<_>, _>>()?;
+    let deciders = (args.len() > 1).then_some(&deciders[..]);
+    let list = ctx.authority.transactions.list(deciders, ctx.now_ms);
+    out.bulk(&list.encode());
+    Ok(())
+}
+
+fn disown(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let ids = (1..args.len()).map(|at| id_at(args, at));
+    let ids = ids.collect::<Result<Vec<_>, _>>()?;
+    let transactions = &mut ctx.authority.transactions;
+    let remnants = ids.into_iter().map(|id| transactions.disown(id) as u8);
+    out.bulk(&remnants.collect::<Vec<_>>());
+    Ok(())
+}
+
+fn write_off(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    ctx.authority.transactions.write_off(group_at(args, 1)?);
+    out.ok();
+    Ok(())
+}
