@@ -18,6 +18,8 @@ mod plan;
 mod reply;
 mod request;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

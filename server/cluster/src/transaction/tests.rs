@@ -1,0 +1,210 @@
+//! Counts what transactions cost without faults: round trips between regions, and log entries.
+
+use std::cell::{Cell, RefCell};
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bailiwick_frame::Protocol;
+use bailiwick_replication::{Level, NodeId};
+use bailiwick_state_machine::commands::{ScriptInput, lookup_logged};
+use bailiwick_state_machine::state::{EntryHead, ProposalWriter, State, execute_single};
+
+use super::*;
+use crate::directory::{Directory, DirectoryMember, GroupRecord, KeyPins};
+use crate::group::ROOT_GROUP;
+use crate::proposal::{Item, Proposal};
+
+/// The prefix of each group but the root group, and its distance.
+const PLACES: [(&str, Distance); 5] = [
+    ("here:", Distance::Here),
+    ("near:", Distance::Near),
+    ("x:", Distance::Far),
+    ("y:", Distance::Far),
+    ("z:", Distance::Far),
+];
+
+/// Groups that execute at once, and serve whatever they are asked for.
+struct InstantGroups {
+    directory: Directory,
+    states: RefCell<Vec<State>>,
+    /// The time, in round trips between regions.
+    now: Rc<Cell<u32>>,
+    ids: Cell<u64>,
+    entries: Cell<u32>,
+}
+
+fn execute(state: &mut State, fill: impl FnOnce(&mut ProposalWriter<'_>)) -> Vec<u8> {
+    let head = EntryHead {
+        level: Level::CURRENT,
+        time_ms: 1_700_000_000_000,
+        seed: 1,
+    };
+    execute_single(state, head, ScriptInput::NONE, Protocol::Resp2, fill).1
+}
+
+fn finish<T>(future: impl Future<Output = T>) -> T {
+    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => unreachable!("nothing waits"),
+    }
+}
+
+impl InstantGroups {
+    fn new() -> Self {
+        let root = GroupRecord {
+            id: ROOT_GROUP,
+            name: "root".to_owned(),
+            configuration: 1,
+            members: vec![DirectoryMember {
+                node: NodeId(1),
+                disk: 1,
+            }],
+            hash_seed: 0,
+            databases: 1,
+        };
+        let (directory, mut states) = (Directory::new(root, KeyPins::new()), Vec::new());
+        for (group, (prefix, _)) in (1..).zip(PLACES) {
+            directory.learn_prefix(prefix.as_bytes(), 1, Some(GroupId(group)));
+            let mut state = State::empty();
+            execute(&mut state, |entry| entry.genesis(1, 9, ROOT_GROUP));
+            states.push(state);
+        }
+        Self {
+            directory,
+            states: RefCell::new(states),
+            now: Rc::default(),
+            ids: Cell::new(0),
+            entries: Cell::new(0),
+        }
+    }
+
+    /// Runs a command whose words are separated by spaces. Returns its reply, the round trips until
+    /// then, and the entries in all logs.
+    fn cost(&self, line: &str) -> (String, u32, u32) {
+        let words = RequestBuf::of(line.split(' ').map(str::as_bytes));
+        let mut proposal = Proposal::new(Arc::default(), 0);
+        proposal.request.set_request(words.get(0));
+        let command = lookup_logged(words.get(0)).unwrap();
+        proposal.request.items.push(Item::Command {
+            request: 0,
+            database: 0,
+            command,
+        });
+        let conclusion = finish(run(self, &mut proposal, None));
+        let trips = self.now.get();
+        if let Some(releases) = conclusion.releases {
+            finish(releases.finish(self));
+        }
+        self.now.set(0);
+        for state in &*self.states.borrow() {
+            let transactions = &state.authority.transactions;
+            assert!(
+                !transactions.has_locks() && transactions.committed().count() == 0,
+                "{line}"
+            );
+        }
+        let reply = String::from_utf8_lossy(&proposal.outcome.replies).replace("\r\n", "|");
+        (reply, trips, self.entries.take())
+    }
+}
+
+impl Groups for InstantGroups {
+    type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
+
+    fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
+        let is_write = lookup_logged(words.get(0)).unwrap().is_write();
+        self.entries.set(self.entries.get() + u32::from(is_write));
+        let state = &mut self.states.borrow_mut()[group.0 as usize - 1];
+        let replies = execute(state, |entry| entry.command(0, words.get(0)));
+        let now = self.now.clone();
+        let arrival = now.get() + u32::from(self.distance(group) == Distance::Far);
+        Box::pin(async move {
+            now.set(now.get().max(arrival));
+            ProposalOutcome {
+                replies,
+                ..ProposalOutcome::default()
+            }
+        })
+    }
+
+    fn routes(&self) -> Option<Routes> {
+        Some(Routes::new(self.directory.view()))
+    }
+
+    fn distance(&self, group: GroupId) -> Distance {
+        PLACES[group.0 as usize - 1].1
+    }
+
+    fn next_id(&self) -> TransactionId {
+        self.ids.set(self.ids.get() + 1);
+        TransactionId {
+            node: 1,
+            incarnation: 1,
+            number: self.ids.get(),
+        }
+    }
+
+    async fn line_up(&self, _: &[&[u8]]) -> Priority {
+        Priority {
+            since_us: 1,
+            first: self.next_id(),
+        }
+    }
+
+    fn is_late(&self) -> bool {
+        false
+    }
+
+    async fn pause(&self, _: Duration) {
+        unreachable!("there are no conflicts");
+    }
+
+    async fn supply_script(&self, _: GroupId, _: &[u8]) {}
+}
+
+#[test]
+fn one_far_group_costs_one_round_trip_and_any_number_two() {
+    let groups = InstantGroups::new();
+    for (prefixes, trips, reading_trips) in [
+        (&["here:", "near:"][..], 0, 0),
+        (&["here:", "x:"], 1, 1),
+        (&["x:", "near:", "here:"], 1, 1),
+        (&["near:", "x:", "y:", "z:"], 1, 2),
+        (&["x:", "y:"], 2, 2),
+        (&["x:", "y:", "z:"], 2, 2),
+    ] {
+        let count = prefixes.len();
+        let each = |text: &str| String::from_iter(prefixes.iter().map(|it| format!(" {it}{text}")));
+        let writes = [
+            (format!("MSET{}", each("k 1")), "+OK|".to_owned()),
+            (format!("MSETNX{}", each("k 1")), ":0|".to_owned()),
+            (
+                format!(
+                    "EVAL return(redis.call('del',unpack(KEYS))) {count}{}",
+                    each("k")
+                ),
+                format!(":{count}|"),
+            ),
+        ];
+        for (line, reply) in writes {
+            // Two entries in each group.
+            assert_eq!(
+                groups.cost(&line),
+                (reply, trips, 2 * count as u32),
+                "{line}"
+            );
+        }
+        for (line, reply) in [
+            (format!("EXISTS{}", each("k")), ":0|"),
+            (format!("SUNION{}", each("k")), "*0|"),
+        ] {
+            assert_eq!(
+                groups.cost(&line),
+                (reply.to_owned(), reading_trips, 0),
+                "{line}"
+            );
+        }
+    }
+}
