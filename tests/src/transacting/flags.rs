@@ -18,13 +18,18 @@ impl Flags {
     }
 
     pub(super) fn job(&self, rng: &mut Rng) -> Job {
-        let (keys, value) = (self.keys.iter().cloned(), rng.u32(..).to_string());
+        let keys = self.keys.iter().cloned();
         job(match rng.u32(..6) {
-            0 | 1 => command("MSET", keys.flat_map(|key| [key, value.clone()])),
+            0 | 1 => self.set(rng),
             2 => command("DEL", keys),
             3 => command("EXISTS", keys),
             _ => command("MGET", keys),
         })
+    }
+
+    pub(super) fn set(&self, rng: &mut Rng) -> Line {
+        let (keys, value) = (self.keys.iter().cloned(), rng.u32(..).to_string());
+        command("MSET", keys.flat_map(|key| [key, value.clone()]))
     }
 
     pub(super) fn read(&self) -> Job {

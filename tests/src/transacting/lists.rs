@@ -52,6 +52,7 @@ impl Lists {
         Self {
             homes: line(homes),
             appends: vec![0; homes.len() * in_each],
+            keys: homes.iter().map(|it| format!("{it}spare:0")).collect(),
             ..Self::default()
         }
     }

@@ -4,6 +4,9 @@
 //! and delete keys that have to stay equal (`flags`). There is no I/O here, and no clock: the
 //! simulator and the runs with real processes both carry the requests of a [`Workload`].
 //!
+//! Some workloads flush and swap databases instead of using lists. If that is atomic, the accounts
+//! still add up, and the flags stay equal.
+//!
 //! A [`Job`] that is never concluded has an unknown outcome.
 
 mod bank;
@@ -53,17 +56,19 @@ enum Purpose {
     LastAudit,
     Lists(ListJob),
     Flags,
+    Flush,
 }
 
 /// How jobs have ended.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tally {
     pub begun: u64,
-    /// Jobs that were done, of all kinds; the next three are among them.
+    /// Jobs that were done, of all kinds; the next four are among them.
     pub done: u64,
     pub transfers: u64,
     pub audits: u64,
     pub list_transactions: u64,
+    pub flushes: u64,
     /// Jobs that were not done, since a watched key had changed.
     pub changed: u64,
     pub refused: u64,
@@ -77,8 +82,9 @@ pub struct Workload {
     bank: Bank,
     lists: Lists,
     flags: Flags,
-    /// Relative frequencies of transfers, audits, jobs on lists, and jobs on flags.
+    /// Relative frequencies of transfers, audits, jobs on lists or flushes, and jobs on flags.
     weights: [u32; 4],
+    has_flushes: bool,
     pub tally: Tally,
 }
 
@@ -91,8 +97,15 @@ impl Workload {
             lists: Lists::new(homes, rng.usize(1..=3)),
             flags: Flags::new(homes),
             weights: [16, 6, 24, 4].map(|most| rng.u32(1..=most)),
+            has_flushes: false,
             tally: Tally::default(),
         }
+    }
+
+    /// Lets clients flush and swap databases, which no history of lists would survive.
+    pub fn flush_instead_of_lists(&mut self) {
+        self.has_flushes = true;
+        self.weights[2] = self.weights[0].div_ceil(4);
     }
 
     /// Begins a job of a client.
@@ -102,9 +115,20 @@ impl Workload {
         match rng.u32(..self.weights.iter().sum::<u32>()) {
             drawn if drawn < transfers => self.bank.transfer(rng),
             drawn if drawn < transfers + audits => self.bank.audit(Purpose::Audit),
-            drawn if drawn < transfers + audits + lists => self.lists.transact(client, rng, now),
-            _ => self.flags.job(rng),
+            drawn if drawn >= transfers + audits + lists => self.flags.job(rng),
+            _ if self.has_flushes => self.flush(rng),
+            _ => self.lists.transact(client, rng, now),
         }
+    }
+
+    fn flush(&self, rng: &mut Rng) -> Job {
+        let request = match rng.u32(..3) {
+            0 => Request::Command(line(&["FLUSHALL"])),
+            1 => Request::Command(line(&["SWAPDB", "0", "1"])),
+            _ => Request::Exec(vec![line(&["FLUSHDB"]), self.flags.set(rng)]),
+        };
+        let purpose = Purpose::Flush;
+        Job { request, purpose }
     }
 
     /// Begins the jobs that end a run, when no other is under way. They read all keys.
@@ -164,10 +188,14 @@ impl Workload {
             _ if !is_done => {}
             Purpose::Audit | Purpose::LastAudit => {
                 self.tally.audits += 1;
-                let is_last = matches!(purpose, Purpose::LastAudit);
+                let is_last = matches!(purpose, Purpose::LastAudit) && !self.has_flushes;
                 self.bank.check_audit(reply, is_last)?;
             }
             Purpose::Flags => self.flags.check(reply)?,
+            Purpose::Flush if reply.list().iter().all(|it| *it == Value::ok()) => {
+                self.tally.flushes += 1;
+            }
+            Purpose::Flush => return Err("a step fails".to_owned()),
         }
         Ok(None)
     }

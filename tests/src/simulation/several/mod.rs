@@ -264,6 +264,6 @@ impl Case for Several {
     }
 
     fn describe(world: &World) -> String {
-        world.describe()
+        world.describe() + &world.describe_transactions()
     }
 }

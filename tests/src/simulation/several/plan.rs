@@ -54,7 +54,7 @@ pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, groups: u32) -> Pla
         mishap_one_in: [0, 10, 30, 100][rng.usize(..4)],
         power_cut_at: rng.u64(SECOND..4 * plan.duration_ns),
         forges: false,
-        flushes: false,
+        flushes: rng.u32(..5) == 0,
         ..plan
     }
 }

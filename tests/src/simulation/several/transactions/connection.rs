@@ -9,7 +9,9 @@ use bailiwick_cluster::directory::ROOT_GROUP;
 use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
-use bailiwick_cluster::transaction::{self, Groups, Releases, named_keys, reservation, withdrawal};
+use bailiwick_cluster::transaction::{
+    Groups, Releases, locks_whole_groups, named_keys, reservation, run_on_all_keys, withdrawal,
+};
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, decode};
 use bailiwick_keyspace::WatchState;
@@ -17,6 +19,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::state::Watched;
 
+use super::census::census;
 use super::gateway::Gateway;
 use crate::simulation::requests::{self, Words};
 use crate::transacting::{Job, Request, Workload};
@@ -129,7 +132,13 @@ impl Connection<'_> {
 
     fn route(&self, proposal: &Proposal) -> Route {
         let routes = self.gateway.known_routes();
+        let concerns_all_keys = match &proposal.request.items[0] {
+            Item::Command { command, .. } => command.concerns_all_keys(),
+            Item::Transaction(it) => locks_whole_groups(it.commands().map(|it| it.0)),
+            Item::Expire(_) => false,
+        };
         match routes.of_keys(named_keys(&proposal.request)) {
+            _ if concerns_all_keys => Route::Several,
             Route::Keyless => Route::To(ROOT_GROUP.into()),
             route => route,
         }
@@ -137,7 +146,6 @@ impl Connection<'_> {
 
     async fn execute(&mut self, mut proposal: Box<Proposal>, route: Route) -> Box<Proposal> {
         proposal.request.is_atomic = true;
-        proposal.request.note_scripts();
         let (mut proposal, met) = match route {
             Route::To(target) => {
                 proposal.request.target = target;
@@ -150,7 +158,8 @@ impl Connection<'_> {
         };
         let gateway = self.gateway;
         gateway.start_clock();
-        let conclusion = transaction::run(gateway, &mut proposal, met).await;
+        let take_census = async || census(gateway).await;
+        let conclusion = run_on_all_keys(gateway, &mut proposal, met, take_census).await;
         gateway.efforts.borrow_mut().push(conclusion.effort);
         self.releases.extend(conclusion.releases);
         proposal

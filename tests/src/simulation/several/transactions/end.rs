@@ -57,6 +57,7 @@ impl World {
         self.counts.bank_transfers += tally.transfers;
         self.counts.audits += tally.audits;
         self.counts.list_transactions += tally.list_transactions;
+        self.counts.flushes += tally.flushes;
         self.counts.uncertain += tally.uncertain;
         if let Err(text) = checked {
             self.fail(text);

@@ -59,9 +59,7 @@ impl Gateway {
         words: &[&[u8]],
     ) -> impl Future<Output = Box<Proposal>> + use<> {
         let proposal = internal_request::proposal(group, words, Arc::default(), 0);
-        let mut proposal = proposal.expect("nodes ask for what exists");
-        proposal.request.note_scripts();
-        self.ask(proposal)
+        self.ask(proposal.expect("nodes ask for what exists"))
     }
 
     /// A snapshot of the node's directory.

@@ -1,12 +1,13 @@
 //! Transactions across groups, with the real coordinator and the real settlements of leaders.
 //!
 //! The clients are those of [`transacting`](crate::transacting). Each of their jobs is a task on some
-//! node (`tasks`), which does what a connection does (`connection`), and reaches the groups through a
+//! node (`tasks`), which does what a connection does (`connection`, `census`), and reaches the groups through a
 //! `gateway`. Beside all other faults, single commands have `mishaps`. `end` has the last checks.
 //!
 //! Out of scope: the line in which the transactions of one node wait for each other, and reads that a
 //! connection answers from its node's state.
 
+mod census;
 mod connection;
 mod end;
 mod gateway;
@@ -58,7 +59,10 @@ pub(super) struct Transacting {
 
 impl World {
     pub(super) fn begin_transacting(&mut self) {
-        let workload = Workload::new(&HOMES, &mut self.rng);
+        let mut workload = Workload::new(&HOMES, &mut self.rng);
+        if self.plan.flushes {
+            workload.flush_instead_of_lists();
+        }
         self.case.transacting.workload.replace(workload);
         for client in 0..self.plan.transacting_clients as usize {
             self.plan_transacting(200 * MS, TransactionEvent::Act(client));

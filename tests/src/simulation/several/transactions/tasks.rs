@@ -108,6 +108,26 @@ impl World {
         !lives.any(|life| self.is_alive(life))
     }
 
+    /// A description of the tasks that are under way, and of the transactions in the groups.
+    pub(in crate::simulation::several) fn describe_transactions(&self) -> String {
+        let (transacting, mut text) = (&self.case.transacting, String::new());
+        let tasks = transacting.tasks.iter();
+        for (number, task) in tasks.filter(|it| self.is_alive(it.1.life)) {
+            text += &format!("\ntask {number} of {:?} has not ended", task.employer);
+        }
+        let letters = transacting.letters.iter();
+        for (ticket, letter) in letters.filter(|it| self.is_alive(it.1.life)) {
+            text += &format!("\nproposal {ticket} of task {} is open", letter.task);
+        }
+        for (group, truth) in &self.case.truth {
+            let transactions = &truth.authority.transactions;
+            if transactions.has_locks() || transactions.committed().next().is_some() {
+                text += &format!("\ngroup {group} has {transactions:?}");
+            }
+        }
+        text
+    }
+
     pub(super) fn poll_task(&mut self, number: usize) {
         let task = self.case.transacting.tasks.remove(&number);
         let Some(mut task) = task.filter(|it| self.is_alive(it.life)) else {
