@@ -37,13 +37,14 @@ pub struct Queueing {
 }
 
 impl Queueing {
-    /// Starts a producer and two consumers on each of these nodes.
+    /// Starts a producer and two consumers on each of these nodes. If `keys` has several words, each
+    /// producer pushes to one of these keys, and the consumers wait for all.
     ///
     /// # Errors
     /// A node does not accept them.
     pub fn start(
         cluster: &Cluster,
-        key: &str,
+        keys: &str,
         nodes: impl IntoIterator<Item = u32>,
     ) -> Result<Self> {
         let mut queueing = Self {
@@ -53,13 +54,13 @@ impl Queueing {
             over: Arc::default(),
             done: Arc::default(),
         };
-        for node in nodes {
+        for (node, key) in nodes.into_iter().zip(keys.split(' ').cycle()) {
             let (client, of) = (cluster.connect(node)?, key.to_owned());
             let over = queueing.over.clone();
             let producer = thread::spawn(move || produce(client, &of, node, &over));
             queueing.producers.push((node, producer));
             for _ in 0..CONSUMERS {
-                let (client, of) = (cluster.connect(node)?, key.to_owned());
+                let (client, of) = (cluster.connect(node)?, keys.to_owned());
                 let (consumed, done) = (queueing.consumed.clone(), queueing.done.clone());
                 let consume = move || consume(client, &of, &consumed, &done);
                 queueing.consumers.push(thread::spawn(consume));
@@ -139,7 +140,7 @@ fn finish<T>(client: JoinHandle<Result<T>>) -> Result<T> {
 /// Consumes elements until `done` is set; a pending wait then times out by itself.
 fn consume(
     mut client: Client,
-    key: &str,
+    keys: &str,
     consumed: &AtomicU64,
     done: &AtomicBool,
 ) -> Result<Vec<String>> {
@@ -151,7 +152,7 @@ fn consume(
             break;
         }
         let timeout = timeouts[round % timeouts.len()];
-        let answer = client.call(["BLPOP", key, timeout])?;
+        let answer = client.run(&format!("BLPOP {keys} {timeout}"))?;
         match answer.list() {
             [_, element] => {
                 elements.push(element.text());

@@ -34,8 +34,8 @@ fn any_node_waits_for_any_key_and_who_came_first_is_served_first() {
     // Time-outs and cancelled waits are forwarded there, too.
     let mut client = world.connect("ap").unwrap();
     assert_eq!(client.run("BZPOPMIN eu:z 0.05").unwrap(), Value::Null);
-    let answer = client.run("BLMOVE eu:l us:l LEFT LEFT 0").unwrap();
-    assert!(answer.text().starts_with("CROSSSLOT"), "{answer:?}");
+    let answer = client.run("BLMOVE eu:l us:l LEFT LEFT 0.05").unwrap();
+    assert_eq!(answer, Value::Null);
     expect(&world, "us", "ZADD eu:z 1 m", &Value::Integer(1));
     expect(&world, "us", "ZCARD eu:z", &Value::Integer(1));
 }

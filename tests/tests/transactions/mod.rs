@@ -3,6 +3,7 @@
 //! `commands` has what clients can do, `conflicts` many of them at once, and `failures` nodes and
 //! links that break in the middle.
 
+mod blocking;
 mod chaos;
 mod commands;
 mod conflicts;
