@@ -5,7 +5,7 @@ mod collector;
 mod dashboard;
 mod hotkeys;
 mod metrics;
-mod scrape;
+pub(crate) mod scrape;
 mod slowlog;
 mod status;
 mod traces;

@@ -9,6 +9,8 @@ mod commands;
 mod conflicts;
 mod failures;
 mod flush;
+mod observers;
+mod operating;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};

@@ -27,7 +27,7 @@ fn start_replica(port: u16) -> Server {
 }
 
 /// Starts such a Redis, and waits until it has its snapshot.
-fn replica_of(port: u16) -> Server {
+pub(crate) fn replica_of(port: u16) -> Server {
     let replica = start_replica(port);
     await_info(&mut replica.lines(), "master_link_status", "up");
     replica

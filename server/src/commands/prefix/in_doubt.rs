@@ -15,9 +15,10 @@ pub(super) struct LostDeciders<'a> {
     survivors: Vec<GroupId>,
 }
 
-/// Whether this node's directory has no prefix or range of a group.
+/// Whether this node knows that a group has no prefix or range.
 pub(super) fn is_bare(core: &NodeCore, group: GroupId) -> bool {
-    let view = core.cluster_node().map(|it| it.directory.snapshot());
+    let cluster_node = core.cluster_node().filter(|it| !it.overlay.is_partial());
+    let view = cluster_node.map(|it| it.directory.snapshot());
     view.is_some_and(|view| view.owners_with(b"").all(|it| it.1.group != group))
 }
 
