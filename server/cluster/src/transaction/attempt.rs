@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::commands::{CommandError, PartCommand};
+use bailiwick_state_machine::commands::{CommandError, Keys, PartCommand};
 use bailiwick_state_machine::transactions::{
     Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
@@ -81,10 +81,16 @@ impl<'a, G: Groups> TransactionAttempt<'a, G> {
         let (mut words, popped) = (Vec::new(), answers.first().and_then(PartAnswer::element));
         for planned in &to.steps {
             let before = words.len();
+            let step = self.request.steps[planned.step];
+            if let Some(given) = &self.request.given
+                && step.command.runs_script()
+                && step.command.keys != Keys::None
+            {
+                words.extend([&b"_GIVEN"[..], given]);
+            }
             planned.put_words(self.request, popped, &mut words);
-            let database = self.request.steps[planned.step].database;
             if words.len() > before {
-                part.steps.push((database, words.len() - before));
+                part.steps.push((step.database, words.len() - before));
             }
         }
         part.lent = to.lent.len();

@@ -18,7 +18,7 @@ use super::plan::{Census, Findings, TransactionPlan};
 use super::reply::write_reply;
 use super::request::TransactionRequest;
 use super::{Distance, Groups};
-use crate::proposal::{Item, Proposal, ProposalOutcome};
+use crate::proposal::{Item, Proposal, ProposalOutcome, Unserved};
 
 /// Maximum size of the arguments and watched keys.
 pub const MAX_TRANSACTION_BYTES: usize = 256 << 20;
@@ -86,6 +86,8 @@ pub struct Conclusion<S> {
 /// The end of a transaction that has no effect, unless the error says otherwise.
 enum Ending {
     Changed,
+    /// Its script has a question for this node, and is run again with the answer.
+    Asks(NotServed),
     Failed(CommandError),
 }
 
@@ -168,6 +170,16 @@ pub async fn run_on_all_keys<G: Groups>(
         Err(Ending::Changed) => {
             Encoder::new(&mut proposal.outcome.replies, proposal.request.protocol).null_array();
             proposal.outcome.is_discarded = true;
+        }
+        Err(Ending::Asks(not_served)) => {
+            let (outcome, protocol) = (&mut proposal.outcome, proposal.request.protocol);
+            let start = outcome.replies.len();
+            Encoder::new(&mut outcome.replies, protocol).error(&not_served.to_string());
+            outcome.unserved.push(Unserved {
+                item: 0,
+                reply: start..outcome.replies.len(),
+                not_served,
+            });
         }
         Err(Ending::Failed(error)) => {
             conclusion.effort.has_failed = true;
@@ -272,6 +284,9 @@ impl<G: Groups> Coordinator<'_, G> {
                     self.effort.conflicts = before.conflicts + 1
                 }
                 Setback::Overtaken => self.doublings = MAX_DOUBLINGS.min(self.doublings + 1),
+                Setback::NotServed(asks @ NotServed::Asks { .. }, _) => {
+                    return Err(Ending::Asks(asks));
+                }
                 Setback::NotServed(not_served, keys) => {
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());

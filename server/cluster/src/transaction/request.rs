@@ -24,6 +24,8 @@ pub(super) struct TransactionRequest<'a> {
     /// Each with the group that has reported its state.
     pub(super) watched: Vec<(GroupId, &'a Watched)>,
     pub(super) protocol: Protocol,
+    /// What the client's node tells the scripts, as the argument of `_GIVEN`.
+    pub(super) given: Option<Vec<u8>>,
     /// True for a command outside of MULTI.
     pub(super) is_command: bool,
 }
@@ -92,7 +94,13 @@ impl<'a> TransactionRequest<'a> {
             }
             Item::Expire(_) => {}
         }
+        let given = proposal.given.as_ref().map(|(answers, may_ask)| {
+            let mut bytes = Vec::new();
+            answers.put(*may_ask, &mut bytes);
+            bytes
+        });
         Self {
+            given,
             steps,
             watched,
             protocol: proposal.protocol,

@@ -538,6 +538,11 @@ impl Connection {
             // An open prefix neither waits for keys nor runs scripts, and says so itself.
             Some(Route::To(id @ Target::Open(_))) => return Disposition::Keyed(id, command),
             Some(Route::To(Target::Group(id))) => id,
+            Some(Route::Several)
+                if self.may_ask(ROOT_GROUP, &command, args) && self.runs_across(command, args) =>
+            {
+                return Disposition::Limited;
+            }
             Some(Route::Keyless | Route::Several) => return Disposition::FanOut,
         };
         if self.may_ask(id, &command, args) {

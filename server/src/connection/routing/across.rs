@@ -17,6 +17,7 @@ use super::census;
 use super::node_groups::NodeGroups;
 use crate::connection::Connection;
 use crate::connection::measure::across::note_transaction;
+use crate::connection::scripts::listeners_of;
 use crate::worker::Worker;
 
 /// Whether these keys can be used in one transaction: all nodes know how, and no key is open.
@@ -85,6 +86,10 @@ pub(super) async fn run(
 ) -> Effort {
     let groups = NodeGroups::new(worker, &proposal.request);
     proposal.outcome.answered = 0;
+    proposal.request.note_scripts();
+    if proposal.request.runs_script && proposal.request.given.is_none() {
+        proposal.request.given = listeners_of(worker, proposal).map(|told| (told, false));
+    }
     let span = worker.begin_span("transaction");
     let Conclusion {
         effort,

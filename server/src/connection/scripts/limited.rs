@@ -31,13 +31,15 @@ fn restricted(permissions: &str, rules: &str) -> String {
     })
 }
 
-/// Returns the group that will run a request, as far as this node knows.
-fn target_of(worker: &Worker, args: Args<'_>) -> Target {
+/// Returns the group that will run a request, as far as this node knows; `None` if its keys belong to
+/// several.
+fn target_of(worker: &Worker, args: Args<'_>) -> Option<Target> {
     let routes = worker.node.core.routes();
     let command = lookup_logged(args).expect("the request was looked up, and wrapping is ours");
     match routes.map(|routes| routes.of(&command, args)) {
-        Some(Route::To(target)) => target,
-        _ => ROOT_GROUP.into(),
+        Some(Route::To(target)) => Some(target),
+        Some(Route::Several) => None,
+        _ => Some(ROOT_GROUP.into()),
     }
 }
 
@@ -137,10 +139,11 @@ impl Connection {
             proposal.request.is_atomic = self.session.is_atomic;
             proposal.request.reader = self.reader();
             proposal.request.note_scripts();
-            proposal.request.target = target_of(&worker, wrapped);
-            if self.tells(proposal.request.target) {
+            let target = target_of(&worker, wrapped);
+            proposal.request.target = target.unwrap_or(ROOT_GROUP.into());
+            if target.is_none_or(|target| self.tells(target)) {
                 let answers = answers.get_or_insert_with(|| {
-                    let listeners = self.listeners_for(proposal);
+                    let listeners = super::listeners_of(&worker, proposal);
                     listeners.unwrap_or_default()
                 });
                 proposal.request.given = Some((answers.clone(), true));

@@ -26,6 +26,8 @@ use bailiwick_frame::{Args, Encoder, ReplyRef, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, Outcome, lookup};
 
+pub(super) use questions::listeners_of;
+
 use super::Connection;
 use super::routing::fan_out::FanOutRequest;
 use super::routing::join::all;

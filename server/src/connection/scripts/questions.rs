@@ -21,6 +21,7 @@ use crate::connection::Connection;
 use crate::connection::routing::ask::ask;
 use crate::pubsub::{Message, SubscriptionKind};
 use crate::session::Session;
+use crate::worker::Worker;
 
 /// Number of names that are always sent along; beyond it, only those in the script's request are.
 const MAX_TOLD: usize = 32;
@@ -76,43 +77,8 @@ impl Connection {
 
     /// Returns the listeners to send along with a proposal's scripts; `None` if there are none.
     pub(crate) fn listeners_for(&self, proposal: &Proposal) -> Option<Arc<Answers>> {
-        let subscription_table = self.guard.worker.node.pubsub.subscription_table();
-        if !proposal.request.runs_script
-            || !subscription_table.has_listeners()
-            || !self.tells(proposal.request.target)
-        {
-            return None;
-        }
-        let mut words: Vec<&[u8]> = Vec::new();
-        for item in &proposal.request.items {
-            match item {
-                Item::Command {
-                    request, command, ..
-                } if command.runs_script() => {
-                    let args = proposal.request.args(*request);
-                    words.extend(args.iter().skip(2));
-                }
-                Item::Transaction(transaction) => {
-                    let commands = transaction.commands();
-                    let scripts = commands.filter(|(command, ..)| command.runs_script());
-                    scripts.for_each(|(.., args)| words.extend(args.iter().skip(2)));
-                }
-                Item::Command { .. } | Item::Expire(_) => {}
-            }
-        }
-        let (names, is_part) = subscription_table.listeners(&words, MAX_TOLD);
-        let listeners = names.into_iter().map(|(kind, name, count)| {
-            let listening = match kind {
-                SubscriptionKind::Channel => Listening::Channel,
-                SubscriptionKind::Pattern => Listening::Pattern,
-                SubscriptionKind::Shard => Listening::Shard,
-            };
-            (listening, name, count as u64)
-        });
-        Some(Arc::new(Answers::of_listeners(
-            listeners.collect(),
-            is_part,
-        )))
+        let is_told = proposal.request.runs_script && self.tells(proposal.request.target);
+        is_told.then(|| listeners_of(&self.guard.worker, proposal))?
     }
 
     /// Answers a script's question as this node would answer the client.
@@ -197,6 +163,44 @@ impl Connection {
             Err(refusal) => error(&refusal.to_string()),
         }
     }
+}
+
+/// Like [`Connection::listeners_for`], where the scripts are known to take answers.
+pub(crate) fn listeners_of(worker: &Worker, proposal: &Proposal) -> Option<Arc<Answers>> {
+    let subscription_table = worker.node.pubsub.subscription_table();
+    if !subscription_table.has_listeners() {
+        return None;
+    }
+    let mut words: Vec<&[u8]> = Vec::new();
+    for item in &proposal.request.items {
+        match item {
+            Item::Command {
+                request, command, ..
+            } if command.runs_script() => {
+                let args = proposal.request.args(*request);
+                words.extend(args.iter().skip(2));
+            }
+            Item::Transaction(transaction) => {
+                let commands = transaction.commands();
+                let scripts = commands.filter(|(command, ..)| command.runs_script());
+                scripts.for_each(|(.., args)| words.extend(args.iter().skip(2)));
+            }
+            Item::Command { .. } | Item::Expire(_) => {}
+        }
+    }
+    let (names, is_part) = subscription_table.listeners(&words, MAX_TOLD);
+    let listeners = names.into_iter().map(|(kind, name, count)| {
+        let listening = match kind {
+            SubscriptionKind::Channel => Listening::Channel,
+            SubscriptionKind::Pattern => Listening::Pattern,
+            SubscriptionKind::Shard => Listening::Shard,
+        };
+        (listening, name, count as u64)
+    });
+    Some(Arc::new(Answers::of_listeners(
+        listeners.collect(),
+        is_part,
+    )))
 }
 
 fn error(text: &str) -> Vec<u8> {

@@ -34,7 +34,7 @@ pub(super) fn run_decisive(
         let mark = CountersMark::new(ctx.counters);
         let ran = scratch.run(part, ctx, out);
         let mut missing = scratch.take_missing();
-        if ran.is_err() || missing.is_empty() {
+        if missing.is_empty() || ran == Err(CommandError::StepBudget) {
             mark.keep();
             return ran.and_then(|()| scratch.into_writes(part)).map(Some);
         }

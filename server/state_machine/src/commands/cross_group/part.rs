@@ -154,6 +154,8 @@ impl<'a> GroupPart<'a> {
                 // It starts again on another thread.
                 Err(CommandError::StepBudget) => return Err(CommandError::StepBudget),
                 Err(error) if self.head.is_one_command => return Err(error),
+                // A script has a question, and runs again with the answer.
+                Err(asks @ CommandError::NotServed(_)) => return Err(asks),
                 Err(error) => {
                     out.rewind(start);
                     out.error(&error.to_string());

@@ -173,7 +173,7 @@ impl Answers {
     }
 
     /// Encodes the answers for the log.
-    pub(crate) fn put(&self, may_ask: bool, out: &mut Vec<u8>) {
+    pub fn put(&self, may_ask: bool, out: &mut Vec<u8>) {
         out.extend([u8::from(may_ask), u8::from(self.is_part)]);
         put_varint(out, self.listeners.len() as u64);
         for (listening, name, count) in &self.listeners {
