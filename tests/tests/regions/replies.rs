@@ -120,19 +120,25 @@ fn each_request_has_one_reply_while_its_keys_go_to_several_groups() {
 fn a_transaction_runs_once_although_a_script_in_it_names_a_key_of_another_group() {
     let world = World::start(&Layout::three(1)).unwrap();
     expect(&world, "us", "SET us:x 5", &Value::ok());
-    for (count, region) in (1..).zip(["eu", "us", "ap"]) {
+    let cases = ["eu", "us", "ap"].map(|region| [(region, "on"), (region, "off")]);
+    for (count, (region, atomic)) in (1..).zip(cases.concat()) {
         let mut client = world.connect(region).unwrap();
         let queued = Value::Status("QUEUED".to_owned());
+        expect_on(&mut client, &format!("ROUTE ATOMIC {atomic}"), &Value::ok());
         expect_on(&mut client, "MULTI", &Value::ok());
         expect_on(&mut client, "INCR count", &queued);
         let script = "return redis.call('GET', 'us:x')";
         assert_eq!(client.call(["EVAL", script, "0"]).unwrap(), queued);
         let done = client.run("EXEC").unwrap();
-        let [counted, Value::Error(refused)] = done.list() else {
+        let [counted, read] = done.list() else {
             panic!("EXEC in {region}: {done:?}");
         };
         assert_eq!(*counted, Value::Integer(count), "in {region}");
-        assert!(refused.starts_with("CROSSSLOT"), "{refused}");
+        match (atomic, read) {
+            ("off", Value::Error(refused)) if refused.starts_with("CROSSSLOT") => {}
+            ("on", value) if *value == Value::bytes("5") => {}
+            _ => panic!("EXEC in {region}, atomic {atomic}: {done:?}"),
+        }
         expect_on(&mut client, "GET count", &Value::bytes(count.to_string()));
     }
 }

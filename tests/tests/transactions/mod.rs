@@ -11,6 +11,7 @@ mod failures;
 mod flush;
 mod observers;
 mod operating;
+mod order;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};

@@ -83,7 +83,7 @@ impl DatabaseRequests {
 }
 
 /// Packs all of these into one proposal for the log.
-pub(super) fn pack_writes(
+pub(crate) fn pack_writes(
     proposals: &[Box<Proposal>],
     origin: Origin,
     sequence: u64,

@@ -82,3 +82,54 @@ impl Resumption {
         Some(item)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bailiwick_cluster::proposal::Unserved;
+    use bailiwick_state_machine::commands::find;
+
+    use super::*;
+
+    /// Returns the size of each proposal for a pipeline of 1,000 writes.
+    fn proposals(is_served: impl Fn(usize) -> bool) -> Vec<usize> {
+        let (mut resumption, mut sizes, mut next) = (Resumption::new(), Vec::new(), 0);
+        while next < 1000 {
+            let mut proposal = Proposal::new(Arc::default(), 0);
+            let requests = (next..1000).take(resumption.max_items);
+            let items = requests.map(|request| Item::Command {
+                request,
+                database: 0,
+                command: find(b"set").expect("known"),
+            });
+            proposal.request.items.extend(items);
+            resumption.prepare(&mut proposal.request);
+            let size = proposal.request.items.len();
+            let halted = (0..size).skip_while(|item| is_served(next + item));
+            proposal
+                .outcome
+                .unserved
+                .extend(halted.map(|item| Unserved {
+                    item,
+                    reply: 0..0,
+                    not_served: NotServed::Postponed,
+                }));
+            resumption.hand_back(&mut proposal);
+            next = proposal.outcome.handed_back.unwrap_or(next + size);
+            sizes.push(size);
+        }
+        sizes
+    }
+
+    #[test]
+    fn the_rest_of_a_pipeline_is_proposed_together_and_the_work_stays_linear() {
+        assert_eq!(proposals(|_| true), [1000]);
+        assert_eq!(proposals(|request| request != 9), [1000, 990]);
+        for period in [1, 2, 7, 100] {
+            let items: usize = proposals(|request| request % period > 0).iter().sum();
+            assert!(items < 6000, "{items} with every {period}. not served");
+        }
+        assert!(proposals(|request| request >= 20).len() < 20 + 10);
+    }
+}

@@ -1,6 +1,8 @@
 //! Tests that the node of a client and a reader of the log come to the same state, whatever was not
 //! served, and wherever an entry was suspended.
 
+mod order;
+
 use std::sync::Arc;
 use std::time::Duration;
 
