@@ -12,7 +12,9 @@ use bailiwick_state_machine::commands::{ScriptInput, lookup_logged};
 use bailiwick_state_machine::state::{EntryHead, ProposalWriter, State, execute_single};
 
 use super::*;
-use crate::directory::{Directory, DirectoryMember, GroupRecord, KeyPins};
+use crate::directory::Directory;
+use crate::directory::keys::KeyPins;
+use crate::directory::record::{DirectoryMember, GroupRecord};
 use crate::group::ROOT_GROUP;
 use crate::proposal::{Item, Proposal};
 
