@@ -145,7 +145,7 @@ impl Connection<'_> {
     }
 
     async fn execute(&mut self, mut proposal: Box<Proposal>, route: Route) -> Box<Proposal> {
-        proposal.request.is_atomic = true;
+        (proposal.request.is_atomic, proposal.request.keeps_order) = (true, true);
         let (mut proposal, met) = match route {
             Route::To(target) => {
                 proposal.request.target = target;

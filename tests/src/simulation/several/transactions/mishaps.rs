@@ -16,6 +16,8 @@ use crate::simulation::several::World;
 
 /// Limits of delays, in milliseconds. The last is well beyond the time that groups leave a coordinator.
 const DELAYS_MS: [u64; 3] = [30, 300, 2500];
+const SLOW_READS_ONE_IN: u32 = 8;
+const LONGEST_LAG_NS: u64 = 100 * MS;
 
 #[derive(Clone, Copy, Debug)]
 enum Mishap {
@@ -37,7 +39,7 @@ impl World {
         self.tell(|| describe(&letter, ticket, mishap));
         let mut delay_ns = 0;
         match mishap {
-            None => {}
+            None => delay_ns = self.draw_lag(&letter),
             Some(Mishap::Late) => delay_ns = self.draw_delay(),
             Some(Mishap::Refused) => return self.fail_letter(&mut letter, "CLUSTERDOWN"),
             Some(Mishap::Lost) => return self.fail_letter(&mut letter, "UNCERTAIN"),
@@ -78,6 +80,19 @@ impl World {
             4..7 => Mishap::Unanswered,
             _ => Mishap::Fatal,
         })
+    }
+
+    /// Draws the delay of a read that is just slow. A snapshot can only be wrong if a whole transaction
+    /// fits between two of its reads.
+    fn draw_lag(&mut self, letter: &Letter) -> u64 {
+        let is_read = letter
+            .held
+            .as_ref()
+            .is_some_and(|it| name_of(it) == "_peek");
+        match is_read && self.faults && self.rng.u32(..SLOW_READS_ONE_IN) == 0 {
+            true => self.rng.u64(..LONGEST_LAG_NS),
+            false => 0,
+        }
     }
 
     fn draw_delay(&mut self) -> u64 {
