@@ -191,12 +191,9 @@ fn one_far_group_costs_one_round_trip_and_any_number_two() {
             ),
         ];
         for (line, reply) in writes {
-            // Two entries in each group.
-            assert_eq!(
-                groups.cost(&line),
-                (reply, trips, 2 * count as u32),
-                "{line}"
-            );
+            // Two in each group. Several participants also forget the verdicts for each other.
+            let entries = if count == 2 { 4 } else { 3 * count as u32 - 1 };
+            assert_eq!(groups.cost(&line), (reply, trips, entries), "{line}");
         }
         for (line, reply) in [
             (format!("EXISTS{}", each("k")), ":0|"),
