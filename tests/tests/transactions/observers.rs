@@ -18,17 +18,13 @@ fn three_groups() -> Cluster {
     }
     let cluster = Cluster::start(&options).unwrap();
     let client = &mut cluster.lines(1);
-    let mut is_there = |name: &&str| {
-        let info = client.call(&format!("PREFIX INFO {name}:"));
-        info.contains("serving")
-            && client
-                .call(&format!("PREFIX OWNER {name}:"))
-                .contains(&format!("$1|{name}"))
-    };
-    wait_until("the prefixes have arrived", || {
-        ["a", "b"].iter().all(&mut is_there)
-    })
-    .unwrap();
+    for name in ["a", "b"] {
+        let has_arrived = || {
+            let info = client.call(&format!("PREFIX INFO {name}:"));
+            info.contains(&format!("|group|$1|{name}|")) && info.contains("|handoff|$-1")
+        };
+        wait_until("the prefix has arrived", has_arrived).unwrap();
+    }
     cluster
 }
 
