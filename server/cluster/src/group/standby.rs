@@ -443,3 +443,30 @@ impl Summoned {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_lookout_is_notified_of_the_changes_of_its_key_only() {
+        let (standby, mut state) = (Arc::<Standby>::default(), State::empty());
+        let changed = Arc::<Notify>::default();
+        let place = standby.add_lookout((1, b"a"), changed.clone());
+        let mut notifies = |database, key: &[u8]| {
+            state.keyspace.awaited.note_set(database, key);
+            standby.note_applied(&mut state);
+            let context = &mut Context::from_waker(Waker::noop());
+            pin!(changed.notified()).poll(context).is_ready()
+        };
+        // Changes are recorded from the first entry on that finds the table in use.
+        assert!(notifies(0, b"b"));
+        assert!(!notifies(1, b"b") && !notifies(0, b"a"));
+        assert!(notifies(1, b"a"));
+        drop(place);
+        assert!(!notifies(1, b"a") && !standby.is_in_use());
+    }
+}

@@ -23,7 +23,7 @@ use bailiwick_state_machine::state::ReadView;
 
 use super::waiting::{RECHECK_MAX, RECHECK_MIN};
 use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
-use crate::connection::routing::join::{all, leading};
+use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -151,7 +151,7 @@ impl Taking {
             let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
             u64::try_from(ReplyRef::integer(&answered.outcome.replies)?).ok()
         });
-        let wait_ms = all(asked).await.into_iter().flatten().min();
+        let wait_ms = leading(asked, |_| false).await.into_iter().flatten().min();
         let wait = wait_ms.map_or(RECHECK_MAX, Duration::from_millis);
         Some(wait.clamp(RECHECK_MIN, RECHECK_MAX))
     }
