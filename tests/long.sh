@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade planner spreading seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
+PARTS=(change upgrade planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
 
 # The last release.
 RELEASED_COMMIT=226e82a
@@ -47,6 +47,11 @@ long_spreading() {
     build
     step "$target/debug/differential" --way spread --seeds 100
     step cargo_test --test system -- --ignored --nocapture spreading::
+}
+
+long_transactions() {
+    build
+    step "$target/debug/chaos" --transactions --seconds 300
 }
 
 long_seeds() {

@@ -126,13 +126,16 @@ fn run_seeded(plan: &AcrossPlan) -> Result<Tally> {
 
 fn hurt(plan: &AcrossPlan, world: &mut World, shared: &Shared, rng: &mut Rng) -> Result<()> {
     for (round, fault) in plan.faults.iter().cycle().enumerate() {
-        let expected = shared.workload().tally.done + JOBS_BETWEEN;
+        let before = shared.workload().tally.done;
         let has_failed = || shared.is_over.load(Ordering::Acquire);
-        world.wait_for("clients make no progress", || {
-            let tally = shared.workload().tally;
-            ensure!(tally.done >= expected || has_failed(), "{tally:?}");
-            Ok(())
-        })?;
+        // Each job has a deadline of its own, so the speed of the machine does not matter.
+        for expected in before + 1..=before + JOBS_BETWEEN {
+            world.wait_for("clients make no progress", || {
+                let tally = shared.workload().tally;
+                ensure!(tally.done >= expected || has_failed(), "{tally:?}");
+                Ok(())
+            })?;
+        }
         if has_failed() || round >= plan.least.0 && shared.clock.0.elapsed() >= plan.least.1 {
             break;
         }
