@@ -181,7 +181,7 @@ fn scripts_and_functions_find_their_keys_in_any_groups() {
     let denied =
         client.call("EVAL \"redis.call('get', 'us:b') return redis.call('get', 'ap:a')\" 1 eu:b");
     assert!(
-        denied.starts_with("-ERR") && denied.contains("key"),
+        denied.starts_with("-NOPERM") && denied.contains("key"),
         "{denied}"
     );
 }

@@ -3,7 +3,6 @@
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::World;
-use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
 use super::{exec, expect_all, layout, three_regions};
@@ -22,11 +21,11 @@ fn expect_replies(client: &mut Lines, replies: &[&str]) {
 fn nothing_overtakes_a_request_that_waits_for_a_lock() {
     let mut layout = layout().with("--request-timeout", "120000");
     layout.nodes_each = 2;
-    let world = World::start(&layout).unwrap();
+    let mut world = World::start(&layout).unwrap();
     let observer = &mut world.cluster.lines(3);
     assert_eq!(observer.call("SET us:lock 1"), "+OK");
     // The decider cannot commit, so the lock stays.
-    world.cluster.relay().set_both(5, 6, Rule::CUT);
+    world.cluster.stop(6).unwrap();
     let mut holder = world.cluster.lines(5);
     holder.send("MSET us:lock 1 ap:a 1");
     wait_until("the lock", || {
@@ -66,12 +65,14 @@ fn nothing_overtakes_a_request_that_waits_for_a_lock() {
         wait_until("the start of a pipeline", has_begun).unwrap();
         assert_eq!(
             observer.call(&format!("EXISTS us:flag:{name} us:count:{name}")),
-            ":0"
+            ":0",
+            "pipeline {name} with {} locks",
+            observer.info("transactions", "transactions_prepared")
         );
     }
     assert_eq!(observer.call("SET us:late x"), "+OK");
 
-    world.cluster.relay().heal();
+    world.cluster.cont(6).unwrap();
     assert_eq!(holder.read(), "+OK");
     for (client, _, replies) in &mut writers {
         expect_replies(client, &[&[":1"][..], replies, &["$1|x", ":1"]].concat());
@@ -203,7 +204,7 @@ fn a_script_in_a_decider_behaves_as_elsewhere() {
     let script = "EVAL \"redis.call('get', 'us:a') return redis.call('get', 'ap:secret')\" 0";
     let denied = exec(few, &["INCR eu:few", script]);
     assert!(
-        denied.starts_with("*2|:1|-ERR") && denied.contains("key"),
+        denied.starts_with("*2|:1|-NOPERM") && denied.contains("key"),
         "{denied}"
     );
     let log = client.call("ACL LOG");

@@ -77,7 +77,7 @@ impl Execution<'_> {
             && commands.iter().any(|(it, args)| finds_keys(it, *args));
         let before = may_be_undone.then(|| {
             applier.state.keyspace.begin_undo();
-            (applier.progress, CountersMark::new(applier.counters))
+            (applier.progress.budget, CountersMark::new(applier.counters))
         });
         let script = &ScriptInput {
             is_step: may_be_undone,
@@ -123,10 +123,10 @@ impl Execution<'_> {
                 break;
             }
         }
-        if let Some((progress, mark)) = before {
+        if let Some((budget, mark)) = before {
             if let Some(not_served) = obstacle {
                 applier.state.keyspace.roll_back();
-                applier.progress = progress;
+                applier.progress.budget = budget;
                 mark.roll_back();
                 sink.take_back_transaction();
                 sink.refuse_transaction(TransactionRefusal::NotServed(not_served));
