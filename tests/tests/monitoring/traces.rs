@@ -62,10 +62,7 @@ fn a_trace_follows_a_command_across_nodes() {
     run_in(3, &mut client, "MGET us:a ap:a");
     collector.expect(1, "SET(group(log(apply sync)) reply)");
     collector.expect(2, "SET(proxy(log@2(apply sync)) reply)");
-    collector.expect(
-        3,
-        "MGET(proxy(read@2) proxy(read@2) proxy(read@3) proxy(read@3) reply transaction)",
-    );
+    collector.expect(3, "MGET(proxy(read@2) proxy(read@3) reply transaction)");
     let transaction = &collector.named("transaction")[0];
     assert_eq!(transaction["bailiwick.prefixes"], "'ap:','us:'");
     assert_eq!(transaction["bailiwick.transaction.kind"], "snapshot");

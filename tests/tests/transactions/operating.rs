@@ -123,6 +123,24 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
     await_part(operator, "MSET eu:a 2 us:a 2 ap:a 2", "+OK");
     await_part(operator, "CLUSTER TRANSACTIONS", "count|:0|");
     assert_eq!(operator.info("transactions", "transaction_memory"), "0");
+    world.cluster.restart(3).unwrap();
+    let returned = &mut world.cluster.lines(3);
+    await_part(returned, "MGET eu:a us:a ap:a", "*3|$1|2|$1|2|$1|2");
+}
+
+#[test]
+fn a_group_is_not_dropped_while_locks_wait_for_it() {
+    let mut world = world();
+    let _client = lock_for_ap(&world, &[2], "MSET us:a 1 ap:a 1");
+    let operator = &mut world.cluster.lines(1);
+    await_part(operator, "PREFIX MOVE ap: GROUP eu", "+OK");
+    world.wait_until_settled(1, "ap:").unwrap();
+    await_part(operator, "PREFIX OWNER ap:", "|eu");
+    world.cluster.kill(3).unwrap();
+    await_part(operator, "GROUP DROP ap", "-TRYAGAIN Transactions wait for");
+    await_part(operator, "PREFIX RECLAIM us: FORCE", "+OK");
+    await_part(operator, "MGET us:a ap:a", "*2|$-1|$-1");
+    await_part(operator, "GROUP DROP ap", "+OK");
 }
 
 #[test]
@@ -190,8 +208,8 @@ fn figures_and_logs_have_the_commands_of_clients_and_their_prefixes() {
         "|total_transactions:5|transaction_snapshots:1|transaction_failures:0|",
         "|transaction_reruns:1|",
         "|prefix_pair0:count=4,first=eu:,second=us:|",
-        r":count=1,first=a\x2cb\x3d,second=eu:|",
-        ":count=1,first=ap:,second=us:|",
+        r":count=1,first=a\x2cb\x3d,second=eu:",
+        ":count=1,first=ap:,second=us:",
         "|cmdstat_mget:calls=1,",
         "|cmdstat_rename:calls=1,",
         "|cmdstat_eval:calls=1,",

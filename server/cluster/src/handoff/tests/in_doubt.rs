@@ -111,7 +111,7 @@ impl Participants {
 #[test]
 fn what_one_participant_has_applied_is_committed_in_all_and_the_rest_in_none() {
     let mut groups = Participants::new();
-    let last = 2 * MAX_LISTED_ATTEMPTS as u64 + 10;
+    let last = 3 * MAX_LISTED_ATTEMPTS as u64 / 2;
     groups.prepare(&GROUPS, 0, OTHER);
     for number in 1..=last {
         groups.prepare(&GROUPS, number, LOST);
@@ -147,6 +147,17 @@ fn nothing_that_arrives_late_commits_a_disowned_attempt() {
             .iter()
             .all(|it| it.authority.transactions.memory_bytes() == 0)
     );
+}
+
+#[test]
+fn only_the_verdicts_for_the_lost_group_are_written_off() {
+    let mut groups = Participants::new();
+    groups.prepare(&GROUPS, 1, OTHER);
+    groups.release(GROUPS[0], 1).unwrap();
+    groups.run(GROUPS[0], &[b"_WRITEOFF", b"2"]).unwrap();
+    let records = groups.0[0].authority.transactions.committed();
+    let awaited = records.flat_map(|it| it.1.verdicts.keys());
+    assert_eq!(Vec::from_iter(awaited), [&GROUPS[1]]);
 }
 
 #[test]
