@@ -139,7 +139,7 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }
         Scenario::Transactions(groups) => {
-            Simulation::<Several>::run(seed, |rng| draw_transacting(rng, groups))
+            Simulation::<Several>::run(seed, |rng| draw_transacting(rng, seed, groups))
         }
         Scenario::Joined(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))

@@ -96,7 +96,7 @@ impl Workload {
             bank: Bank::new(homes),
             lists: Lists::new(homes, rng.usize(1..=3)),
             flags: Flags::new(homes),
-            weights: [16, 6, 24, 4].map(|most| rng.u32(1..=most)),
+            weights: [16, 6, [24, 24, 200][rng.usize(..3)], 4].map(|most| rng.u32(1..=most)),
             has_flushes: false,
             tally: Tally::default(),
         }

@@ -37,9 +37,10 @@ pub(in crate::simulation) fn draw_spread(rng: &mut Rng, groups: u32) -> Plan {
     plan
 }
 
-/// Draws a plan whose clients make transactions across groups.
-pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, groups: u32) -> Plan {
-    let plan = match rng.u32(..6) {
+/// Draws a plan whose clients make transactions across groups. Ranges and flushes take turns by the
+/// seed, so that a few seeds have both.
+pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, seed: u64, groups: u32) -> Plan {
+    let plan = match seed % 8 {
         0 => draw_spread(rng, groups),
         _ => draw(rng, groups),
     };
@@ -51,10 +52,10 @@ pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, groups: u32) -> Pla
         delay_ns: plan.delay_ns.min(5 * MS),
         distance_ns: plan.distance_ns / 3,
         operate_ns: plan.operate_ns.min(150 * MS),
-        mishap_one_in: [0, 10, 30, 100][rng.usize(..4)],
+        mishap_one_in: [0, 5, 10, 40][rng.usize(..4)],
         power_cut_at: rng.u64(SECOND..4 * plan.duration_ns),
         forges: false,
-        flushes: rng.u32(..5) == 0,
+        flushes: seed.is_multiple_of(7),
         ..plan
     }
 }

@@ -4,6 +4,7 @@
 //! end of a transaction needs. A mishap is anything that they could do to a request: it is executed
 //! late or not at all, its sender is told that the outcome is unknown, or dies.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use bailiwick_cluster::proposal::{Item, Proposal};
@@ -14,8 +15,8 @@ use super::tasks::Letter;
 use crate::simulation::MS;
 use crate::simulation::several::World;
 
-/// Limits of delays, in milliseconds. The last is well beyond the time that groups leave a coordinator.
-const DELAYS_MS: [u64; 3] = [30, 300, 2500];
+/// Delays, in milliseconds. The last ones are about the time that groups leave a coordinator, and more.
+const DELAYS_MS: [Range<u64>; 3] = [0..30, 0..300, 950..1600];
 const SLOW_READS_ONE_IN: u32 = 8;
 const LONGEST_LAG_NS: u64 = 100 * MS;
 
@@ -96,8 +97,8 @@ impl World {
     }
 
     fn draw_delay(&mut self) -> u64 {
-        let longest = DELAYS_MS[self.rng.usize(..DELAYS_MS.len())];
-        self.rng.u64(..longest) * MS
+        let range = DELAYS_MS[self.rng.usize(..DELAYS_MS.len())].clone();
+        self.rng.u64(range) * MS
     }
 
     /// Answers a letter with an error, so that its real answer goes to nobody.
