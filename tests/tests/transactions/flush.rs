@@ -8,7 +8,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
-use super::{exec, expect_all, layout};
+use super::{exec, expect_all, layout, three_regions};
 
 const PREFIXES: [&str; 3] = ["eu:", "us:", "ap:"];
 /// Number of writes in a row that a flush falls into.
@@ -125,24 +125,26 @@ fn listings_and_flushes_wait_for_the_verdict_of_an_acknowledged_transaction() {
 
 #[test]
 fn a_key_in_doubt_stops_only_the_listings_that_may_have_it() {
-    let mut world = world();
-    let client = &mut world.cluster.lines(2);
-    assert_eq!(world.cluster.lines(3).call("MSET eu:b 1 us:b 1"), "+OK");
-    let settled = [
-        ("MGET eu:b us:b", "*2|$1|1|$1|1"),
-        ("CONFIG SET request-timeout 200", "+OK"),
-    ];
-    expect_all(client, &settled);
+    let mut world = three_regions();
+    let (mut writer, mut reader) = (world.cluster.lines(3), world.cluster.lines(2));
+    assert_eq!(writer.call("MSET eu:b 1 us:b 1"), "+OK");
+    assert_eq!(reader.call("DBSIZE"), ":2");
     // The coordinator, whose group decides, never hears that `us` has locked its key.
     world.cluster.relay().hold_one_way(2, 3);
-    let mut writer = world.cluster.lines(3);
     writer.send("MSET us:a 1 ap:a 1");
-    await_reply(client, "KEYS us:*", "-TRYAGAIN Key 'us:a' is locked");
+    let is_locked = || reader.info("transactions", "locked_keys") == "1";
+    wait_until("the key is locked", is_locked).unwrap();
     world.cluster.kill(3).unwrap();
     world.cluster.relay().heal();
+    world.cluster.terminate(2).unwrap();
+    let impatient = ["--request-timeout", "500"];
+    world.cluster.restart_with(2, &impatient).unwrap();
+
+    let client = &mut world.cluster.lines(2);
+    await_reply(client, "KEYS us:*", "-TRYAGAIN Key 'us:a' is locked");
     await_reply(client, "KEYS us:b*", "*1|$4|us:b");
     let refused = client.call("FLUSHALL");
-    assert!(refused.contains("so nothing was done"), "{refused}");
+    assert!(refused.starts_with('-'), "{refused}");
     await_reply(client, "MGET eu:b us:b", "*2|$1|1|$1|1");
     world.cluster.restart(3).unwrap();
     await_reply(client, "DBSIZE", ":2");

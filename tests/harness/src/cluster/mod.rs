@@ -470,6 +470,16 @@ impl Cluster {
         self.restart(node)
     }
 
+    /// Like [`restart`](Self::restart), with these further arguments from now on.
+    ///
+    /// # Errors
+    /// The node does not start.
+    pub fn restart_with(&mut self, node: u32, arguments: &[&str]) -> Result<()> {
+        let launch = &mut self.member_mut(node).launch;
+        *launch = launch.clone().args(arguments);
+        self.restart(node)
+    }
+
     /// Waits until a node takes commands.
     ///
     /// # Errors

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_frame::{Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_frame::{Encoder, Protocol, ReplyRef, RequestBuf, reply};
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
 use proptest::prelude::*;
@@ -27,6 +27,16 @@ fn call(fixture: &mut Fixture, words: &[&[u8]]) -> Vec<u8> {
     fixture.authority.check_invariants();
     fixture.keyspace.check_invariants();
     reply
+}
+
+/// The elements of an array, which may be arrays themselves.
+fn elements(array: &[u8]) -> Vec<&[u8]> {
+    let mut rest = &array[array.iter().position(|it| *it == b'\n').unwrap() + 1..];
+    let next = || {
+        let len = reply::extent(rest, Protocol::Resp2).unwrap()?;
+        rest.split_off(..len)
+    };
+    std::iter::from_fn(next).collect()
 }
 
 /// Attempts with lower numbers are older.
@@ -63,7 +73,7 @@ fn send(
     let rest = steps.iter().flat_map(|it| it.1.split(' '));
     words.extend(keys.iter().copied().chain(rest).map(str::as_bytes));
     let reply = call(fixture, &words);
-    let mut replies = ReplyRef::elements(&reply).unwrap();
+    let mut replies = elements(&reply);
     let report = PartReport::decode(ReplyRef::bulk(replies.pop().unwrap()).unwrap());
     let mut name = format!("{:?}", report.unwrap());
     name.truncate(name.find([' ', '(']).unwrap_or(name.len()));
