@@ -4,6 +4,10 @@
 //! key can serve, the oldest first. A request that was called tries to take something, and then leaves
 //! its lines or is free again. Either wakes the lookout, so that what is left goes to the next one.
 //!
+//! A new request tries at once only if the key has more than the earlier ones will take
+//! ([`WaitLines::claim`]). Otherwise all that arrive while an element is being taken would try for it,
+//! and their transactions would hold up the next element until even more have arrived.
+//!
 //! Invariant: a line exists exactly as long as its lookout runs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -11,14 +15,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_cluster::group::wakeups::{WakeReason, Wakeups};
+use bailiwick_state_machine::commands::ALL_REQUESTS;
 use bailiwick_state_machine::waiters::WaiterId;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// Time after which a request that was called no longer keeps an element from the next ones. It may
-/// need a group that is lost, or be stuck in sending to its client.
+/// If no call of a line ends for this long, those under way no longer keep elements from the next
+/// requests. They may need a group that is lost, or be stuck in sending to their clients.
 pub const LONGEST_CALL: Duration = Duration::from_secs(1);
+/// Maximum number of calls of a line that are under way. Other nodes call for the same elements.
+const MAX_CALLS: usize = 16;
 
 /// A database, and the `_SUPPLIED` that tells how many requests of a line can be served.
 pub type LineName = Arc<(usize, [Box<[u8]>; 4])>;
@@ -32,6 +39,8 @@ struct LineTable {
     lines: HashMap<LineName, WaitLine>,
     /// By their numbers, which are in the order of arrival.
     requests: BTreeMap<u64, LinedRequest>,
+    /// The numbers of new requests that are trying for a key; never 0.
+    claims: HashMap<LineName, usize>,
     last_number: u64,
 }
 
@@ -42,8 +51,9 @@ struct WaitLine {
     left_at: Instant,
     free: BTreeSet<u64>,
     called: BTreeMap<u64, Instant>,
-    /// Number of calls that have ended.
+    /// Number of calls that have ended, and when the last one has.
     ended_calls: usize,
+    ended_at: Instant,
     changed: Arc<Notify>,
 }
 
@@ -60,7 +70,28 @@ pub struct LinePlaces {
     number: u64,
 }
 
+/// Counts a new request as one that takes an element, until this is dropped.
+pub struct ElementClaim {
+    all: Arc<WaitLines>,
+    name: LineName,
+}
+
 impl WaitLines {
+    /// Whether a key that can serve `supply` requests has something for a new one.
+    pub fn has_spare(&self, name: &LineName, supply: usize) -> bool {
+        supply > self.0.lock().demand(name)
+    }
+
+    /// Lets a new request try for a key, if that [has something](Self::has_spare) for it.
+    pub fn claim(self: &Arc<Self>, name: LineName, supply: usize) -> Option<ElementClaim> {
+        let mut table = self.0.lock();
+        (supply > table.demand(&name)).then(|| {
+            *table.claims.entry(name.clone()).or_default() += 1;
+            let all = self.clone();
+            ElementClaim { all, name }
+        })
+    }
+
     /// Puts a request at the end of these lines. Also returns the new lines, which need a lookout,
     /// each with the notification of its changes.
     pub fn line_up(
@@ -81,6 +112,7 @@ impl WaitLines {
                     free: BTreeSet::new(),
                     called: BTreeMap::new(),
                     ended_calls: 0,
+                    ended_at: Instant::now(),
                     changed,
                 }
             });
@@ -105,8 +137,12 @@ impl WaitLines {
             return;
         }
         let now = Instant::now();
-        let under_way = line.called.values().filter(|at| now < **at + LONGEST_CALL);
-        let count = supply.saturating_sub(under_way.count());
+        let is_fresh = |at: &&Instant| now < line.ended_at.max(**at) + LONGEST_CALL;
+        let count = match supply {
+            ALL_REQUESTS => supply,
+            _ => (supply.min(MAX_CALLS))
+                .saturating_sub(line.called.values().filter(is_fresh).count()),
+        };
         let numbers: Vec<u64> = line.free.iter().copied().take(count).collect();
         for number in numbers {
             table.set_free(number, false);
@@ -132,6 +168,12 @@ impl WaitLines {
 }
 
 impl LineTable {
+    /// The number of requests that wait or try for a key.
+    fn demand(&self, name: &LineName) -> usize {
+        let waiting = self.lines.get(name).map_or(0, |line| line.places);
+        waiting + self.claims.get(name).unwrap_or(&0)
+    }
+
     fn line(&mut self, name: &LineName) -> &mut WaitLine {
         self.lines.get_mut(name).expect("the line is in use")
     }
@@ -147,7 +189,9 @@ impl LineTable {
         for name in request.lines.clone().iter() {
             let line = self.line(name);
             let was_called = line.called.remove(&number).is_some();
-            line.ended_calls += usize::from(was_called);
+            if was_called {
+                (line.ended_calls, line.ended_at) = (line.ended_calls + 1, Instant::now());
+            }
             match is_free {
                 true => line.free.insert(number),
                 false => line.free.remove(&number),
@@ -168,6 +212,15 @@ impl LinePlaces {
     /// Ends the request's call, and says whether it may get another. It keeps its places.
     pub fn set_free(&self, is_free: bool) {
         self.all.0.lock().set_free(self.number, is_free);
+    }
+}
+
+impl Drop for ElementClaim {
+    fn drop(&mut self) {
+        let claims = &mut self.all.0.lock().claims;
+        if let Some(count @ 2..) = claims.remove(&self.name) {
+            claims.insert(self.name.clone(), count - 1);
+        }
     }
 }
 
@@ -223,6 +276,13 @@ mod tests {
         tokio::time::advance(LONGEST_CALL).await;
         lines.call(&a, 2, &wakeups);
         assert_eq!(calls(), [Some(0), Some(0), Some(0), None]);
+
+        // New requests get only what is left.
+        assert!(lines.claim(a.clone(), 4).is_none());
+        let claim = lines.claim(a.clone(), 5).unwrap();
+        assert!(!lines.has_spare(&a, 5) && lines.has_spare(&a, 6));
+        drop(claim);
+        assert!(lines.0.lock().claims.is_empty());
 
         assert!(!lines.retire(&a, Duration::ZERO));
         drop(all);

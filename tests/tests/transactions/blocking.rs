@@ -297,6 +297,16 @@ fn waiting_writes_nothing_and_an_element_calls_one_client_of_a_node() {
     let transactions = sum("transactions", "total_transactions") - before;
     assert!((1..CLIENTS / 5).contains(&transactions), "{transactions}");
 
+    // New requests leave an element to the client that was called, even while it cannot take it.
+    let mut first = waiting(&world, 1, "BLMOVE eu:slow ap:done LEFT LEFT 0");
+    world.cluster.relay().hold_one_way(3, 1);
+    assert_eq!(world.cluster.lines(1).call("RPUSH eu:slow a"), ":1");
+    let mut later = waiting(&world, 1, "BLMOVE eu:slow ap:done LEFT LEFT 0");
+    world.cluster.relay().heal();
+    assert_eq!(first.read(), "$1|a");
+    assert_eq!(other.call("RPUSH eu:slow b"), ":1");
+    assert_eq!(later.read(), "$1|b");
+
     // One push serves all the others.
     let elements: Vec<String> = (1..2 * CLIENTS).map(|it| it.to_string()).collect();
     other.call(&format!("RPUSH eu:l {}", elements.join(" ")));

@@ -8,7 +8,6 @@
 //! nothing.
 
 use std::future::ready;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_cluster::routing::blocked_request::{
@@ -154,8 +153,9 @@ impl Connection {
 
     fn line_up(&self, taking: &Taking, id: WaiterId) -> LinePlaces {
         let (worker, sources) = (&self.guard.worker, taking.sources());
-        let name_of = |at| Arc::new((self.session.database, sources.supplied(at).map(Box::from)));
-        let names = (0..=sources.last()).map(name_of).collect();
+        let names = (0..=sources.last())
+            .map(|at| taking.line_of(&sources, at))
+            .collect();
         let (places, new) = worker.node.wait_lines.line_up(id, names);
         for (name, changed) in new {
             lookout::start(worker, name, changed);

@@ -17,7 +17,7 @@ use bailiwick_cluster::routing::blocked_request::{
 };
 use bailiwick_frame::{Protocol, ReplyRef, RequestBuf};
 use bailiwick_keyspace::AccessClock;
-use bailiwick_state_machine::commands::{Counters, lookup_logged, supplied_here};
+use bailiwick_state_machine::commands::{ALL_REQUESTS, Counters, lookup_logged, supplied_here};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -99,7 +99,11 @@ impl Lookout {
         }
         // The requests will meet any other error themselves.
         let count = ReplyRef::integer(&reply).map_or(1, |it| it as usize);
-        self.call(count.saturating_sub(used));
+        self.call(if count == ALL_REQUESTS {
+            count
+        } else {
+            count.saturating_sub(used)
+        });
         self.await_change(LONGEST_CALL).await;
         Ok(())
     }

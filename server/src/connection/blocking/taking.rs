@@ -9,6 +9,7 @@
 //! same versions, they were all empty at one moment between the rounds.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::proposal::Target;
@@ -16,8 +17,8 @@ use bailiwick_cluster::routing::blocked_request::{BlockingContext, is_null};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, Counters, Inspection, ScriptInput, SourceUse, Sources, is_rejection,
-    lookup_logged, recheck_of,
+    ALL_REQUESTS, CommandError, CommandRef, Counters, Inspection, ScriptInput, SourceUse, Sources,
+    is_rejection, lookup_logged, recheck_of,
 };
 use bailiwick_state_machine::state::ReadView;
 
@@ -25,6 +26,7 @@ use super::waiting::{RECHECK_MAX, RECHECK_MIN};
 use crate::connection::routing::ask::{ask, ask_for, nanos_of, prepared};
 use crate::connection::routing::join::leading;
 use crate::connection::routing::reroute::deadline;
+use crate::node::wait_lines::LineName;
 use crate::session::Session;
 use crate::worker::Worker;
 
@@ -37,9 +39,9 @@ const OVERTAKEN: CommandError = CommandError::text(
 
 /// The result of a look.
 enum Sight {
-    /// The source with this number has something.
-    Something(usize),
-    /// Each source was empty when it was read; if `is_certain`, all at the same moment.
+    /// The source with this number can serve so many requests.
+    Something { number: usize, supply: usize },
+    /// No source had anything for it; if `is_certain`, all were empty at the same moment.
     Nothing { is_certain: bool },
     /// A group could not be asked; this is the error.
     Failed(Vec<u8>),
@@ -86,8 +88,14 @@ impl Taking {
         Sources::of(&self.command, self.args(), 0).expect("it was checked on arrival")
     }
 
-    /// Returns the reply, or `None` if there is nothing. A request that `will_wait` writes nothing to
-    /// make sure of that: it is called if it has missed an element that is still there.
+    /// The name of the line in which it waits for a source.
+    pub(super) fn line_of(&self, sources: &Sources<'_>, number: usize) -> LineName {
+        Arc::new((self.database, sources.supplied(number).map(Box::from)))
+    }
+
+    /// Returns the reply, or `None` if there is nothing. A request that `will_wait` leaves elements to
+    /// the earlier ones of this node, and writes nothing to make sure that there are no more: it is
+    /// called if it has missed one.
     pub(super) async fn take(&mut self, will_wait: bool) -> Option<Vec<u8>> {
         let sources = self.sources();
         let (last, is_read) = (sources.last(), sources.usage == SourceUse::Read);
@@ -104,10 +112,17 @@ impl Taking {
         }
         let deadline = deadline(&self.worker);
         while Instant::now() < deadline {
-            let number = match self.look().await {
-                Sight::Something(number) => number,
+            let (number, _claim) = match self.look(will_wait).await {
+                Sight::Something { number, supply } if will_wait => {
+                    let line = self.line_of(&self.sources(), number);
+                    match self.worker.node.wait_lines.claim(line, supply) {
+                        None => continue,
+                        claim => (number, claim),
+                    }
+                }
+                Sight::Something { number, .. } => (number, None),
                 Sight::Nothing { is_certain } if is_certain || will_wait => return None,
-                Sight::Nothing { .. } => last,
+                Sight::Nothing { .. } => (last, None),
                 Sight::Failed(reply) => return Some(reply),
             };
             let reply = self.try_up_to(number).await;
@@ -168,20 +183,28 @@ impl Taking {
         reply
     }
 
-    async fn look(&mut self) -> Sight {
+    async fn look(&mut self, will_wait: bool) -> Sight {
         let sources = self.sources();
         let (mut before, mut is_certain) = (Vec::new(), false);
         for round in 0..MAX_ROUNDS {
-            // An empty key is often locked by a request that takes from a later one.
-            let asked = (0..=sources.last()).map(async |number| match round {
-                0 => self.inspect(&sources, number).await,
-                _ => self.inspect_behind_lock(&sources, number).await,
+            let asked = (0..=sources.last()).map(async |number| {
+                // An empty key is often locked by a request that takes from a later one.
+                let seen = match round {
+                    0 => self.inspect(&sources, number).await,
+                    _ => self.inspect_behind_lock(&sources, number).await,
+                };
+                (self.sight_of(&sources, number, &seen.1, will_wait), seen)
             });
-            let seen = leading(asked, |it| !matches!(it.1, Inspection::Nothing { .. })).await;
-            match &seen[seen.len() - 1].1 {
-                Inspection::Nothing { .. } => {}
-                Inspection::Failed(reply) => return Sight::Failed(reply.clone()),
-                _ => return Sight::Something(seen.len() - 1),
+            let mut seen = leading(asked, |it| it.0.is_some()).await;
+            if let Some(sight) = seen.last_mut().and_then(|it| it.0.take()) {
+                return sight;
+            }
+            let seen: Vec<_> = seen.into_iter().map(|it| it.1).collect();
+            if seen
+                .iter()
+                .any(|it| matches!(it.1, Inspection::Something(_)))
+            {
+                return Sight::Nothing { is_certain: false };
             }
             is_certain =
                 (seen.len() == 1 || seen == before) && !seen.iter().any(|it| is_locked(&it.1));
@@ -200,6 +223,25 @@ impl Taking {
         Sight::Nothing { is_certain }
     }
 
+    /// What a look ends with at this source; `None` if it goes on.
+    fn sight_of(
+        &self,
+        sources: &Sources<'_>,
+        number: usize,
+        seen: &Inspection,
+        will_wait: bool,
+    ) -> Option<Sight> {
+        let supply = match seen {
+            Inspection::Nothing { .. } => return None,
+            Inspection::Failed(reply) => return Some(Sight::Failed(reply.clone())),
+            Inspection::Rejected(_) => ALL_REQUESTS,
+            Inspection::Something(supply) => *supply,
+        };
+        let lines = &self.worker.node.wait_lines;
+        let is_for_it = !will_wait || lines.has_spare(&self.line_of(sources, number), supply);
+        is_for_it.then_some(Sight::Something { number, supply })
+    }
+
     /// Like [`Taking::inspect`], but outwaits a lock: its transaction may have been acknowledged.
     async fn inspect_behind_lock(
         &self,
@@ -212,9 +254,9 @@ impl Taking {
         }
         let words = RequestBuf::of(sources.supplied(number));
         let answered = ask(&self.worker, words.get(0), self.database, self.protocol).await;
-        match is_null(&answered.outcome.replies) {
-            true => self.inspect(sources, number).await,
-            false => (seen.0, Inspection::of_reply(&answered.outcome.replies)),
+        match ReplyRef::error(&answered.outcome.replies) {
+            None => self.inspect(sources, number).await,
+            Some(_) => (seen.0, Inspection::Failed(answered.outcome.replies)),
         }
     }
 

@@ -150,7 +150,7 @@ pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use sources::{SourceUse, Sources};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
-pub use supplied::{Inspection, is_rejection, supplied_here};
+pub use supplied::{ALL_REQUESTS, Inspection, is_rejection, supplied_here};
 pub use thresholds::parse_thresholds;
 pub use wait::WantedCopies;
 pub use would_wait::Supply;

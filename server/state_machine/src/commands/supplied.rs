@@ -11,6 +11,7 @@
 //! name of a consumer group.
 
 use bailiwick_frame::{Args, Encoder, ReplyRef};
+use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::Stream;
 
 use super::authority::MALFORMED;
@@ -49,16 +50,18 @@ pub(super) static COMMANDS: &[Command] = &[
     },
 ];
 
-/// Stands for all readers of a stream.
-const ALL_READERS: usize = i32::MAX as usize;
+/// The number of requests that a key can serve if none of them uses anything up.
+pub const ALL_REQUESTS: usize = i32::MAX as usize;
+/// Number of new entries of a stream beyond which they are not counted.
+const MAX_COUNTED_ENTRIES: usize = 1024;
 /// In place of the version of a locked key.
 const LOCKED: &str = "locked";
 
 /// The reply to `_INSPECT`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Inspection {
-    /// The request would find something, or have an effect, or fail.
-    Something,
+    /// At most so many such requests would find something, or have an effect, or fail.
+    Something(usize),
     /// XREADGROUP would fail with this reply.
     Rejected(Vec<u8>),
     /// It would pass over the key.
@@ -76,13 +79,15 @@ impl Inspection {
     /// Parses a reply.
     #[must_use]
     pub fn of_reply(reply: &[u8]) -> Self {
+        if let Some(count) = ReplyRef::integer(reply) {
+            return Self::Something(count as usize);
+        }
         let text = ReplyRef::bulk(reply).and_then(|it| std::str::from_utf8(it).ok());
         match text.and_then(|it| it.split_once(' ')) {
             Some((version, id)) => Self::Nothing {
                 version: version.parse().ok(),
                 id: id.into(),
             },
-            None if reply.starts_with(b":") => Self::Something,
             None if is_rejection(reply) => Self::Rejected(reply.to_vec()),
             None => Self::Failed(reply.to_vec()),
         }
@@ -128,7 +133,7 @@ fn count(ctx: &ReadContext<'_>, args: Args<'_>) -> Result<usize, CommandError> {
     }
     let stream = entry.map(held::<Stream>).transpose()?;
     let (behind, count) = match stream.and_then(|it| it.group(argument)) {
-        _ if !is_of_group(args) => (position_in(stream, argument, ctx.level)?, ALL_READERS),
+        _ if !is_of_group(args) => (position_in(stream, argument, ctx.level)?, ALL_REQUESTS),
         // A consumer may take all entries.
         Some(group) => (group.last_id, 1),
         None => return Err(no_group_to_read(key, argument)),
@@ -157,15 +162,17 @@ fn inspect(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
     let (key, argument) = (args.arg(1), args.arg(3));
     let count = match count(ctx, args) {
         Err(error) if is_of_group(args) => return Err(error),
-        count => count.unwrap_or(1),
+        count => count.unwrap_or(ALL_REQUESTS),
     };
     let stream = ctx.peek(key).and_then(|it| held::<Stream>(it).ok());
-    let is_unseen = || {
-        let group = stream.and_then(|it| it.group(argument));
-        !group.is_some_and(|it| is_seen(it, args.arg(4), ctx.now_ms))
+    let group = stream.and_then(|it| it.group(argument));
+    let count = match stream.zip(group).filter(|_| is_of_group(args)) {
+        Some((_, group)) if !is_seen(group, args.arg(4), ctx.now_ms) => ALL_REQUESTS,
+        Some((stream, group)) if count > 0 => entries_behind(stream, group.last_id),
+        _ => count,
     };
-    if count > 0 || is_of_group(args) && is_unseen() {
-        out.integer(1);
+    if count > 0 {
+        out.integer(count as i64);
         return Ok(());
     }
     let version = match ctx.authority.lock_on(key) {
@@ -179,6 +186,19 @@ fn inspect(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
     };
     out.bulk(format!("{version} {id}").as_bytes());
     Ok(())
+}
+
+fn entries_behind(stream: &Stream, id: StreamId) -> usize {
+    let entries = id.next().map(|start| stream.entries().from(start));
+    match entries
+        .into_iter()
+        .flatten()
+        .take(MAX_COUNTED_ENTRIES)
+        .count()
+    {
+        MAX_COUNTED_ENTRIES => ALL_REQUESTS,
+        count => count,
+    }
 }
 
 fn waits(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
