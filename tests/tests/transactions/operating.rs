@@ -1,5 +1,7 @@
 //! What operators see of transactions, and how they end those of a lost group.
 
+use std::time::{Duration, Instant};
+
 use bailiwick_harness::client::Value;
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{World, in_map};
@@ -38,14 +40,37 @@ fn await_figure(world: &World, node: u32, figure: &str) {
 /// it.
 fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
     let mut client = world.cluster.lines(3);
-    await_part(&mut client, "MGET eu:x us:x ap:x", "*3");
-    for node in participants {
-        world.cluster.relay().hold_one_way(*node, 3);
-    }
-    client.send(line);
-    for node in participants {
-        await_figure(world, *node, "locked_keys:1");
-    }
+    // A coordinator that gives up ends the locks.
+    assert_eq!(client.call("CONFIG SET request-timeout 15000"), "+OK");
+    let is_locked = |node: &u32| {
+        world
+            .cluster
+            .lines(*node)
+            .info("transactions", "locked_keys")
+            == "1"
+    };
+    let locks = || {
+        wait_until("the keys are gone", || {
+            client.call("DEL eu:a us:a ap:a").starts_with(':')
+        })
+        .unwrap();
+        await_figure(world, 3, "transactions_unconfirmed:0");
+        for node in participants {
+            world.cluster.relay().hold_one_way(*node, 3);
+        }
+        client.send(line);
+        // After a stall, the silent links may have been closed before the request.
+        let until = Instant::now() + Duration::from_secs(5);
+        let is_over = || participants.iter().all(is_locked) || Instant::now() > until;
+        wait_until("the keys are locked", is_over).unwrap();
+        let has_locked = participants.iter().all(is_locked);
+        if !has_locked {
+            world.cluster.relay().heal();
+            client.read();
+        }
+        has_locked
+    };
+    wait_until("a transaction has its locks", locks).unwrap();
     client
 }
 
@@ -152,11 +177,13 @@ fn a_commit_that_one_participant_has_reaches_the_other_without_the_decider() {
     // If the machine stalls, `us` has the attempt aborted before `eu` is heard.
     let is_committed = || {
         relay.heal();
-        await_part(&mut world.cluster.lines(3), "DEL eu:a us:a ap:a", ":");
-        await_figure(&world, 3, "transactions_unconfirmed:0");
-        await_figure(&world, 2, "locked_keys:0");
         let (mut client, mut us) = (lock_for_ap(&world, &[1], &line), world.cluster.lines(2));
-        let is_locked = us.info("transactions", "locked_keys") == "1";
+        let (mut is_locked, began) = (false, Instant::now());
+        let has_prepared = || {
+            is_locked = us.info("transactions", "locked_keys") == "1";
+            is_locked || began.elapsed() > Duration::from_secs(5)
+        };
+        wait_until("us has locked its key", has_prepared).unwrap();
         relay.hold_one_way(3, 2);
         relay.set_both(1, 3, Rule::OPEN);
         client.read() == ":1" && is_locked && world.cluster.lines(1).call("GET eu:a") == "$3|new"
