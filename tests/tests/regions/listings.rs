@@ -8,7 +8,7 @@ use std::time::Instant;
 use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::regions::{Layout, World};
 use bailiwick_harness::relay::Rule;
-use bailiwick_harness::server::{DEADLINE, POLL};
+use bailiwick_harness::server::{DEADLINE, POLL, wait_until};
 
 use super::{expect, expect_error, expect_on, scan};
 
@@ -128,6 +128,32 @@ fn a_scan_returns_every_key_although_a_prefix_moves_meanwhile() {
     assert!(missing.is_empty(), "{} missing: {missing:?}", missing.len());
     assert_eq!(found, keys);
     expect(&world, "us", "DBSIZE", &Value::Integer(keys.len() as i64));
+}
+
+#[test]
+fn randomkey_finds_a_key_that_moves_after_it_was_counted() {
+    let mut layout = Layout::three(1).with("--request-timeout", "600000");
+    layout.root = vec![1];
+    let mut world = World::start(&layout).unwrap();
+    let [us, ap] = ["us", "ap"].map(|region| world.node_in(region));
+    expect(&world, "eu", "SET us:key v", &Value::ok());
+    // The count waits for this node, while the others have answered.
+    world.cluster.stop(ap).unwrap();
+    let mut client = world.connect("eu").unwrap();
+    client.send(&request(["RANDOMKEY"])).unwrap();
+    expect(&world, "eu", "GET us:key", &Value::bytes("v"));
+    expect(&world, "eu", "PREFIX MOVE us: GROUP eu", &Value::ok());
+    world.wait_until_settled(us, "us:").unwrap();
+    world.cluster.cont(ap).unwrap();
+    assert_eq!(client.read().unwrap(), Value::bytes("us:key"));
+
+    // Keys that are counted but have expired are not found either way.
+    expect(&world, "eu", "DEBUG SET-ACTIVE-EXPIRE 0", &Value::ok());
+    expect(&world, "eu", "PEXPIRE us:key 1", &Value::Integer(1));
+    let has_expired = || client.run("EXISTS us:key").unwrap() == Value::Integer(0);
+    wait_until("the key expires", has_expired).unwrap();
+    expect(&world, "eu", "DBSIZE", &Value::Integer(1));
+    expect(&world, "eu", "RANDOMKEY", &Value::Null);
 }
 
 #[test]

@@ -135,23 +135,49 @@ impl FanOutRequest {
     }
 
     pub(crate) async fn random(&self, out: &mut Encoder<'_>) -> Outcome {
-        let mut counts = self.counts().await?;
-        while let Some(group) = listing::choose(draw(), &counts) {
-            if let Some(key) = self.random_key(group).await? {
-                out.bulk(&key);
-                return Ok(());
-            }
-            // All keys that it counted have expired.
-            counts.remove(&group);
+        match self.random_of_all().await? {
+            Some(key) => out.bulk(&key),
+            None => out.null(),
         }
-        out.null();
         Ok(())
     }
 
+    async fn random_of_all(&self) -> Result<Option<Vec<u8>>, CommandError> {
+        let mut counts = self.counts().await?;
+        if counts.values().all(|keys| *keys == 0) {
+            return Ok(None);
+        }
+        while let Some(group) = listing::choose(draw(), &counts) {
+            if let Some(key) = self.random_key(group).await? {
+                return Ok(Some(key));
+            }
+            counts.remove(&group);
+        }
+        // The keys that were counted have expired, or have moved since. A draw comes without a
+        // share, so only a listing can tell which.
+        let (mut next, mut weights) = (0, Weights::new());
+        loop {
+            let mut page = self.page(next, KEYS_COUNT, b"", &[], &mut weights).await?;
+            if let Some(at) = (draw() as usize).checked_rem(page.keys.len()) {
+                return Ok(Some(page.keys.swap_remove(at).1));
+            }
+            next = page.next;
+            if next == 0 {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Draws one of the keys that a group or an open prefix serves at this moment.
     async fn random_key(&self, target: Target) -> Result<Option<Vec<u8>>, CommandError> {
         let group = match target {
             Target::Group(group) => group,
-            Target::Open(id) => return self.random_open_key(id, draw()).await,
+            Target::Open(id) => {
+                return match self.random_open_key(id, draw()).await {
+                    Err(error) if error.to_string().starts_with("TRYAGAIN ") => Ok(None),
+                    drawn => drawn,
+                };
+            }
         };
         let words = RequestBuf::of([&b"_RANDOMKEY"[..]]);
         let reply = self.ask(group, &words).await;
