@@ -188,16 +188,21 @@ pub fn run_seed(
     if found.is_retry() && Pair::start(pair.way)?.run(protocol, &steps)?.is_none() {
         return Ok(None);
     }
-    let (steps, found) = minimise(pair, protocol, &steps, found)?;
+    // The difference comes first: logs are cut, and one that depends on timing does not come again.
+    let mut text = format!("{run}: the servers differ at\n{found}\n");
+    let (shorter, found) = minimise(pair, protocol, &steps, found).context(text.clone())?;
     // SETBIT converts a short string to the form that is edited in place, even if the bit was set
     // already. WATCH considers that a change, and Redis does not.
-    if found.is_retry() && steps.iter().any(|step| step.is("SETBIT")) {
+    if found.is_retry() && shorter.iter().any(|step| step.is("SETBIT")) {
         return Ok(None);
     }
-    let mut text = format!("{run}: the servers differ after\n");
-    for step in &steps {
+    if shorter.len() < steps.len() {
+        text.push_str(&format!("a shorter sequence differs at\n{found}\nafter\n"));
+    } else {
+        text.push_str("no shorter sequence differs, so it may depend on timing; the steps are\n");
+    }
+    for step in &shorter {
         text.push_str(&format!("  {step}\n"));
     }
-    text.push_str(&format!("at\n{found}\n"));
     Ok(Some((found.signature(), text)))
 }
