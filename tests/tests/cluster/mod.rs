@@ -55,6 +55,9 @@ mod users;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options};
 
+/// A `request-timeout` so long that a request which waits for it does not end within the test.
+const NEVER_MS: &str = "600000";
+
 /// Options for nodes that have a second port, for clients that follow redirects.
 fn redirecting(nodes: u32) -> Options {
     Options {

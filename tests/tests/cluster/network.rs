@@ -8,13 +8,14 @@ use bailiwick_harness::relay::{Relay, Rule};
 use bailiwick_harness::server::wait_until;
 use bailiwick_tests::counting::Counting;
 
-use super::{connect, expect, expect_error, leader_and_others};
+use super::{NEVER_MS, connect, expect, expect_error, leader_and_others};
 
 const A_FEW: u64 = 20;
 
 /// Disturbs the leader's network while clients of the others count, and heals it.
 fn without_the_leaders_network(name: &str, hurt: fn(&Relay, u32, &[u32])) {
-    let cluster = Cluster::start(&Options::relayed(3)).unwrap();
+    // The old leader's client waits for as long as the others take to count.
+    let cluster = Cluster::start(&Options::relayed(3).with("--request-timeout", NEVER_MS)).unwrap();
     let (leader, others) = leader_and_others(&cluster);
     let load = Counting::start(&cluster, name, others.clone(), 2).unwrap();
     load.wait_for(A_FEW).unwrap();

@@ -9,10 +9,7 @@ use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 use bailiwick_tests::counting::Counting;
 
-use super::{connect, expect, expect_error, leader_and_others};
-
-/// A `request-timeout` so long that a request which waits for it does not end within the test.
-const NEVER_MS: &str = "600000";
+use super::{NEVER_MS, connect, expect, expect_error, leader_and_others};
 
 /// Cuts the link between the leader and another member. Returns the one of the two that then misses
 /// its leader, and the member that still reaches both.
