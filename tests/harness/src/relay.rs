@@ -38,6 +38,9 @@ const QUEUE_CHUNKS: usize = 256;
 /// Size of one chunk in bytes.
 const CHUNK_BYTES: usize = 32 * 1024;
 
+/// The priority of the relay's thread: about nine times the share of another.
+const NICENESS: i32 = -10;
+
 /// The treatment of bytes in one direction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flow {
@@ -157,6 +160,7 @@ impl Relay {
         let thread = std::thread::Builder::new()
             .name("relay".to_owned())
             .spawn(move || {
+                take_precedence();
                 // The relay ends in either case, and so do its tasks.
                 let _ = runtime.block_on(stopped);
             })
@@ -268,6 +272,14 @@ impl Drop for Relay {
             let _ = thread.join();
         }
     }
+}
+
+/// Lets this thread run before those of the nodes, if the user may ask for that. It does the work
+/// of a whole network, and with the share of one thread on a busy machine it would fall so far
+/// behind that links break.
+fn take_precedence() {
+    // SAFETY: the call takes no pointer. On Linux, 0 stands for the calling thread alone.
+    unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
 }
 
 async fn accept(
