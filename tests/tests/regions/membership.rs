@@ -128,6 +128,9 @@ fn a_node_that_is_gone_is_suspected_and_comes_back_in_another_incarnation() {
 #[test]
 fn a_new_leader_of_a_foreign_group_is_known_where_nobody_has_asked_for_it() {
     let world = World::start(&two_regions()).unwrap();
+    // The planner moves leaders too, and a group makes one change at a time.
+    let mut operator = world.connect("eu").unwrap();
+    expect_on(&mut operator, "CLUSTER PLAN PAUSE", &Value::ok());
     // It is only in its own group.
     let observer = world.nodes_of("eu")[1];
     for _ in 0..2 {

@@ -104,6 +104,8 @@ fn group_commands_work_through_a_node_that_is_in_no_group() {
         let error = expect_error(&cluster, 4, line, "ERR");
         assert!(error.contains(told), "{line}: {error}");
     }
+    // The planner moves leaders, and a group makes one change at a time.
+    order(&cluster, 4, "CLUSTER PLAN PAUSE");
     order(&cluster, 4, "GROUP CREATE g NODES 1 2");
     order(&cluster, 4, "PREFIX CREATE g: GROUP g");
     order(&cluster, 4, "SET g:key kept");
@@ -116,7 +118,6 @@ fn group_commands_work_through_a_node_that_is_in_no_group() {
     assert!(expect_error(&cluster, 4, "GROUP RECOVER g", "ERR").contains("is there"));
 
     // Only a rule lets the planner at the members.
-    order(&cluster, 4, "CLUSTER PLAN PAUSE");
     order(&cluster, 4, "GROUP SET g REGIONS eu:2 us:1");
     eventually(&cluster, 4, "the step is shown", || {
         column(&plan(&cluster, 4), "steps", "command") == ["GROUP ADD g 4"]
@@ -148,16 +149,23 @@ fn a_drained_node_hands_over_everything_and_clients_notice_nothing() {
     order(&cluster, 1, "PREFIX CREATE open: OPEN NODES 3 4 COPIES 1");
     (0..40).for_each(|number| order(&cluster, 1, &format!("SET open:{number} kept")));
     let clients = ["root", "one"].map(|name| Counting::start(&cluster, name, [1, 2], 1).unwrap());
-    let await_drained = |node: u32| {
-        order(&cluster, 1, &format!("CLUSTER DRAIN {node}"));
+    let await_drained = || {
         eventually(&cluster, 1, "the node is empty", || {
             column(&plan(&cluster, 1), "draining", "remaining") == ["0"]
         });
     };
-    await_drained(4);
+    order(&cluster, 1, "CLUSTER DRAIN 4");
+    await_drained();
+    // The planner would give the empty node a place in the root group at once, and a group makes one
+    // change at a time. A step that has begun goes on in the pause.
+    order(&cluster, 1, "CLUSTER PLAN PAUSE");
     order(&cluster, 1, "CLUSTER DRAIN 4 CANCEL");
-    order(&cluster, 1, "GROUP TRANSFER root 3");
-    await_drained(3);
+    eventually(&cluster, 1, "node 3 takes the lead", || {
+        connect(&cluster, 1).run("GROUP TRANSFER root 3").unwrap() == Value::ok()
+    });
+    order(&cluster, 1, "CLUSTER DRAIN 3");
+    order(&cluster, 1, "CLUSTER PLAN RESUME");
+    await_drained();
     order(&cluster, 1, "CLUSTER FORGET 3");
     await_members(&cluster, 1, "root", &[1, 2, 4]);
     assert_eq!(column(&plan(&cluster, 1), "draining", "node"), [""; 0]);
