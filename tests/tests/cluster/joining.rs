@@ -269,11 +269,12 @@ fn without_a_secret_joining_needs_the_password_that_an_administrator_has_at_that
     assert!(admin.call("CLUSTER MEMBERS").starts_with("*1|"));
     let mut joined = with("second").spawn().unwrap();
     joined.wait_until_listening().unwrap();
-    wait_until("it serves the cluster's users", || {
-        let mut client = joined.lines();
-        client.call("AUTH app third") == "+OK" && client.call("GET k") == "$1|v"
-    })
-    .unwrap();
+    // When the users arrive, `default` is turned off, and so its connections are closed.
+    let has_users = || joined.output().contains("ready for commands");
+    wait_until("it has the cluster's users", has_users).unwrap();
+    let mut client = joined.lines();
+    assert_eq!(client.call("AUTH app third"), "+OK");
+    assert_eq!(client.call("GET k"), "$1|v");
 }
 
 #[test]
