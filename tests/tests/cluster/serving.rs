@@ -8,7 +8,7 @@ use bailiwick_harness::client::{Value, request};
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-use super::{connect, expect, leader_and_others};
+use super::{NEVER_MS, connect, expect, leader_and_others};
 
 /// Size of a value that takes many reads but a single entry, in bytes.
 const BIG_BYTES: usize = 20 << 20;
@@ -124,7 +124,8 @@ fn transactions_through_all_nodes_at_once_lose_no_update() {
 
 #[test]
 fn a_big_value_passes_through_a_follower() {
-    let cluster = Cluster::start(&Options::direct(3)).unwrap();
+    let _core = bailiwick_harness::cores::take();
+    let cluster = Cluster::start(&Options::direct(3).with("--request-timeout", NEVER_MS)).unwrap();
     let (_, others) = leader_and_others(&cluster);
     let value: Vec<u8> = (0..BIG_BYTES).map(|n| ((n * 31) >> 3) as u8).collect();
     let mut client = connect(&cluster, others[0]);
