@@ -21,6 +21,7 @@
 //! the bytes that have arrived: a length beyond the limit is refused before any memory is reserved
 //! for it.
 
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
@@ -39,6 +40,9 @@ const PING: u8 = 3;
 const PONG: u8 = 4;
 const MORE: u8 = 1;
 const READ_BYTES: usize = 64 << 10;
+/// Number of fragments that are joined in one step. A long message takes a second or more, and its
+/// thread has the probes of all links to answer meanwhile.
+const JOIN_FRAGMENTS: usize = 4;
 /// A new read buffer is allocated when the old one has less room than this.
 const MIN_READ_BYTES: usize = 4 << 10;
 
@@ -111,6 +115,7 @@ pub(super) fn encode_pong(out: &mut Vec<u8>, number: u64) {
 pub(super) struct Decoder {
     buffer: BytesMut,
     unfinished: [Option<Unfinished>; 3],
+    joining: Option<Joining>,
     max_message_bytes: usize,
 }
 
@@ -118,8 +123,15 @@ pub(super) struct Decoder {
 struct Unfinished {
     tag: (GroupId, ConfigurationId),
     /// They are joined once, when the size of the whole is known.
-    fragments: Vec<Bytes>,
+    fragments: VecDeque<Bytes>,
     bytes: usize,
+}
+
+/// A message that has arrived, whose fragments are being copied into one piece.
+struct Joining {
+    class: Class,
+    rest: Unfinished,
+    payload: Vec<u8>,
 }
 
 impl Decoder {
@@ -127,6 +139,7 @@ impl Decoder {
         Decoder {
             buffer: BytesMut::new(),
             unfinished: [const { None }; 3],
+            joining: None,
             max_message_bytes,
         }
     }
@@ -145,9 +158,16 @@ impl Decoder {
         &mut self.buffer
     }
 
-    /// The next item, or `None` if more bytes are needed.
+    /// Whether [`Decoder::next`] has more to do without further bytes.
+    pub(super) fn is_joining(&self) -> bool {
+        self.joining.is_some()
+    }
+
+    /// The next item; `None` if more bytes are needed, or [another step](Decoder::is_joining).
     pub(super) fn next(&mut self) -> Result<Option<Item>, CodecError> {
-        while let Some(header) = self.header() {
+        while !self.is_joining()
+            && let Some(header) = self.header()
+        {
             header.check()?;
             if self.buffer.len() < HEADER_BYTES + header.payload_bytes {
                 return Ok(None);
@@ -164,7 +184,23 @@ impl Decoder {
                 return Ok(Some(item));
             }
         }
-        Ok(None)
+        Ok(self.join_some().map(Item::Message))
+    }
+
+    /// Takes a step with the message that is being joined, and returns it after the last.
+    fn join_some(&mut self) -> Option<Frame> {
+        let Joining { rest, payload, .. } = self.joining.as_mut()?;
+        let count = rest.fragments.len().min(JOIN_FRAGMENTS);
+        for fragment in rest.fragments.drain(..count) {
+            payload.extend_from_slice(&fragment);
+        }
+        let joined = self.joining.take_if(|it| it.rest.fragments.is_empty())?;
+        Some(Frame {
+            class: joined.class,
+            group: joined.rest.tag.0,
+            configuration: joined.rest.tag.1,
+            payload: joined.payload.into(),
+        })
     }
 
     fn header(&self) -> Option<Header> {
@@ -182,20 +218,20 @@ impl Decoder {
         };
         let slot = &mut self.unfinished[class as usize];
         let more = header.flags & MORE != 0;
-        let payload = if slot.is_none() && !more {
-            payload
-        } else {
+        if slot.is_some() || more {
             let unfinished = slot.get_or_insert_with(|| Unfinished {
                 tag: header.tag,
-                fragments: Vec::new(),
+                fragments: VecDeque::new(),
                 bytes: 0,
             });
             unfinished.add(header.tag, payload, self.max_message_bytes)?;
-            match slot.take_if(|_| !more) {
-                Some(finished) => finished.fragments.concat().into(),
-                None => return Ok(None),
-            }
-        };
+            self.joining = slot.take_if(|_| !more).map(|rest| Joining {
+                class,
+                payload: Vec::with_capacity(rest.bytes),
+                rest,
+            });
+            return Ok(None);
+        }
         check_message(payload.len(), self.max_message_bytes)?;
         Ok(Some(Item::Message(Frame {
             class,
@@ -218,14 +254,14 @@ impl Unfinished {
         }
         self.bytes += fragment.len();
         check_message(self.bytes, most)?;
-        match self.fragments.last_mut() {
+        match self.fragments.back_mut() {
             // No sender makes these. Each would keep a whole read buffer alive.
             Some(last) if last.len() < FRAGMENT_BYTES => {
                 let mut joined = BytesMut::from(std::mem::take(last));
                 joined.extend_from_slice(&fragment);
                 *last = joined.freeze();
             }
-            _ => self.fragments.push(fragment),
+            _ => self.fragments.push_back(fragment),
         }
         Ok(())
     }
@@ -460,6 +496,25 @@ mod tests {
         assert_eq!(encode(&mut bytes, &big, offset), big.payload.len());
         let items = feed(&mut Decoder::new(1 << 20), &bytes).unwrap();
         assert_eq!(items, [Item::Message(urgent), Item::Message(big)]);
+    }
+
+    #[test]
+    fn a_long_message_is_joined_in_steps_and_nothing_overtakes_it() {
+        let payload = (0..3 * JOIN_FRAGMENTS * FRAGMENT_BYTES).map(|at| (at % 251) as u8);
+        let long = frame(Class::Ordered, payload.collect());
+        let short = frame(Class::Ordered, vec![2]);
+        let mut bytes = Vec::new();
+        encode_whole(&mut bytes, &long);
+        encode_whole(&mut bytes, &short);
+        encode_ping(&mut bytes, 5);
+        let mut decoder = Decoder::new(1 << 30);
+        for input in [&bytes[..], &[]] {
+            assert!(feed(&mut decoder, input).unwrap().is_empty());
+            assert!(decoder.is_joining());
+        }
+        let wanted = [Item::Message(long), Item::Message(short), Item::Ping(5)];
+        assert!(feed(&mut decoder, &[]).unwrap() == wanted);
+        assert!(!decoder.is_joining());
     }
 
     #[test]

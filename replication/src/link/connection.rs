@@ -71,6 +71,8 @@ struct ConnectionIo<'a> {
     frames: Vec<Frame>,
     /// The newest probe whose answer is still to be written. Older ones need none.
     pong: Option<u64>,
+    /// The newest probe that was read, and when.
+    last_probe: (u64, Instant),
     watch: Watch,
     ticks: Interval,
     start: Instant,
@@ -92,6 +94,7 @@ impl<'a> ConnectionIo<'a> {
             sender,
             frames: Vec::new(),
             pong: None,
+            last_probe: (Need::Busy.stamp(0), now),
             ticks: watch.ticks(),
             watch,
             start: now,
@@ -107,7 +110,8 @@ impl<'a> ConnectionIo<'a> {
             }
             self.hand_over();
             let may_write = self.refill();
-            let may_read = self.frames.is_empty();
+            let is_joining = self.decoder.is_joining();
+            let may_read = self.frames.is_empty() && !is_joining;
             tokio::select! {
                 () = signal.nudge.notified() => {}
                 () = signal.review.notified() => self.probe(Instant::now()),
@@ -119,6 +123,11 @@ impl<'a> ConnectionIo<'a> {
                 written = poll_fn(|cx| self.sender.lock().poll_write(cx)), if may_write => {
                     if let Err(error) = written {
                         return Some(Ended::new(Cause::Closed, error));
+                    }
+                }
+                () = tokio::task::yield_now(), if is_joining => {
+                    if let Err(ended) = self.take_in() {
+                        return Some(ended);
                     }
                 }
                 read = reader.read_buf(self.decoder.buffer()), if may_read => {
@@ -166,6 +175,11 @@ impl<'a> ConnectionIo<'a> {
         }
         if self.connection.slot.is_out() && self.watch.probe(now) {
             self.probe(Instant::now());
+        }
+        // Newer probes wait behind a long message, and the peer must not take that for silence.
+        let (number, read_at) = self.last_probe;
+        if self.decoder.is_joining() && now > read_at + 2 * self.watch.ping_interval {
+            self.pong = Some(number);
         }
         None
     }
@@ -216,6 +230,7 @@ impl<'a> ConnectionIo<'a> {
     fn take_probe(&mut self, number: u64) -> Result<(), Ended> {
         let (peer, (need, _)) = (&self.connection.peer, Need::of_probe(number));
         self.pong = Some(number);
+        self.last_probe = (number, Instant::now());
         self.set_pace(need);
         let signal = &self.connection.signal;
         if self.connection.slot == Slot::In && signal.is_up() && !signal.is_killed() {
