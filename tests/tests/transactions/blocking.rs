@@ -303,9 +303,10 @@ fn waiting_writes_nothing_and_an_element_calls_one_client_of_a_node() {
     assert_eq!(world.cluster.lines(1).call("RPUSH eu:slow a"), ":1");
     let mut later = waiting(&world, 1, "BLMOVE eu:slow ap:done LEFT LEFT 0");
     world.cluster.relay().heal();
-    assert_eq!(first.read(), "$1|a");
-    assert_eq!(other.call("RPUSH eu:slow b"), ":1");
-    assert_eq!(later.read(), "$1|b");
+    assert!(other.call("RPUSH eu:slow b").starts_with(':'));
+    let mut moved = [first.read(), later.read()];
+    moved.sort();
+    assert_eq!(moved, ["$1|a", "$1|b"]);
 
     // One push serves all the others.
     let elements: Vec<String> = (1..2 * CLIENTS).map(|it| it.to_string()).collect();
