@@ -11,11 +11,16 @@ use bailiwick_harness::server::wait_until;
 use super::{exec, expect_all, layout};
 use crate::monitoring::scrape::Scrape;
 
-/// Three regions whose requests give up soon.
+/// Three regions whose requests give up soon, except on node 3: a coordinator that gives up ends its
+/// locks.
 fn world() -> World {
     let mut layout = layout().with("--request-timeout", "1000");
     layout.http = true;
-    World::start(&layout).unwrap()
+    let mut world = World::start(&layout).unwrap();
+    world.cluster.terminate(3).unwrap();
+    let patient = ["--request-timeout", "15000"];
+    world.cluster.restart_with(3, &patient).unwrap();
+    world
 }
 
 #[track_caller]
@@ -40,8 +45,6 @@ fn await_figure(world: &World, node: u32, figure: &str) {
 /// it.
 fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
     let mut client = world.cluster.lines(3);
-    // A coordinator that gives up ends the locks.
-    assert_eq!(client.call("CONFIG SET request-timeout 15000"), "+OK");
     let is_locked = |node: &u32| {
         world
             .cluster
