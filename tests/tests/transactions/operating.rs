@@ -11,15 +11,18 @@ use bailiwick_harness::server::wait_until;
 use super::{exec, expect_all, layout};
 use crate::monitoring::scrape::Scrape;
 
-/// Three regions whose requests give up soon, except on node 3: a coordinator that gives up ends its
-/// locks.
 fn world() -> World {
-    let mut layout = layout().with("--request-timeout", "1000");
+    let mut layout = layout();
     layout.http = true;
-    let mut world = World::start(&layout).unwrap();
-    world.cluster.terminate(3).unwrap();
-    let patient = ["--request-timeout", "15000"];
-    world.cluster.restart_with(3, &patient).unwrap();
+    World::start(&layout).unwrap()
+}
+
+/// Like [`world`], but node 1 gives up soon. Node 3 must not, since that would end its locks.
+fn impatient_world() -> World {
+    let mut world = world();
+    world.cluster.terminate(1).unwrap();
+    let impatient = ["--request-timeout", "1000"];
+    world.cluster.restart_with(1, &impatient).unwrap();
     world
 }
 
@@ -79,7 +82,7 @@ fn lock_for_ap(world: &World, participants: &[u32], line: &str) -> Lines {
 
 #[test]
 fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
-    let mut world = world();
+    let mut world = impatient_world();
     let large = "v".repeat(30_000);
     let _client = lock_for_ap(&world, &[1, 2], &format!("MSET eu:a {large} us:a 1 ap:a 1"));
     world.cluster.kill(3).unwrap();
@@ -158,7 +161,7 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
 
 #[test]
 fn a_group_is_not_dropped_while_locks_wait_for_it() {
-    let mut world = world();
+    let mut world = impatient_world();
     let _client = lock_for_ap(&world, &[2], "MSET us:a 1 ap:a 1");
     let operator = &mut world.cluster.lines(1);
     await_part(operator, "PREFIX MOVE ap: GROUP eu", "+OK");
