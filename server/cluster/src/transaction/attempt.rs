@@ -10,7 +10,7 @@ use bailiwick_state_machine::transactions::{
     Loan, PartReport, Priority, TransactionId, TransactionPart, Verdict,
 };
 
-use super::Groups;
+use super::GroupAccess;
 use super::plan::{Assignment, TransactionPlan};
 use super::reply::PartAnswer;
 use super::request::TransactionRequest;
@@ -53,7 +53,7 @@ pub(super) enum Setback {
 /// The answers of the decider and of the participants, in that order.
 pub(super) type AttemptResult = Result<Vec<PartAnswer>, Vec<Setback>>;
 
-impl<'a, G: Groups> TransactionAttempt<'a, G> {
+impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
     /// Sends a group its part. `answers` are those of the participants, for the decider.
     pub(super) fn send(
         &self,

@@ -10,7 +10,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{CommandError, PartCommand};
 use bailiwick_state_machine::transactions::{PartReport, TransactionId, Verdict, delivery};
 
-use super::Groups;
+use super::GroupAccess;
 use super::attempt::{Setback, TransactionAttempt, release};
 use super::reply::PartAnswer;
 use crate::proposal::ProposalOutcome;
@@ -40,7 +40,7 @@ pub struct Releases<S> {
 
 impl<S: Future<Output = ProposalOutcome>> Releases<S> {
     /// Lets the groups forget the verdicts that arrive. The client need not wait for this.
-    pub async fn finish(self, groups: &impl Groups<Sent = S>) {
+    pub async fn finish(self, groups: &impl GroupAccess<Sent = S>) {
         let (mut applied, are_shared) = (Vec::new(), self.sent.len() > 1);
         for (group, sent) in self.sent {
             if sent.await.replies == b"+OK\r\n" {
@@ -60,7 +60,7 @@ impl<S: Future<Output = ProposalOutcome>> Releases<S> {
     }
 }
 
-impl<G: Groups> TransactionAttempt<'_, G> {
+impl<G: GroupAccess> TransactionAttempt<'_, G> {
     /// Returns the answers of the decider and the participants. `is_firm` says that the names of some
     /// keys follow from the values of others.
     pub(super) async fn commit(

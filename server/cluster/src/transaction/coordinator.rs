@@ -17,7 +17,7 @@ use super::commit::Releases;
 use super::plan::{Census, Findings, TransactionPlan};
 use super::reply::write_reply;
 use super::request::TransactionRequest;
-use super::{Distance, Groups};
+use super::{Distance, GroupAccess};
 use crate::proposal::{Item, Proposal, ProposalOutcome, Unserved};
 
 /// Maximum size of the arguments and watched keys.
@@ -111,7 +111,7 @@ struct Coordinator<'a, G> {
 
 /// Runs the only item of a proposal in the groups of its keys, and answers it. `met` is a key that it
 /// was found to use without naming it. The item has no command about all keys, and does not block.
-pub async fn run<G: Groups>(
+pub async fn run<G: GroupAccess>(
     groups: &G,
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
@@ -122,7 +122,7 @@ pub async fn run<G: Groups>(
 
 /// Like [`run`], for an item that may [lock whole groups](super::locks_whole_groups). A census is
 /// taken before the first attempt, and again whenever prefixes have changed hands since.
-pub async fn run_on_all_keys<G: Groups>(
+pub async fn run_on_all_keys<G: GroupAccess>(
     groups: &G,
     proposal: &mut Proposal,
     met: Option<Vec<u8>>,
@@ -190,7 +190,7 @@ pub async fn run_on_all_keys<G: Groups>(
     conclusion
 }
 
-impl<G: Groups> Coordinator<'_, G> {
+impl<G: GroupAccess> Coordinator<'_, G> {
     async fn run(
         &mut self,
         item: &Item,
@@ -290,7 +290,7 @@ impl<G: Groups> Coordinator<'_, G> {
                 Setback::NotServed(not_served, keys) => {
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());
-                    waits |= !self.follow(keys, &not_served)?;
+                    waits |= !self.relocate(keys, &not_served)?;
                 }
                 Setback::Outdated => {
                     self.effort.detours = before.detours + 1;
@@ -328,7 +328,7 @@ impl<G: Groups> Coordinator<'_, G> {
     }
 
     /// Looks for keys elsewhere. False if it is better to wait first.
-    fn follow(
+    fn relocate(
         &mut self,
         keys: BTreeSet<Box<[u8]>>,
         not_served: &NotServed,
@@ -342,10 +342,8 @@ impl<G: Groups> Coordinator<'_, G> {
         if self.effort.detours.is_multiple_of(MAX_HOPS) {
             self.findings.hints.clear();
         }
-        Ok(
-            self.findings.follow(self.groups, keys, not_served)
-                && self.effort.detours <= QUICK_HOPS,
-        )
+        Ok(self.findings.relocate(self.groups, keys, not_served)
+            && self.effort.detours <= QUICK_HOPS)
     }
 
     /// Lets a group with large values decide, or else lend them.

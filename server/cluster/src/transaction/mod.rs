@@ -9,7 +9,7 @@
 //! *Invariant: the coordinator has no essential state.* It may stop at any point; the leaders of the
 //! groups settle what it leaves (`handoff::settling`).
 //!
-//! There are no threads, clocks or links here, only [`Groups`], so the simulator runs this code, too.
+//! There are no threads, clocks or links here, only [`GroupAccess`], so the simulator runs this code, too.
 
 mod attempt;
 mod commit;
@@ -49,7 +49,7 @@ pub enum Distance {
 }
 
 /// The groups of a cluster, as the coordinator of one transaction sees them.
-pub trait Groups {
+pub trait GroupAccess {
     /// A request that is under way. It is executed even if this is dropped.
     type Sent: Future<Output = ProposalOutcome>;
 

@@ -25,7 +25,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::request::{RequestStep, TransactionRequest};
-use super::{Distance, Groups};
+use super::{Distance, GroupAccess};
 use crate::group::ROOT_GROUP;
 use crate::routing::fan_out::divide;
 use crate::routing::retry_policy::{SCRIPT_IN_OPEN, knows_better};
@@ -83,9 +83,9 @@ type Homes<'a> = BTreeMap<&'a [u8], GroupId>;
 
 impl Findings {
     /// Notes where keys are that a group has not served. False if it does not know.
-    pub(super) fn follow(
+    pub(super) fn relocate(
         &mut self,
-        groups: &impl Groups,
+        groups: &impl GroupAccess,
         keys: BTreeSet<Box<[u8]>>,
         not_served: &NotServed,
     ) -> bool {
@@ -181,7 +181,7 @@ impl<'a> TransactionPlan<'a> {
     /// # Errors
     /// A key belongs to an open prefix.
     pub(super) fn new(
-        groups: &impl Groups,
+        groups: &impl GroupAccess,
         request: &TransactionRequest<'a>,
         findings: &'a Findings,
     ) -> Result<Self, CommandError> {
@@ -265,7 +265,7 @@ fn split_sources<'a>(
 
 /// The group of each key. A watched key stays with the group that has reported its state.
 fn locate<'a>(
-    groups: &impl Groups,
+    groups: &impl GroupAccess,
     request: &TransactionRequest<'a>,
     findings: &'a Findings,
 ) -> Result<Homes<'a>, CommandError> {
@@ -352,7 +352,7 @@ fn split<'a>(
 /// A write asks the decider after all others, so a near one saves a round trip. A read asks all others
 /// twice, so it saves one if the decider is the only far group, and some work if it is another node's.
 fn choose_decider(
-    groups: &impl Groups,
+    groups: &impl GroupAccess,
     all: impl Iterator<Item = (GroupId, usize)>,
     only_reads: bool,
 ) -> GroupId {

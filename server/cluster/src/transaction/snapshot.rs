@@ -9,9 +9,9 @@
 use bailiwick_state_machine::commands::PartCommand;
 
 use super::attempt::{AttemptResult, Setback, TransactionAttempt};
-use super::{Distance, Groups};
+use super::{Distance, GroupAccess};
 
-impl<G: Groups> TransactionAttempt<'_, G> {
+impl<G: GroupAccess> TransactionAttempt<'_, G> {
     pub(super) async fn snapshot(&self) -> AttemptResult {
         let (decider, participants) = (&self.plan.decider, &self.plan.participants);
         let is_far = |group| self.groups.distance(group) == Distance::Far;

@@ -112,7 +112,7 @@ impl InstantGroups {
     }
 }
 
-impl Groups for InstantGroups {
+impl GroupAccess for InstantGroups {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bailiwick_cluster::proposal::{Item, Proposal};
-use bailiwick_cluster::transaction::{self, Census, Conclusion, Distance, Groups};
+use bailiwick_cluster::transaction::{self, Census, Conclusion, Distance, GroupAccess};
 use bailiwick_frame::RequestBuf;
 use bailiwick_state_machine::commands::{CommandError, CommandRef, FanOut};
 
@@ -23,7 +23,7 @@ const HAS_OPEN_KEYS: CommandError = CommandError::text(
 );
 
 /// Runs the only item of a proposal in all groups, and answers it.
-pub(super) async fn run<G: Groups>(
+pub(super) async fn run<G: GroupAccess>(
     worker: &Rc<Worker>,
     groups: &G,
     proposal: &mut Proposal,

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bailiwick_cluster::proposal::ProposalRequest;
-use bailiwick_cluster::transaction::{Groups, named_keys, reservation, withdrawal};
+use bailiwick_cluster::transaction::{GroupAccess, named_keys, reservation, withdrawal};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::transactions::Priority;
 

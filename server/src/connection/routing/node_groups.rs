@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::client_memory::{MemoryAccount, Reservation};
 use bailiwick_cluster::proposal::{ProposalOutcome, ProposalRequest};
 use bailiwick_cluster::routing::Routes;
-use bailiwick_cluster::transaction::{Distance, Groups};
+use bailiwick_cluster::transaction::{Distance, GroupAccess};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Handler, lookup_logged};
@@ -88,7 +88,7 @@ impl NodeGroups {
     }
 }
 
-impl Groups for NodeGroups {
+impl GroupAccess for NodeGroups {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {

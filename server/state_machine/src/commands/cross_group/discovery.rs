@@ -7,7 +7,7 @@ use std::iter::once;
 
 use bailiwick_frame::{Encoder, RequestBuf};
 
-use super::part::GroupPart;
+use super::part::ParsedPart;
 use super::report_missing;
 use super::scratch::Scratch;
 use crate::authority::Place;
@@ -21,7 +21,7 @@ const MAX_RUNS: usize = 8;
 /// which has been reported then.
 pub(super) fn run_decisive(
     ctx: &mut WriteContext<'_>,
-    part: &GroupPart<'_>,
+    part: &ParsedPart<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<Option<(WriteSet, Vec<WriteSet>)>, CommandError> {
     let (priority, start, growth_left) = (part.head.priority, out.position(), *ctx.growth_left);

@@ -44,7 +44,7 @@ use crate::transactions::{
 };
 use discovery::run_decisive;
 use install::install;
-use part::{GroupPart, report_only};
+use part::{ParsedPart, report_only};
 use scratch::{Scratch, read_step};
 
 const DISOWNED: CommandError =
@@ -157,7 +157,7 @@ pub(super) fn handles_locks(command: &Command) -> bool {
 }
 
 fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return report_only(&PartReport::Changed, start, out);
     }
@@ -206,7 +206,7 @@ fn with_locks(
 /// Returns the report if the steps of a part may not run now.
 fn obstacle<'a>(
     ctx: &mut WriteContext<'_>,
-    part: &GroupPart<'a>,
+    part: &ParsedPart<'a>,
     takes_locks: bool,
 ) -> Result<Option<PartReport<'a>>, CommandError> {
     let share = part.head.whole_group;
@@ -232,12 +232,12 @@ fn obstacle<'a>(
     }
 }
 
-fn due_ms(ctx: &WriteContext<'_>, part: &GroupPart<'_>) -> i64 {
+fn due_ms(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> i64 {
     ctx.now_ms.saturating_add_unsigned(part.head.patience_ms)
 }
 
 fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
     // What a script does beside its keys could not wait for the verdict.
     let has_script = part.steps.iter().any(|it| it.command.runs_script());
     if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
@@ -293,7 +293,7 @@ fn unshared_bytes(set: &WriteSet, keyspace: &Keyspace, args: Args<'_>) -> usize 
 }
 
 fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (GroupPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
     if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
         return report_only(&PartReport::Aborted, start, out);
     }
@@ -314,7 +314,7 @@ fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 /// Runs the decider's steps, and returns whether that has committed the transaction.
 fn commit(
     ctx: &mut WriteContext<'_>,
-    part: &GroupPart<'_>,
+    part: &ParsedPart<'_>,
     out: &mut Encoder<'_>,
 ) -> Result<bool, CommandError> {
     let (head, start) = (&part.head, out.position());
@@ -340,7 +340,7 @@ fn commit(
 }
 
 fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let part = GroupPart::parse(args, ctx.keyspace)?;
+    let part = ParsedPart::parse(args, ctx.keyspace)?;
     out.ok();
     with_locks(ctx, |ctx| {
         let (keys, priority) = (part.keys.iter(), part.head.priority);

@@ -1,4 +1,4 @@
-//! [`GroupPart`]: the arguments of a part, checked.
+//! [`ParsedPart`]: the arguments of a part, checked.
 
 use std::ops::Range;
 
@@ -23,7 +23,7 @@ pub(super) struct PartStep<'a> {
 }
 
 /// What this group is to do.
-pub(super) struct GroupPart<'a> {
+pub(super) struct ParsedPart<'a> {
     pub(super) head: TransactionPart<'a>,
     /// The keys that this group serves; the lent ones come last.
     pub(super) keys: Args<'a>,
@@ -31,7 +31,7 @@ pub(super) struct GroupPart<'a> {
     databases: Range<usize>,
 }
 
-impl<'a> GroupPart<'a> {
+impl<'a> ParsedPart<'a> {
     pub(super) fn parse(args: Args<'a>, keyspace: &Keyspace) -> Result<Self, CommandError> {
         let head = TransactionPart::decode(args.arg(1)).ok_or(MALFORMED)?;
         let (count, mut rest): (usize, _) = (number(args, 2)?, args.from(KEYS_AT));

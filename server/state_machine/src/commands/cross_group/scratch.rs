@@ -11,7 +11,7 @@ use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
 use bailiwick_replication::GroupId;
 
 use super::install::put_event;
-use super::part::{GroupPart, PartStep};
+use super::part::{ParsedPart, PartStep};
 use super::whole_group::{WholeGroup, take_written};
 use super::{KeyScope, needs_whole_groups};
 use crate::authority::Authority;
@@ -35,7 +35,7 @@ pub(super) struct Scratch<'a> {
 impl<'a> Scratch<'a> {
     /// Takes these keys of the group's keyspace, and those that other groups have lent.
     pub(super) fn new(
-        part: &GroupPart<'a>,
+        part: &ParsedPart<'a>,
         own: Args<'a>,
         from: &Keyspace,
         now_ms: i64,
@@ -80,7 +80,7 @@ impl<'a> Scratch<'a> {
     /// Runs steps that only read.
     pub(super) fn read(
         &self,
-        part: &GroupPart<'_>,
+        part: &ParsedPart<'_>,
         ctx: &ReadContext<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
@@ -99,7 +99,7 @@ impl<'a> Scratch<'a> {
     /// Runs the steps. Nobody learns of their changes.
     pub(super) fn run(
         &mut self,
-        part: &GroupPart<'_>,
+        part: &ParsedPart<'_>,
         ctx: &mut WriteContext<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
@@ -148,7 +148,7 @@ impl<'a> Scratch<'a> {
     /// Returns the changes of the group's own keys, and those for each loan of the part.
     pub(super) fn into_writes(
         self,
-        part: &GroupPart<'_>,
+        part: &ParsedPart<'_>,
     ) -> Result<(WriteSet, Vec<WriteSet>), CommandError> {
         let loans = part.head.loans.iter().enumerate();
         let lenders: BTreeMap<&[u8], usize> = loans

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bailiwick_cluster::routing::fan_out::error_of;
 use bailiwick_cluster::routing::listing::{ListingAnswer, ListingVerdict, judge};
-use bailiwick_cluster::transaction::{Census, Groups};
+use bailiwick_cluster::transaction::{Census, GroupAccess};
 use bailiwick_frame::ReplyRef;
 use bailiwick_state_machine::commands::CommandError;
 

@@ -10,7 +10,7 @@ use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_cluster::transaction::{
-    Groups, Releases, locks_whole_groups, named_keys, reservation, run_on_all_keys, withdrawal,
+    GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run_on_all_keys, withdrawal,
 };
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Value, decode};
@@ -31,7 +31,7 @@ struct Connection<'a> {
     gateway: &'a Gateway,
     /// Each key with the group that has reported its state.
     watched: Vec<(GroupId, Watched)>,
-    releases: Vec<Releases<<Gateway as Groups>::Sent>>,
+    releases: Vec<Releases<<Gateway as GroupAccess>::Sent>>,
 }
 
 /// Does jobs one after the other.

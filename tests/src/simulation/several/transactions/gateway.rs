@@ -11,7 +11,7 @@ use std::time::Duration;
 use bailiwick_cluster::directory::Directory;
 use bailiwick_cluster::proposal::{Proposal, ProposalOutcome};
 use bailiwick_cluster::routing::{Routes, internal_request};
-use bailiwick_cluster::transaction::{Distance, Effort, Groups};
+use bailiwick_cluster::transaction::{Distance, Effort, GroupAccess};
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::transactions::{Priority, TransactionId};
@@ -81,7 +81,7 @@ impl Gateway {
     }
 }
 
-impl Groups for Gateway {
+impl GroupAccess for Gateway {
     type Sent = Pin<Box<dyn Future<Output = ProposalOutcome>>>;
 
     fn send(&self, group: GroupId, words: &RequestBuf) -> Self::Sent {
