@@ -138,9 +138,13 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }
-        Scenario::Transactions(groups) => {
-            Simulation::<Several>::run(seed, |rng| draw_transacting(rng, seed, groups))
-        }
+        Scenario::Transactions(groups) => Simulation::<Several>::run(seed, |rng| {
+            let plan = draw_transacting(rng, seed, groups);
+            match bug.is_some() || seed % 10 == 9 {
+                true => several::plan::focus(plan, seed),
+                false => plan,
+            }
+        }),
         Scenario::Joined(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_joined(rng, groups))
         }

@@ -60,6 +60,30 @@ pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, seed: u64, groups: 
     }
 }
 
+/// Changes a plan with transactions so that it has only mishaps, and a quick network. Its transactions
+/// are many, and show a bug in their protocol within a few seeds.
+pub(in crate::simulation) fn focus(plan: Plan, seed: u64) -> Plan {
+    Plan {
+        weights: Weights::default(),
+        mishap_one_in: [3, 3, 0][seed as usize % 3],
+        transacting_clients: 5,
+        duration_ns: 6 * SECOND,
+        think_ns: 20 * MS,
+        lull_ns: 0,
+        delay_ns: MS,
+        distance_ns: 0,
+        write_ns: MS,
+        operate_ns: 400 * MS,
+        pause_one_in: 100_000,
+        power_cut_at: 0,
+        held_up_one_in: 0,
+        small_queues: false,
+        spreads: false,
+        flushes: false,
+        ..plan
+    }
+}
+
 /// Draws the plan of a seed for this many groups.
 pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
     let nodes = rng.u64(3..=MAX_NODES);
