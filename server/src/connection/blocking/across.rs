@@ -20,13 +20,15 @@ use bailiwick_state_machine::commands::{
 use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
-use super::taking::Taking;
+use super::taking::{Taking, WaitLength};
 use super::{BlockedEvent, BlockingEnd, deadline_in, lookout};
 use crate::clients::ClientFlag;
 use crate::clock;
 use crate::connection::{Connection, End};
 use crate::node::wait_lines::LinePlaces;
 
+/// A wait that is shorter may end before the verdict of an acknowledged transaction has arrived.
+const BRIEF_WAIT: Duration = Duration::from_millis(500);
 /// Stands for no timer.
 const NEVER: Duration = Duration::from_secs(3600);
 
@@ -68,7 +70,7 @@ impl Connection {
                 end?
             }
             None => {
-                let reply = taking.take(false).await;
+                let reply = taking.take(WaitLength::None).await;
                 self.end_taking(&taking, reply.unwrap_or_else(|| taking.null_reply()))
             }
         };
@@ -85,7 +87,11 @@ impl Connection {
     ) -> Result<BlockingEnd, End> {
         let (client, worker) = (self.guard.client.clone(), self.guard.worker.clone());
         let has_waited = client.has(ClientFlag::Blocked);
-        let reply = taking.take(true).await;
+        let length = match deadline {
+            Some(deadline) if deadline < Instant::now() + BRIEF_WAIT => WaitLength::Brief,
+            _ => WaitLength::Long,
+        };
+        let reply = taking.take(length).await;
         if let Some(reply) = reply.filter(|it| !has_waited || !is_turned_away(it)) {
             return Ok(self.end_taking(&taking, reply));
         }

@@ -37,6 +37,15 @@ const OVERTAKEN: CommandError = CommandError::text(
     "TRYAGAIN Other clients have kept taking the elements first. Nothing was done",
 );
 
+/// How long a request waits if it finds nothing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WaitLength {
+    None,
+    /// A lock that it meets may last longer.
+    Brief,
+    Long,
+}
+
 /// The result of a look.
 enum Sight {
     /// The source with this number can serve so many requests.
@@ -93,11 +102,11 @@ impl Taking {
         Arc::new((self.database, sources.supplied(number).map(Box::from)))
     }
 
-    /// Returns the reply, or `None` if there is nothing. A request that `will_wait` leaves elements to
+    /// Returns the reply, or `None` if there is nothing. A request that will wait leaves elements to
     /// the earlier ones of this node, and writes nothing to make sure that there are no more: it is
     /// called if it has missed one.
-    pub(super) async fn take(&mut self, will_wait: bool) -> Option<Vec<u8>> {
-        let sources = self.sources();
+    pub(super) async fn take(&mut self, wait: WaitLength) -> Option<Vec<u8>> {
+        let (sources, will_wait) = (self.sources(), wait != WaitLength::None);
         let (last, is_read) = (sources.last(), sources.usage == SourceUse::Read);
         let is_of_group = matches!(sources.usage, SourceUse::ReadGroup { .. });
         let has_effect = matches!(
@@ -112,7 +121,7 @@ impl Taking {
         }
         let deadline = deadline(&self.worker);
         while Instant::now() < deadline {
-            let (number, _claim) = match self.look(will_wait).await {
+            let (number, _claim) = match self.look(wait).await {
                 Sight::Something { number, supply } if will_wait => {
                     let line = self.line_of(&self.sources(), number);
                     match self.worker.node.wait_lines.claim(line, supply) {
@@ -131,7 +140,7 @@ impl Taking {
                 return reply;
             }
         }
-        Some(self.error_reply(&OVERTAKEN.to_string()))
+        (is_read || !will_wait).then(|| self.error_reply(&OVERTAKEN.to_string()))
     }
 
     /// Runs the request on the sources up to this one. Returns its reply, unless that is null.
@@ -183,8 +192,11 @@ impl Taking {
         reply
     }
 
-    async fn look(&mut self, will_wait: bool) -> Sight {
-        let sources = self.sources();
+    async fn look(&mut self, wait: WaitLength) -> Sight {
+        let (sources, will_wait) = (self.sources(), wait != WaitLength::None);
+        // Lookouts see what a lock leaves. If all idle workers outwaited it, their reservations would
+        // hold up the tries.
+        let skips_locks = wait == WaitLength::Long && sources.usage != SourceUse::Read;
         let (mut before, mut is_certain) = (Vec::new(), false);
         for round in 0..MAX_ROUNDS {
             let asked = (0..=sources.last()).map(async |number| {
@@ -200,10 +212,10 @@ impl Taking {
                 return sight;
             }
             let seen: Vec<_> = seen.into_iter().map(|it| it.1).collect();
-            if seen
-                .iter()
-                .any(|it| matches!(it.1, Inspection::Something(_)))
-            {
+            let is_unclear = |it: &Inspection| {
+                matches!(it, Inspection::Something(_)) || skips_locks && is_locked(it)
+            };
+            if seen.iter().any(|it| is_unclear(&it.1)) {
                 return Sight::Nothing { is_certain: false };
             }
             is_certain =
