@@ -43,7 +43,7 @@ impl Connection {
             false => deadline(&self.guard.worker),
         };
         for lost in unserved {
-            if Instant::now() >= deadline && awaited != Some(lost.item) {
+            if is_too_late(&lost.not_served, deadline) && awaited != Some(lost.item) {
                 self.guard
                     .worker
                     .node
@@ -184,6 +184,12 @@ pub(crate) fn deadline(worker: &Worker) -> Instant {
     Instant::now() + Duration::from_millis(worker.node.settings.load().request_timeout_ms)
 }
 
+/// Whether a request is given up. One that has turned out to need several groups never is: its error
+/// would say that it cannot run at all, and the transaction has a deadline of its own.
+fn is_too_late(not_served: &NotServed, deadline: Instant) -> bool {
+    Instant::now() >= deadline && !matches!(not_served, NotServed::Scattered { .. })
+}
+
 /// Returns why the only item of a proposal was not served, if another group may run it. Requests
 /// that its script makes are rerouted by the code that let it ask.
 pub(super) fn take_lost(proposal: &mut Proposal) -> Option<NotServed> {
@@ -265,7 +271,7 @@ async fn pursue(
         proposal.request.target = target;
         proposal = ticket.submit(proposal).await;
         match take_lost(&mut proposal) {
-            Some(lost) if Instant::now() < deadline => not_served = lost,
+            Some(lost) if !is_too_late(&lost, deadline) => not_served = lost,
             _ => return Ok(proposal),
         }
     }
