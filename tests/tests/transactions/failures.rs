@@ -5,7 +5,7 @@ use bailiwick_harness::regions::World;
 use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
-use super::{expect_all, layout};
+use super::{exec, expect_all, layout, three_regions};
 
 /// Three regions whose requests give up soon.
 fn world() -> World {
@@ -15,11 +15,10 @@ fn world() -> World {
         "MSET eu:a 0 us:a 0 ap:a 0",
         "+OK",
     );
-    await_reply(
-        &mut world.cluster.lines(2),
-        "MGET eu:a us:a ap:a",
-        "*3|$1|0|$1|0|$1|0",
-    );
+    // Unlike MGET, these leave no locks for a fault to catch.
+    for key in ["eu:a", "us:a", "ap:a"] {
+        await_reply(&mut world.cluster.lines(2), &format!("GET {key}"), "$1|0");
+    }
     world
 }
 
@@ -77,4 +76,22 @@ fn a_transaction_that_needs_a_lost_group_has_no_effect() {
     world.cluster.relay().heal();
     await_reply(client, "MGET eu:a us:a ap:a", "*3|$1|0|$1|0|$1|0");
     expect_all(client, &[("EXISTS ap:b", ":0")]);
+}
+
+#[test]
+fn a_full_group_only_refuses_what_would_grow_in_it() {
+    let world = three_regions();
+    let client = &mut world.cluster.lines(3);
+    let full = &mut world.cluster.lines(2);
+    expect_all(
+        full,
+        &[("SET us:a 1", "+OK"), ("CONFIG SET maxmemory 1", "+OK")],
+    );
+    await_reply(full, "SET us:a 1", "-OOM");
+    for line in ["MSET us:b 1 ap:b 1", "MSETNX us:b 1 ap:b 1"] {
+        let reply = client.call(line);
+        assert!(reply.starts_with("-OOM"), "{line}: {reply}");
+    }
+    assert_eq!(exec(client, &["GET us:a", "SET ap:a 2"]), "*2|$1|1|+OK");
+    assert_eq!(client.call("DEL us:a ap:a us:b ap:b"), ":2");
 }

@@ -69,7 +69,8 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
                 ..
             } = answer.report()
             {
-                part.lacks_memory |= lacks_memory;
+                // Only lent keys can grow by the steps of the decider.
+                part.lacks_memory |= lacks_memory && !participant.lent.is_empty();
                 let (group, keys) = (participant.group, participant.lent.clone());
                 part.loans.push(Loan {
                     group,

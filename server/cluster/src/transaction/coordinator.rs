@@ -49,8 +49,8 @@ const TOO_LARGE: CommandError = CommandError::text(
      together (16 MiB of each group); keep them under one prefix or hash tag. Nothing was done",
 );
 const ELUSIVE: CommandError = CommandError::text(
-    "CROSSSLOT The script uses keys of different groups that it has not declared, and others each \
-     time it is run; pass them as KEYS. Nothing was done",
+    "CROSSSLOT The script uses keys of different groups that it has not declared, and has met \
+     further ones in each of its runs; pass them as KEYS. Nothing was done",
 );
 const SLOW: CommandError = CommandError::text(
     "TRYAGAIN The groups of the keys answer too slowly for a transaction. Nothing was done",
