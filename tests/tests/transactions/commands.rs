@@ -3,6 +3,7 @@
 use bailiwick_harness::client::Value;
 
 use super::{exec, expect_all, three_regions};
+use crate::spreading::{move_range, order, three_groups};
 
 const TRANSFER: &str =
     "redis.call('decrby', KEYS[1], ARGV[1]) return redis.call('incrby', KEYS[2], ARGV[1])";
@@ -260,4 +261,21 @@ fn large_values_stay_where_they_are_or_are_refused() {
         .call(["MGET".to_owned()].into_iter().chain(keys.clone()))
         .unwrap();
     assert!(values == Value::List(keys.map(Value::bytes).collect()));
+}
+
+#[test]
+fn a_script_without_declared_keys_finds_them_from_any_group_of_a_spread_prefix() {
+    let cluster = three_groups();
+    order(&cluster, "PREFIX SET '' SPREAD GROUPS root a b");
+    // Such a script begins in the group of the empty key, which knows nothing of other ranges.
+    move_range(&cluster, "", "", "a");
+    for (count, group) in (0..).step_by(3).zip(["b", "a", "root"]) {
+        move_range(&cluster, "", "key", group);
+        for node in cluster.nodes() {
+            let reply = cluster
+                .lines(node)
+                .call("EVAL \"return redis.call('incr', 'key')\" 0");
+            assert_eq!(reply, format!(":{}", count + node), "in {group}");
+        }
+    }
 }

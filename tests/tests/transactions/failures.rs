@@ -88,10 +88,21 @@ fn a_full_group_only_refuses_what_would_grow_in_it() {
         &[("SET us:a 1", "+OK"), ("CONFIG SET maxmemory 1", "+OK")],
     );
     await_reply(full, "SET us:a 1", "-OOM");
-    for line in ["MSET us:b 1 ap:b 1", "MSETNX us:b 1 ap:b 1"] {
+    assert_eq!(client.call("SET ap:a 1"), "+OK");
+    for line in [
+        "MSET us:b 1 ap:b 1",
+        "MSETNX us:b 1 ap:b 1",
+        "RENAME ap:a us:b",
+    ] {
         let reply = client.call(line);
         assert!(reply.starts_with("-OOM"), "{line}: {reply}");
     }
     assert_eq!(exec(client, &["GET us:a", "SET ap:a 2"]), "*2|$1|1|+OK");
-    assert_eq!(client.call("DEL us:a ap:a us:b ap:b"), ":2");
+    expect_all(
+        client,
+        &[
+            ("RENAME us:a ap:c", "+OK"),
+            ("DEL ap:c ap:a us:b ap:b", ":2"),
+        ],
+    );
 }

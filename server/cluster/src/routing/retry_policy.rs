@@ -17,6 +17,7 @@ use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::{Route, Routes, keyless_in_transaction};
+use crate::group::ROOT_GROUP;
 use crate::proposal::{Item, Proposal, Target};
 
 /// The first and the longest wait before a request is tried again.
@@ -111,7 +112,18 @@ impl RetryPolicy {
         }
         let route = match routes.map(|routes| (route_of(routes, proposal), routes)) {
             Some((Ok(Route::To(target)), routes)) => {
-                Some((target, knows_better(routes, not_served)))
+                let is_better = knows_better(routes, not_served);
+                match not_served {
+                    // The route of such a script says nothing about the key that it has met. A group
+                    // may know nothing of it either, but the root group's hints lead to every key.
+                    NotServed::Gone { prefix, .. }
+                        if runs_script() && proposal.request.first_key().is_none() =>
+                    {
+                        let owner = routes.view().owner_of_prefix(prefix).filter(|_| is_better);
+                        Some((owner.map_or(ROOT_GROUP, |it| it.group).into(), is_better))
+                    }
+                    _ => Some((target, is_better)),
+                }
             }
             Some((Ok(Route::Several), _)) => return Next::FanOut,
             Some((Err(error), _)) => return Next::Refused(error),

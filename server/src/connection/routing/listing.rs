@@ -20,6 +20,7 @@ use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::fan_out;
 use bailiwick_cluster::routing::listing::{self, ListingAnswer, ListingVerdict};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::{
@@ -230,8 +231,8 @@ impl FanOutRequest {
     /// Returns the client's error if a prefix has not stopped moving in time.
     pub(super) fn moving(&self, prefix: &[u8]) -> CommandError {
         CommandError::composed(format!(
-            "TRYAGAIN Prefix '{}' is being moved, so {}; try again",
-            prefix.escape_ascii(),
+            "TRYAGAIN Prefix {} is being moved, so {}; try again",
+            quoted(prefix),
             self.shortfall
         ))
     }
@@ -372,8 +373,8 @@ impl FanOutRequest {
         let name =
             cluster_node.map_or_else(String::new, |cluster_node| cluster_node.group_name(group));
         CommandError::composed(format!(
-            "CLUSTERDOWN Prefix '{}' of group {name} cannot be reached, so {}: {reason}",
-            prefix.escape_ascii(),
+            "CLUSTERDOWN Prefix {} of group {name} cannot be reached, so {}: {reason}",
+            quoted(&prefix),
             self.shortfall
         ))
     }

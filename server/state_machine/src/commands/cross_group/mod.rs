@@ -44,7 +44,7 @@ use crate::transactions::{
 };
 use discovery::run_decisive;
 use install::install;
-use part::{ParsedPart, report_only};
+use part::{ParsedPart, PartStep, report_only};
 use scratch::{Scratch, read_step};
 
 const DISOWNED: CommandError =
@@ -226,7 +226,10 @@ fn obstacle<'a>(
         return Ok(Some(PartReport::Conflict(key)));
     }
     let lacks_memory = ctx.lacks_memory || part.head.lacks_memory;
-    match lacks_memory && part.steps.iter().any(|it| it.command.may_grow()) {
+    let grows = |step: &PartStep<'_>| {
+        step.command.may_grow() || part.fills_full_group(step, ctx.lacks_memory)
+    };
+    match lacks_memory && part.steps.iter().any(grows) {
         true => Err(CommandError::OUT_OF_MEMORY),
         false => Ok(None),
     }

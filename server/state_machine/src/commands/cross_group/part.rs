@@ -84,6 +84,16 @@ impl<'a> ParsedPart<'a> {
         self.keys.before(self.keys.len() - self.head.lent)
     }
 
+    /// Whether a step that needs no memory within one group moves data into a full one. `is_full` is
+    /// about this group.
+    pub(super) fn fills_full_group(&self, step: &PartStep<'_>, is_full: bool) -> bool {
+        let lender =
+            |at| (self.head.loans.iter()).position(|it| it.keys.contains(&step.args.arg(at)));
+        matches!(step.command.name, "rename" | "renamenx" | "smove")
+            && lender(1) != lender(2)
+            && lender(2).map_or(is_full, |_| self.head.lacks_memory)
+    }
+
     /// Whether a watched key has changed.
     pub(super) fn has_changed(&self, keyspace: &Keyspace, now_ms: i64) -> bool {
         let mut watched = self.head.watched.iter();

@@ -189,7 +189,7 @@ fn a_key_that_is_not_served_undoes_the_script_and_is_named() {
     );
     assert_eq!(
         fixture.scripts.len(),
-        1,
+        0,
         "what was not served is not known here"
     );
     check(
