@@ -9,7 +9,7 @@ use bailiwick_harness::cluster::{Cluster, Options};
 const PAGE: &str = include_str!("../../../docs/reference/commands.md");
 
 /// Each section of the page, and requests that together show all of its usual fields.
-const SECTIONS: [(&str, &[&str]); 10] = [
+const SECTIONS: [(&str, &[&str]); 11] = [
     ("GROUP INFO", &["GROUP INFO"]),
     ("GROUP LIST", &["GROUP LIST"]),
     ("PREFIX OWNER", &["PREFIX OWNER cart:1", "PREFIX LIST"]),
@@ -21,6 +21,7 @@ const SECTIONS: [(&str, &[&str]); 10] = [
     ("CLUSTER MEMBERS", &["CLUSTER MEMBERS"]),
     ("CLUSTER PLAN", &["CLUSTER PLAN"]),
     ("CLUSTER RING", &["CLUSTER RING"]),
+    ("CLUSTER TRANSACTIONS", &["CLUSTER TRANSACTIONS"]),
     ("CLUSTER UPGRADE", &["CLUSTER UPGRADE"]),
     ("CLUSTER LINKS", &["CLUSTER LINKS"]),
 ];
