@@ -17,6 +17,14 @@ fn expect_replies(client: &mut Lines, replies: &[&str]) {
     assert_eq!(read, replies);
 }
 
+/// Connects to a node of `ap` once it writes abroad. A new node first waits for the directory of
+/// others, which a fault would hold up.
+fn informed(world: &World, node: u32) -> Lines {
+    let mut client = world.cluster.lines(node);
+    wait_until("a write abroad", || client.call("DEL us:none") == ":0").unwrap();
+    client
+}
+
 #[test]
 fn nothing_overtakes_a_request_that_waits_for_a_lock() {
     let mut layout = layout().with("--request-timeout", "120000");
@@ -24,9 +32,9 @@ fn nothing_overtakes_a_request_that_waits_for_a_lock() {
     let mut world = World::start(&layout).unwrap();
     let observer = &mut world.cluster.lines(3);
     assert_eq!(observer.call("SET us:lock 1"), "+OK");
+    let mut holder = informed(&world, 5);
     // The decider cannot commit, so the lock stays.
     world.cluster.stop(6).unwrap();
-    let mut holder = world.cluster.lines(5);
     holder.send("MSET us:lock 1 ap:a 1");
     wait_until("the lock", || {
         observer.info("transactions", "transactions_prepared") == "1"
@@ -86,8 +94,8 @@ fn nothing_overtakes_a_request_that_waits_for_a_lock() {
 fn a_pipeline_waits_once_for_a_lock_that_stays() {
     let world = World::start(&layout().with("--request-timeout", "1000")).unwrap();
     let client = &mut world.cluster.lines(2);
+    let mut holder = informed(&world, 3);
     world.cluster.relay().hold_one_way(2, 3);
-    let mut holder = world.cluster.lines(3);
     holder.send("MSET us:lock 1 ap:a 1");
     wait_until("the lock", || {
         client.info("transactions", "transactions_prepared") == "1"

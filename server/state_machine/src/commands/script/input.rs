@@ -36,7 +36,7 @@ pub struct ScriptInput<'a> {
     pub scope: Option<&'a KeyScope<'a>>,
     /// True in a transaction whose fate depends on the keys that the script uses.
     pub is_step: bool,
-    /// True if it was called by a read-only command, and runs in its [logged form](Self::logged_form).
+    /// True if it was called by a read-only command, and runs in its logged form.
     pub is_read_only: bool,
 }
 
