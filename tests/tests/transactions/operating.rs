@@ -152,8 +152,8 @@ fn an_operator_sees_what_is_in_doubt_and_reclaim_ends_it() {
     await_part(operator, "PREFIX RECLAIM ap: FORCE", "+OK");
     await_part(operator, "MGET eu:a us:a ap:a", "*3|$-1|$-1|$-1");
     await_part(operator, "MSET eu:a 2 us:a 2 ap:a 2", "+OK");
-    await_part(operator, "CLUSTER TRANSACTIONS", "count|:0|");
-    assert_eq!(operator.info("transactions", "transaction_memory"), "0");
+    await_part(operator, "CLUSTER TRANSACTIONS", "|count|:0|");
+    await_figure(&world, 1, "transaction_memory:0");
     world.cluster.restart(3).unwrap();
     let returned = &mut world.cluster.lines(3);
     await_part(returned, "MGET eu:a us:a ap:a", "*3|$1|2|$1|2|$1|2");
