@@ -71,6 +71,8 @@ pub struct Keyspace {
     /// wherever it is served.
     fence: u64,
     creations: Box<[u32]>,
+    /// How often each database was swapped, for WATCH; empty until one is.
+    swaps: Vec<u32>,
     /// Values to be dropped later on another thread.
     garbage: Vec<Garbage>,
     /// Keys that blocked clients wait for.
@@ -114,6 +116,7 @@ impl Keyspace {
             version: 0,
             fence: 0,
             creations: vec![0; CREATION_SLOTS].into(),
+            swaps: Vec::new(),
             garbage: Vec::new(),
             awaited: Awaited::default(),
             read_log: ReadLog::default(),

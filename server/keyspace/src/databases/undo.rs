@@ -40,6 +40,8 @@ pub(super) struct Undo {
     creations: Vec<(usize, u32)>,
     /// Old values of all creation slots, saved when databases were first swapped.
     all_creations: Option<Box<[u32]>>,
+    /// Old counts of swaps, saved at the same time.
+    swaps: Option<Vec<u32>>,
     before: Counters,
     /// The undo that was open when this one began.
     outer: Option<Box<Undo>>,
@@ -105,6 +107,9 @@ impl Undo {
             }
         }
         inner.touched.clear();
+        if let Some(before) = inner.swaps.take() {
+            self.note_swap_counts(before);
+        }
         if self.all_creations.is_none() {
             self.creations.append(&mut inner.creations);
             self.all_creations = inner.all_creations.take();
@@ -129,6 +134,11 @@ impl Undo {
         if self.all_creations.is_none() {
             self.all_creations = Some(before.into());
         }
+    }
+
+    /// Records the counts of swaps before they change.
+    pub(super) fn note_swap_counts(&mut self, before: Vec<u32>) {
+        self.swaps.get_or_insert(before);
     }
 
     pub(super) fn note_swapped(&mut self, first: usize, second: usize) {
@@ -184,7 +194,7 @@ impl Keyspace {
         if is_small {
             undo.keys.clear();
             undo.creations.clear();
-            (undo.settled, undo.all_creations) = (0, None);
+            (undo.settled, undo.all_creations, undo.swaps) = (0, None, None);
             self.spare_undo = Some(undo);
         }
     }
@@ -219,6 +229,9 @@ impl Keyspace {
         }
         for (slot, version) in undo.creations.into_iter().rev() {
             self.creations[slot] = version;
+        }
+        if let Some(swaps) = undo.swaps {
+            self.swaps = swaps;
         }
         self.version = undo.before.version;
         self.fence = undo.before.fence;

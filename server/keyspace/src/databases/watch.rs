@@ -7,6 +7,8 @@
 //!
 //! An absent key may also have been written while its partition was in another group, so its state
 //! includes when that last arrived.
+//! An existing key may have been in another database meanwhile, so its state includes how often
+//! its database was swapped.
 
 use super::Keyspace;
 use crate::{Stamp, Table};
@@ -31,7 +33,10 @@ impl Keyspace {
         WatchState(match self.get(database, key, now_ms) {
             // A field changes its hash when it expires, not only when it is removed.
             Some(entry) => {
-                (1 + entry.expired_fields(now_ms) as u64) << 32 | u64::from(entry.version())
+                let swaps = self.swaps.get(database).copied().unwrap_or(0);
+                // Both only rise while the stamp stays, so their sum tells of either.
+                let changes = entry.expired_fields(now_ms) as u64 + u64::from(swaps);
+                (1 + changes % i32::MAX as u64) << 32 | u64::from(entry.version())
             }
             None => {
                 let arrival = self.slot(key).map_or(0, |it| self.partitions[it].arrival);
@@ -97,6 +102,34 @@ impl Keyspace {
         }
     }
 
+    /// Must be called before two databases are swapped. Makes WATCH treat their existing keys as
+    /// changed, even if another swap brings them back.
+    pub fn count_swap(&mut self, first: usize, second: usize) {
+        let mut swaps = self.swaps.clone();
+        swaps.resize(self.databases(), 0);
+        for database in [first, second] {
+            swaps[database] = swaps[database].wrapping_add(1);
+        }
+        let before = std::mem::replace(&mut self.swaps, swaps);
+        if let Some(undo) = &mut self.undo {
+            undo.note_swap_counts(before);
+        }
+    }
+
+    /// Encodes what [`Keyspace::count_swap`] has counted; nothing if it was never called.
+    #[must_use]
+    pub fn encode_swaps(&self) -> Vec<u8> {
+        self.swaps.iter().flat_map(|it| it.to_le_bytes()).collect()
+    }
+
+    /// Restores the output of [`Keyspace::encode_swaps`]; false if it is for other databases.
+    #[must_use]
+    pub fn restore_swaps(&mut self, bytes: &[u8]) -> bool {
+        let (counts, rest) = bytes.as_chunks();
+        self.swaps = counts.iter().copied().map(u32::from_le_bytes).collect();
+        rest.is_empty() && counts.len() == self.databases()
+    }
+
     /// Returns the stamp for the next write.
     pub(super) fn stamp(&mut self, access: u32) -> Stamp {
         self.version = self.version.wrapping_add(1);
@@ -154,6 +187,21 @@ mod tests {
         let at = usize::from(keyspace.get(0, b"there", NOW_MS).is_none());
         assert_eq!(at, 0, "three exchanges have brought it here");
         assert!(notices(&mut keyspace, b"there"));
+    }
+
+    #[test]
+    fn a_rollback_takes_back_the_count_of_swaps_and_a_copy_has_it() {
+        let mut keyspace = Keyspace::new(3, 7);
+        keyspace.begin_undo();
+        keyspace.begin_undo();
+        keyspace.count_swap(0, 1);
+        keyspace.keep_changes();
+        keyspace.count_swap(1, 2);
+        let mut copy = Keyspace::new(3, 7);
+        assert!(copy.restore_swaps(&keyspace.encode_swaps()));
+        assert_eq!(copy.swaps, [1, 2, 1]);
+        keyspace.roll_back();
+        assert_eq!(keyspace.encode_swaps(), []);
     }
 
     #[test]

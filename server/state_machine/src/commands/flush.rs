@@ -117,6 +117,9 @@ fn swap(ctx: &mut WriteContext<'_>, first: usize, second: usize) {
             Level::V5 => ctx.keyspace.forget_absences(),
             _ => ctx.keyspace.note_exchange(first, second, ctx.now_ms),
         }
+        if ctx.level >= Level::V7 {
+            ctx.keyspace.count_swap(first, second);
+        }
         ctx.keyspace.swap(first, second);
     }
     ctx.note_changes(1);
@@ -189,6 +192,24 @@ mod tests {
         assert_eq!([0, 1, 2].map(has_changed), [true, false, true]);
         fixture.database = 1;
         check(&mut fixture, &[("GET a", "\"1\"")]);
+    }
+
+    #[test]
+    fn watch_sees_two_swaps_that_undo_each_other() {
+        let mut fixture = Fixture::default();
+        for database in [0, 2] {
+            fixture.database = database;
+            check(&mut fixture, &[("SET a 1", "+OK")]);
+        }
+        let watched = |it: &Fixture| [0, 2].map(|at| it.keyspace.watch_state(at, b"a", it.now_ms));
+        let before = watched(&fixture);
+        check(
+            &mut fixture,
+            &[("SWAPDB 0 1", "+OK"), ("SWAPDB 1 0", "+OK")],
+        );
+        let after = watched(&fixture);
+        assert_ne!(before[0], after[0]);
+        assert_eq!(before[1], after[1], "database 2 was not swapped");
     }
 
     #[test]

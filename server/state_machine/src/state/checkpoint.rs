@@ -8,7 +8,8 @@
 //!         | [UPSTREAM u8 | upstream]
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
-//!         | [TRANSACTIONS u8 | locks and decisions] | record* | staged*
+//!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
+//!         | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -71,6 +72,9 @@ const PARTITIONS: u8 = 0x70;
 /// First byte of the item with the transactions across groups. No record begins with it.
 const TRANSACTIONS: u8 = 0x6f;
 
+/// First byte of the item that says how often each database was swapped. No record begins with it.
+const SWAPS: u8 = 0x6e;
+
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
 /// The last version without authority: everything belongs to the root group.
@@ -104,6 +108,7 @@ pub struct FrozenState {
     settings: ClusterTable,
     nodes: NodeNumbers,
     partitions: Vec<u8>,
+    swaps: Vec<u8>,
     tables: FrozenKeyspace,
 }
 
@@ -135,6 +140,7 @@ impl FrozenState {
             settings: state.settings.clone(),
             nodes: state.nodes.clone(),
             partitions: state.keyspace.encode_partitions(),
+            swaps: state.keyspace.encode_swaps(),
             tables: state.keyspace.freeze(),
         }
     }
@@ -218,6 +224,10 @@ impl FrozenState {
         if !self.authority.transactions.is_empty() {
             out.push(TRANSACTIONS);
             put_bytes(&mut out, &self.authority.transactions.encode());
+        }
+        if !self.swaps.is_empty() {
+            out.push(SWAPS);
+            put_bytes(&mut out, &self.swaps);
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
@@ -546,6 +556,11 @@ fn read_record(
         let [_] = take(rest)?;
         let restored = keyspace.restore_partitions(take_bytes(rest)?);
         return restored.map_err(|_| Stop::Malformed);
+    }
+    if rest.first() == Some(&SWAPS) {
+        let [_] = take(rest)?;
+        let is_fit = keyspace.restore_swaps(take_bytes(rest)?);
+        return is_fit.then_some(()).ok_or(Stop::Malformed);
     }
     if rest.first() == Some(&TRANSACTIONS) {
         let [_] = take(rest)?;

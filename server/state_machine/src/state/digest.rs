@@ -134,6 +134,7 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
     for slot in creations {
         out.extend_from_slice(&slot.to_le_bytes());
     }
+    out.extend(state.keyspace.encode_swaps());
     state.origins.put(out);
     // Without waiters, digests are the same as in versions that did not have waiters.
     if !state.waiters.is_empty() {
