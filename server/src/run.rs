@@ -213,6 +213,7 @@ impl Running {
             let users = ClusterUsers::new(node.users.clone(), node.core.clone(), data.path());
             node.cluster_users.get_or_init(|| Arc::new(users));
             node.keep_cluster_settings(data.path());
+            node.keep_cluster_policies(data.path());
         }
         // The cluster's settings may have replaced some.
         let now = node.settings.load_full();
@@ -363,11 +364,12 @@ fn start_member(
     let core = &node.core;
     let is_loaded = core.group().is_some();
     let is_founder = !is_loaded && host.cluster().root().nodes.contains(&host.me().node);
-    // Clients are let in once the node has loaded and knows its users and settings and, on a
-    // founder, the root group can serve.
+    // Clients are let in once the node has loaded and knows its users, settings and policies and,
+    // on a founder, the root group can serve.
     let open = opener(node, 2 + usize::from(is_founder));
     let keepers = node.cluster_users.get().zip(node.cluster_settings.get());
     let (users, settings) = keepers.expect("the node has a cluster");
+    let policies = node.cluster_policies.get().expect("the node has a cluster");
     let mut tables = TableThread::new(core.clone());
     let cluster_node = ClusterNode::new(
         &host,
@@ -378,6 +380,7 @@ fn start_member(
             // Users first: a copy of the settings must not count as proof that there are none.
             tables.add(users.clone(), &host),
             tables.add(settings.clone(), &host),
+            tables.add(policies.clone(), &host),
             (Service::Status, Arc::new(StatusService::of(node))),
             (Service::Remote, commands::remote::attach(node, &host)),
             (

@@ -33,6 +33,7 @@ pub mod open_replicas;
 pub mod overlay;
 pub mod peer_keys;
 pub mod planner;
+pub mod policies;
 pub mod proposal;
 pub mod proxy;
 pub mod remote;

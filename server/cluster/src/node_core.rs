@@ -4,9 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use arc_swap::Guard;
 use bailiwick_frame::Protocol;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::policy::Policies;
 use bytes::Bytes;
 
 use crate::attention::Attention;
@@ -15,6 +17,7 @@ use crate::cluster_node::ClusterNode;
 use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
 use crate::open_replicas::OpenService;
+use crate::policies::NodePolicies;
 use crate::proposal::{Proposal, Target, turn_away};
 use crate::remote::{RemoteCalls, RemoteRequest};
 use crate::trace::Tracer;
@@ -44,6 +47,8 @@ pub struct NodeCore {
     pub remote: Arc<RemoteCalls>,
     /// The level of the cluster, and what other nodes say about its upgrade.
     pub upgrade: Arc<UpgradeNotices>,
+    /// The rules of prefixes.
+    pub policies: Arc<NodePolicies>,
     place: OnceLock<Place>,
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
@@ -88,6 +93,7 @@ impl NodeCore {
             place: place.map_or_else(OnceLock::new, OnceLock::from),
             open_prefixes: Arc::default(),
             remote: Arc::default(),
+            policies: Arc::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }
@@ -164,6 +170,12 @@ impl NodeCore {
             (published.filter(|it| *it > 0))
                 .unwrap_or_else(|| self.remembered_databases.load(Ordering::Relaxed))
         })
+    }
+
+    /// The newest rules of prefixes that this node knows.
+    #[inline]
+    pub fn policies(&self) -> Guard<Arc<Policies>> {
+        self.policies.load()
     }
 
     /// The queue for the spans of traced requests.

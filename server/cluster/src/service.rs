@@ -40,6 +40,8 @@ pub enum Service {
     Diagnostics = 27,
     /// The level of the cluster, and when its upgrade finishes.
     Upgrade = 29,
+    /// The policies of prefixes.
+    Policies = 40,
 }
 
 impl Service {
@@ -65,6 +67,7 @@ impl Service {
             24 => Self::Remote,
             27 => Self::Diagnostics,
             29 => Self::Upgrade,
+            40 => Self::Policies,
             _ => return None,
         })
     }

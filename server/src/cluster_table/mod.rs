@@ -1,4 +1,4 @@
-//! Tables of which every node of a cluster has a copy: its users, and its settings.
+//! Tables of which every node of a cluster has a copy: its users, settings and policies.
 //!
 //! The root group holds a table and puts its changes in order (`propose`). Nodes pass the newest
 //! version on to each other (`exchange`, driven by `service`) and keep it in a file (`cache`), so

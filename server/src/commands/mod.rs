@@ -258,6 +258,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::PrefixOwner => prefix::owner(context),
         C::PrefixReclaim => prefix::reclaim::reclaim(context),
         C::PrefixSet => prefix::set(context),
+        C::PrefixPolicies => prefix::policy::list(context),
         C::PrefixStats => prefix::stats(context),
         C::Info => info::info(context),
         C::Command

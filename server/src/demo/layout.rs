@@ -19,6 +19,7 @@ use bailiwick_cluster::cluster_file::{
     Address, Cluster, DEFAULT_GROUP, GroupEntry, Listen, NodeEntry, PrefixEntry,
 };
 use bailiwick_replication::NodeId;
+use bailiwick_state_machine::policy::Policy;
 
 use super::relay::{Relay, RelayTarget};
 use crate::config::{ConfigError, DemoShape, Regions, Settings};
@@ -204,6 +205,7 @@ fn with_regions(regions: &Regions, addresses: Vec<(Address, Address)>) -> Cluste
         prefix: format!("{name}:"),
         group: name.clone(),
         spread: None,
+        policy: Policy::default(),
     };
     Cluster {
         name: "demo".to_owned(),

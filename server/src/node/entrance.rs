@@ -80,6 +80,7 @@ impl Node {
             "a node enters one cluster"
         );
         self.keep_cluster_settings(host.data().path());
+        self.keep_cluster_policies(host.data().path());
         self.core.set_place(self.addresses.place(&cluster, id));
         self.settings.set_cluster(cluster, id);
     }

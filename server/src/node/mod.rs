@@ -4,6 +4,7 @@
 //! and latency events, and the order to shut down. It does not own sockets (`worker`), commands
 //! (`commands`) or data (`group`).
 
+mod cluster_policies;
 mod cluster_settings;
 mod diagnostics;
 mod entrance;
@@ -47,6 +48,7 @@ use bailiwick_state_machine::commands::{CommandRef, Flag, ScriptCalls};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub use cluster_policies::ClusterPolicies;
 pub use cluster_settings::ClusterSettings;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;
@@ -183,6 +185,8 @@ pub struct Node {
     pub cluster_users: OnceLock<Arc<ClusterUsers>>,
     /// Keeps the settings of the cluster; unset without one.
     pub cluster_settings: OnceLock<Arc<ClusterSettings>>,
+    /// The same for the rules of prefixes.
+    pub cluster_policies: OnceLock<Arc<ClusterPolicies>>,
     /// Keeps the list of nodes; unset without a cluster.
     pub roster: OnceLock<Arc<RosterService>>,
     /// Takes the node into a cluster.
@@ -340,6 +344,7 @@ impl Node {
             users,
             cluster_users: OnceLock::new(),
             cluster_settings: OnceLock::new(),
+            cluster_policies: OnceLock::new(),
             roster: OnceLock::new(),
             entrance: OnceLock::new(),
             tls,

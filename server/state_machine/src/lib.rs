@@ -4,8 +4,8 @@
 //! included; [`state`] applies the entries of the group's log; [`authority`] records which prefixes
 //! the group owns; [`acl`] has the users and their permissions; [`withhold`] keeps the keys of other
 //! groups out of the log.
-//! [`configuration`], [`copies`], [`cluster_table`], [`transactions`] and [`waiters`] are parts of the
-//! state that commands use as well.
+//! [`configuration`], [`copies`], [`cluster_table`], [`policy`], [`transactions`] and [`waiters`] are
+//! parts of the state that commands use as well.
 //!
 //! Modules use each other without circles, with one exception: the rules of [`acl`] name commands,
 //! and a command in the table of [`commands`] runs a script under such rules.
@@ -29,6 +29,7 @@ pub mod commands;
 pub mod configuration;
 pub mod copies;
 pub mod node_numbers;
+pub mod policy;
 mod record;
 pub mod state;
 pub mod transactions;

@@ -29,7 +29,10 @@ const CONSTANTS: [(&str, &str); 19] = [
     ("`IDENTITY`", "identity::IDENTITY_VERSION"),
     ("`INCARNATION`", "identity::INCARNATION_VERSION"),
     ("`NODEKEY`", "node_key::FILE_HEAD"),
-    ("`USERS`, and from level 7 `SETTINGS`", "cache::FORMAT"),
+    (
+        "`USERS`, and from level 7 `SETTINGS` and `POLICIES`",
+        "cache::FORMAT",
+    ),
     ("`ROSTER`", "codec::FORMAT"),
     ("progress of following Redis", "progress::VERSION"),
     ("open prefixes: settings", "settings::FORMAT"),

@@ -38,6 +38,7 @@
 //! anything that cannot be judged because of another fault is skipped. If the text is not valid
 //! TOML, reading ends at the error.
 
+mod policies;
 mod prefixes;
 mod rules;
 
@@ -68,7 +69,17 @@ const NODE_KEYS: &[&str] = &[
 ];
 const ANNOUNCE_KEYS: &[&str] = &["client", "cluster", "peer"];
 const GROUP_KEYS: &[&str] = &["name", "nodes", "priority", "regions", "leader"];
-const PREFIX_KEYS: &[&str] = &["prefix", "group", "spread", "spread-region"];
+const PREFIX_KEYS: &[&str] = &[
+    "prefix",
+    "group",
+    "spread",
+    "spread-region",
+    "within",
+    "readers",
+    "fresh",
+    "each",
+    "follow",
+];
 
 /// Parses the cluster that a text describes, or returns all faults.
 pub(super) fn parse(text: &str) -> Result<Cluster, Vec<Fault>> {
@@ -144,10 +155,10 @@ impl<'a> Reader<'a> {
         let nodes: Vec<_> = nodes.iter().map(|entry| self.node(entry)).collect();
         let group_tables = self.entries(&top, "group");
         let groups: Vec<_> = group_tables.iter().map(|entry| self.group(entry)).collect();
-        let prefixes = self.entries(&top, "prefix");
+        let prefix_tables = self.entries(&top, "prefix");
         let root = groups.first().and_then(Option::as_ref);
         let root = root.map_or(DEFAULT_GROUP, |group| &group.name);
-        let prefixes: Vec<_> = prefixes
+        let prefixes: Vec<_> = prefix_tables
             .iter()
             .map(|it| self.prefix(it, root, &nodes))
             .collect();
@@ -157,14 +168,16 @@ impl<'a> Reader<'a> {
         if groups.is_empty() {
             groups.push(self.group_of_all(&nodes)?);
         }
-        Some(Cluster {
+        let cluster = Cluster {
             name: name?.value,
             secret: secret?,
             peer_tls,
             nodes,
             groups,
             prefixes: prefixes.into_iter().collect::<Option<_>>()?,
-        })
+        };
+        policies::check(&mut self.toml, &prefix_tables, &cluster);
+        Some(cluster)
     }
 
     /// The place of the cluster's secret: `Some(None)` if there is none, and `None` if it is wrong.

@@ -21,6 +21,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bailiwick_replication::{ClusterId, NodeId};
+use bailiwick_state_machine::policy::{Policies, Policy, PolicyChange, PolicyError};
 use sha1::{Digest as _, Sha1};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, InlineTable, Item, Table, value};
 
@@ -127,6 +128,7 @@ pub struct PrefixEntry {
     /// The name of its group, which is its home if it is spread.
     pub group: String,
     pub spread: Option<SpreadRule<String>>,
+    pub policy: Policy,
 }
 
 impl Cluster {
@@ -225,6 +227,25 @@ impl Cluster {
             document["prefix"] = Item::ArrayOfTables(prefixes.collect());
         }
         document.to_string()
+    }
+
+    /// Returns the rules of all prefixes.
+    ///
+    /// # Errors
+    /// They do not go together; not in a file that was read.
+    pub fn policies(&self) -> Result<Policies, PolicyError> {
+        let mut entries = Vec::from_iter(
+            self.prefixes
+                .iter()
+                .filter(|it| it.policy != Policy::default()),
+        );
+        // A rule may need a longer prefix that is exempt from it.
+        entries.sort_by_key(|entry| std::cmp::Reverse(entry.prefix.len()));
+        entries
+            .into_iter()
+            .try_fold(Policies::default(), |all, entry| {
+                all.with(entry.prefix.as_bytes(), &PolicyChange::of(&entry.policy))
+            })
     }
 
     fn read(text: &str, file: &Path) -> Result<Self, ClusterError> {
@@ -326,6 +347,19 @@ impl PrefixEntry {
             Some(SpreadRule::Region(region)) => table["spread-region"] = value(region),
             None => {}
         }
+        if let Some(regions) = &self.policy.within {
+            table["within"] = value(Array::from_iter(regions));
+        }
+        if let Some(readers) = &self.policy.readers {
+            table["readers"] = value(Array::from_iter(&readers.regions));
+            table["fresh"] = value(readers.is_fresh);
+        }
+        if let Some(each) = &self.policy.each {
+            table["each"] = value(char::from(each.delimiter).to_string());
+            if let Some(seconds) = each.follow_seconds {
+                table["follow"] = value(i64::from(seconds));
+            }
+        }
         table
     }
 }
@@ -398,6 +432,7 @@ mod tests {
                     prefix,
                     group: names[owner % names.len()].clone(),
                     spread: (owner % 3 == 0).then(|| SpreadRule::Groups(names.clone())),
+                    policy: Policy::default(),
                 });
                 let groups = groups.into_iter().map(|(name, (step, preferred))| {
                     let nodes: Vec<NodeId> = ids.iter().copied().step_by(step).collect();

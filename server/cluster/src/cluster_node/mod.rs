@@ -225,6 +225,7 @@ impl NodeServices for ClusterNode {
                 Service::PubSub
                 | Service::Users
                 | Service::Settings
+                | Service::Policies
                 | Service::Status
                 | Service::Diagnostics
                 | Service::Open

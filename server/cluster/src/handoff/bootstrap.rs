@@ -56,6 +56,15 @@ pub(super) fn run(node: &NodeCore, group: &Group) -> End {
 }
 
 fn found(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), CommandError> {
+    // First, so that no key is written before its rules hold. An operator's rules stay.
+    let policies = cluster
+        .policies()
+        .map_err(|it| CommandError::composed(format!("ERR {it}")))?;
+    if !policies.is_empty() {
+        let words = [&b"_SETPOLICIES"[..], b"0", &policies.table().content];
+        let set = order::run(node, ROOT_GROUP, &words.map(Vec::from));
+        set.map_err(|failure| order::explain(node, &failure))?;
+    }
     for entry in &cluster.groups[1..] {
         match order::create_group(node, &entry.name, &entry.nodes, entry.rule.as_ref()) {
             Ok(_) => {}

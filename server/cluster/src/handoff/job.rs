@@ -20,7 +20,7 @@ use super::{
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::routing::internal_request::{self, Failure};
-use crate::routing::libraries;
+use crate::routing::{libraries, policies};
 
 /// Interval for asking the destination whether it serves.
 const POLL: Duration = Duration::from_millis(10);
@@ -37,6 +37,11 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
     match (key.kind, node.group_replicas.get(key.group)) {
         (JobKind::Supply, _) => handoffs.supplies.supply(node, key.group),
         (_, None) => End::Done,
+        (JobKind::Policies, Some(_)) => {
+            let sent = policies::send(node, &node.policies(), key.group);
+            sent.wait()
+                .map_or_else(|it| End::Failed(it.to_string()), |_| End::Done)
+        }
         (JobKind::Bootstrap, Some(group)) => bootstrap::run(node, &group),
         (JobKind::Source, Some(group)) => hand_over(handoffs, node, &group, &key.prefix, progress),
         (JobKind::Parent, Some(group)) => look_after(handoffs, node, &group, &key.prefix),
@@ -108,6 +113,12 @@ fn send_libraries_ahead(node: &NodeCore, group: &Group, prefix: &[u8]) {
     }
 }
 
+/// Gives a destination the policies under which the keys are kept here.
+fn send_policies(node: &NodeCore, source: &Group, to: GroupId) -> Result<(), Failure> {
+    let logged = source.state().authority.policies().clone();
+    policies::copy_to(node, &logged, [to]).map_err(|(_, failure)| failure)
+}
+
 /// Makes one attempt to hand over a prefix.
 fn hand_over(
     handoffs: &Handoffs,
@@ -166,7 +177,15 @@ fn hand_over(
             // longer takes room.
             Step::Ask { group: to, command } if source.stage() == Stage::Arriving => {
                 let room = check_disks(node, group, prefix, to);
-                answer = Some(room.and_then(|()| ask(node, to, &command)));
+                let ready = room.and_then(|()| send_policies(node, group, to));
+                answer = Some(ready.and_then(|()| ask(node, to, &command)));
+            }
+            // The policies may have changed during the copy. If they cannot be sent, the outcome of
+            // the commit counts as unknown.
+            Step::Ask { group: to, command } if source.stage() == Stage::Committing => {
+                sent.clear();
+                let ready = send_policies(node, group, to);
+                answer = Some(ready.and_then(|()| ask(node, to, &command)));
             }
             Step::Ask { group, command } => {
                 sent.clear();

@@ -138,6 +138,8 @@ enum JobKind {
     Yield,
     /// Gives a group the function libraries of the root group.
     Supply,
+    /// Logs newer policies.
+    Policies,
     /// Settles the transactions with this other group that their coordinators have left.
     Settle(GroupId),
 }
@@ -330,6 +332,11 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
         }
         let lost = lost(handoffs, node, group);
         let state = group.state();
+        // Before its genesis a group takes no commands.
+        let is_behind = state.authority.policies().version() < node.policies().version();
+        if is_behind && state.keyspace.databases() > 0 {
+            wanted.insert(Key::new(JobKind::Policies, id, b""), Lane::within(id));
+        }
         for Settlement { other, .. } in settlements(&state, group.time_ms(&state)) {
             wanted.insert(
                 Key::new(JobKind::Settle(other), id, b""),

@@ -157,7 +157,11 @@ fn check_regions(node: &NodeCore, rule: &GroupRule) -> Outcome {
         .try_for_each(|(region, _)| check_region(node, region))
 }
 
-fn check_region(node: &NodeCore, region: &str) -> Outcome {
+/// Refuses a region without any node.
+///
+/// # Errors
+/// There is none, or no cluster.
+pub fn check_region(node: &NodeCore, region: &str) -> Outcome {
     const NAMED_MAX: usize = 16;
     let cluster = cluster_node(node)?.host().cluster();
     let known = cluster.regions();

@@ -14,6 +14,7 @@ pub mod fan_out;
 pub mod internal_request;
 pub mod libraries;
 pub mod listing;
+pub mod policies;
 pub mod redirect;
 pub mod retry_policy;
 pub mod slots;

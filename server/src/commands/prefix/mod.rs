@@ -6,6 +6,7 @@
 
 mod in_doubt;
 pub(super) mod open_info;
+pub(super) mod policy;
 pub(super) mod reclaim;
 mod report;
 pub(super) mod spread;
@@ -23,10 +24,12 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::{AfterClosing, Placement};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
+use bailiwick_state_machine::policy::is_rule_name;
 
 use super::group::node_id;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
+use policy::FirstRules;
 use report::Report;
 
 /// The epoch of the only prefix of a node without a cluster.
@@ -61,18 +64,20 @@ impl fmt::Display for NewOwner {
     }
 }
 
-/// `PREFIX CREATE prefix <GROUP group | NODES node-id... | OPEN options | SPREAD rule> [AS group] [LITERAL]`.
+/// `PREFIX CREATE prefix <GROUP group | NODES node-id... | OPEN options | SPREAD rule> [AS group]
+/// [rules] [LITERAL]`.
 pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let (words, is_literal) = without_literal(context.args.from(3));
+    let (mut words, is_literal) = without_literal(context.args.from(3));
     let prefix = context.args.arg(2).to_vec();
     if !is_literal && !is_prefix(context.node, &prefix) {
         order::refuse_pattern(&prefix)?;
     }
+    let rules = FirstRules::split_off(context.node, &prefix, &mut words)?;
     if is_option(context.args, 3, "open") {
-        return order_open(context, &words[1..], open::order::create);
+        return order_open(context, &words[1..], open::order::create, rules);
     }
     if is_option(context.args, 3, "spread") {
-        return spread::set(context, &words[1..]);
+        return spread::set(context, &words[1..], rules);
     }
     let target = target(&words)?;
     tell(context, &target.to_string());
@@ -86,6 +91,7 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
             }
         };
         order::decide(&node.core, &prefix, Decision::Create(to))?;
+        rules.set(&node, &prefix, Some(to))?;
         match shared_slot(&node, &prefix, to) {
             Some(report) => out.simple(&report),
             None => out.ok(),
@@ -97,14 +103,17 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// `PREFIX SET prefix options`.
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words: Vec<&[u8]> = context.args.from(3).iter().collect();
+    if is_rule_name(words[0]) {
+        return policy::set(context);
+    }
     if is_option(context.args, 3, "spread") {
         // It creates a prefix that does not exist.
         if !is_prefix(context.node, context.args.arg(2)) {
             order::refuse_pattern(context.args.arg(2))?;
         }
-        return spread::set(context, &words[1..]);
+        return spread::set(context, &words[1..], FirstRules::NONE);
     }
-    order_open(context, &words, open::order::set)
+    order_open(context, &words, open::order::set, FirstRules::NONE)
 }
 
 /// Carries out an order that takes the options of an open prefix.
@@ -112,6 +121,7 @@ fn order_open(
     context: &mut NodeContext<'_>,
     words: &[&[u8]],
     order: fn(&NodeCore, &[u8], &OpenOptions) -> Outcome,
+    rules: FirstRules,
 ) -> NodeOutcome {
     let options = OpenOptions::parse(words)?;
     tell(
@@ -122,6 +132,7 @@ fn order_open(
     context.blocking(move |out| {
         order(&node.core, &prefix, &options)?;
         open::order::await_nodes(&node.core, &node.core.open_prefixes, &prefix);
+        rules.set(&node, &prefix, None)?;
         out.ok();
         Ok(())
     })
@@ -161,7 +172,7 @@ fn shared_slot(node: &Node, prefix: &[u8], to: GroupId) -> Option<String> {
 pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
     let words: Vec<&[u8]> = context.args.from(3).iter().collect();
     if is_option(context.args, 3, "open") {
-        return order_open(context, &words[1..], open::order::open);
+        return order_open(context, &words[1..], open::order::open, FirstRules::NONE);
     }
     if is_option(context.args, 3, "slots") {
         return spread::steer(context, &words[1..]);

@@ -9,6 +9,7 @@ use bailiwick_cluster::open_replicas::{Figure, OpenReport};
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 
+use super::policy::PolicyReport;
 use crate::commands::info::Lines;
 use crate::node::Node;
 
@@ -46,7 +47,8 @@ pub(crate) fn write(
         .core
         .cluster_node()
         .map(|it| it.group_name(it.directory.view().owner(&record.prefix).1.group));
-    out.map(13 + usize::from(!record.failure.is_empty()));
+    let policy = PolicyReport::of(node, &record.prefix);
+    out.map(13 + policy.pairs() + usize::from(!record.failure.is_empty()));
     out.bulk(b"prefix");
     out.bulk(&record.prefix);
     number("epoch", record.epoch(), out);
@@ -88,6 +90,7 @@ pub(crate) fn write(
             .as_bytes(),
         );
     }
+    policy.write(out);
     if !record.failure.is_empty() {
         text("failed-move", &record.failure, out);
     }

@@ -12,6 +12,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{Phase, Status};
 use bailiwick_state_machine::commands::CommandError;
 
+use super::policy::PolicyReport;
 use super::spread::SpreadReport;
 use super::{Row, only_row, open_info, under, write_row};
 use crate::node::Node;
@@ -156,7 +157,12 @@ impl Report {
 pub(crate) fn write(node: &Node, report: &Report, out: &mut Encoder<'_>) {
     let opened = open_info::record(node, &report.row.prefix);
     let failed = opened.filter(|it| !it.failure.is_empty() && it.epoch() == report.row.epoch);
-    out.map(9 + usize::from(failed.is_some()) + 4 * usize::from(report.spread.is_some()));
+    let policy = PolicyReport::of(node, &report.row.prefix);
+    out.map(
+        9 + policy.pairs()
+            + usize::from(failed.is_some())
+            + 4 * usize::from(report.spread.is_some()),
+    );
     write_row(node, &report.row, out);
     out.bulk(b"parent");
     match &report.parent {
@@ -183,6 +189,7 @@ pub(crate) fn write(node: &Node, report: &Report, out: &mut Encoder<'_>) {
     if let Some(spread) = &report.spread {
         spread.write(node, out);
     }
+    policy.write(out);
     if let Some(failed) = failed {
         open_info::text("failed-move", &failed.failure, out);
     }

@@ -13,13 +13,18 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
 use super::open_info::text;
+use super::policy::FirstRules;
 use super::report::number;
 use super::tell;
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
 
 /// `SPREAD <GROUPS group... | REGION region | NO>`, given the words after SPREAD.
-pub(super) fn set(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutcome {
+pub(super) fn set(
+    context: &mut NodeContext<'_>,
+    words: &[&[u8]],
+    rules: FirstRules,
+) -> NodeOutcome {
     let words = words.iter().map(|word| std::str::from_utf8(word));
     let words: Vec<&str> = words
         .collect::<Result<_, _>>()
@@ -41,6 +46,7 @@ pub(super) fn set(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutcome
             return Err(super::report::no_prefix(&prefix));
         }
         planner::order::set_spread(&node.core, &prefix, rule)?;
+        rules.set(&node, &prefix, None)?;
         out.ok();
         Ok(())
     })

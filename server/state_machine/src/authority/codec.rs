@@ -28,7 +28,9 @@ use super::{
     Arriving, Authority, Delegated, Departed, Domain, GroupRecord, MAX_PREFIX_BYTES, Moving,
     OpenRecord, Owned, Phase, Placement, Reshape, Staged,
 };
+use crate::cluster_table::ClusterTable;
 use crate::configuration::{put_member_list, take_member_list};
+use crate::policy::Policies;
 
 const OWNED: u8 = 1;
 const ARRIVING: u8 = 2;
@@ -43,6 +45,8 @@ const CORDON: u8 = 0xfd;
 const HOLES: u8 = 0xfc;
 /// First byte of the record of a reshape.
 const RESHAPE: u8 = 0xfb;
+/// Precedes the policies.
+const POLICIES: u8 = 0xf0;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -161,6 +165,10 @@ impl Authority {
             put_bytes(out, prefix);
             put_reshape(out, reshape);
         }
+        if self.policies.table().exists() {
+            out.push(POLICIES);
+            self.policies.table().put(out);
+        }
     }
 
     /// Reads the output of [`Authority::put_all`].
@@ -220,6 +228,10 @@ impl Authority {
             reader.range(1)?;
             let prefix = take_prefix(reader)?;
             authority.set_reshape(prefix, Some(take_reshape(reader)?));
+        }
+        if reader.bytes().get(reader.at()) == Some(&POLICIES) {
+            reader.range(1)?;
+            authority.set_policies(Policies::decode(ClusterTable::take(reader)?)?);
         }
         Ok(authority)
     }

@@ -53,12 +53,14 @@ mod status;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{GroupId, LogIndex};
 
 use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 
+use crate::policy::Policies;
 use crate::transactions::Transactions;
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
@@ -111,6 +113,8 @@ pub struct Authority {
     /// All groups of the cluster. Kept only by the root group.
     groups: BTreeMap<GroupId, GroupRecord>,
     placement: Placement,
+    /// The newest policies of the cluster that this group has logged.
+    policies: Arc<Policies>,
     /// Stamps of the cordons around groups that are being dropped, or were to be.
     cordons: BTreeMap<GroupId, u64>,
     /// Sum of the hashes of all records, for comparing replicas.
@@ -225,6 +229,13 @@ impl Authority {
     /// Records that the authority was installed from a checkpoint at this index.
     pub fn note_installed(&mut self, index: LogIndex) {
         self.changes = index.0 << 20;
+    }
+
+    /// Returns the newest policies of the cluster that this group has logged.
+    #[must_use]
+    #[inline]
+    pub fn policies(&self) -> &Arc<Policies> {
+        &self.policies
     }
 
     /// Returns the state of exactly this prefix.
@@ -351,6 +362,7 @@ impl Authority {
             ranges: RangeMap::default(),
             groups: BTreeMap::new(),
             placement: Placement::default(),
+            policies: Arc::default(),
             cordons: BTreeMap::new(),
             digest: 0,
             frozen: BTreeSet::new(),

@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::codec::{put_departed, put_domain, put_group_record, put_reshape};
 use super::{Authority, Delegated, Departed, Domain, GroupRecord, OpenRecord, Placement, Reshape};
+use crate::policy::Policies;
 
 impl Authority {
     /// Returns the digest of all records; equal on all replicas at the same log entry.
@@ -143,6 +144,17 @@ impl Authority {
         });
     }
 
+    /// Replaces the policies.
+    pub fn set_policies(&mut self, policies: Policies) {
+        let version = |it: &Policies| Some(it.version()).filter(|it| *it > 0);
+        let (before, after) = (version(&self.policies), version(&policies));
+        self.policies = policies.into();
+        self.rehash(b"", before, after, |out, &version| {
+            out.push(POLICIES);
+            put_varint(out, version);
+        });
+    }
+
     /// Replaces the stamp of the cordon around a group.
     pub(super) fn set_cordon(&mut self, id: GroupId, stamp: u64) {
         let before = self.cordons.insert(id, stamp);
@@ -189,3 +201,4 @@ const RESHAPE: u8 = 0x15;
 const CORDON: u8 = 0x17;
 const OPENED: u8 = 0x18;
 const PLACEMENT: u8 = 0x1e;
+const POLICIES: u8 = 0x1f;

@@ -1,12 +1,14 @@
-//! The internal commands that store the users and the settings of a cluster in the root group;
-//! clients use ACL and CONFIG CLUSTER.
+//! The internal commands that store the users, settings and policies of a cluster in the root group;
+//! clients use ACL, CONFIG CLUSTER and PREFIX SET.
 
 use bailiwick_frame::{Args, Encoder};
 use bytes::Bytes;
 
 use super::parse;
-use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome};
+use super::placement::row;
+use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, WriteContext};
 use crate::cluster_table::ClusterTable;
+use crate::policy::Policies;
 
 pub(super) static COMMANDS: &[Command] = &[
     // base users -> the new version, or the present table if it is newer than the base.
@@ -27,7 +29,34 @@ pub(super) static COMMANDS: &[Command] = &[
         }),
         ..DEFAULT
     },
+    // The same for policies.
+    row("_setpolicies", 3, set_policies),
+    // version policies -> OK. Any group takes them, unless it has newer ones.
+    row("_copypolicies", 3, copy_policies),
 ];
+
+fn set_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let mut table = ctx.authority.policies().table().clone();
+    compare_and_set(&mut table, ctx.now_ms, args, out)?;
+    adopt_policies(ctx, table)
+}
+
+fn copy_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let table = ClusterTable {
+        version: parse::integer(args.arg(1))?.unsigned_abs(),
+        content: Bytes::copy_from_slice(args.arg(2)),
+    };
+    adopt_policies(ctx, table).map(|()| out.ok())
+}
+
+fn adopt_policies(ctx: &mut WriteContext<'_>, table: ClusterTable) -> Outcome {
+    if table.version > ctx.authority.policies().version() {
+        let policies = Policies::decode(table).map_err(|_| CommandError::Syntax)?;
+        ctx.authority.set_policies(policies);
+        ctx.authority.note_change();
+    }
+    Ok(())
+}
 
 fn compare_and_set(
     table: &mut ClusterTable,

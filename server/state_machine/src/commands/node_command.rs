@@ -115,6 +115,7 @@ pub enum NodeCommand {
     PrefixOwner,
     PrefixReclaim,
     PrefixSet,
+    PrefixPolicies,
     PrefixStats,
     // Server.
     Info,

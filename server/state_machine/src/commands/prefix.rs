@@ -5,7 +5,7 @@
 
 use super::cluster::{CHANGES_GROUP, SINCE};
 use super::flags::ANYTIME;
-use super::{Command, DEFAULT, Group, Handler, NodeCommand};
+use super::{Command, DEFAULT, Flag, Group, Handler, NodeCommand};
 
 pub(super) static COMMANDS: &[Command] = &[Command {
     name: "prefix",
@@ -38,7 +38,8 @@ static SUBCOMMANDS: &[Command] = &[
                  SPREAD <GROUPS group [group ...] | REGION region>> [AS group] \
                  [NODES node-id [node-id ...] | REGIONS region [region ...]] \
                  [COPIES copies] [READ quorum] [WRITE quorum] \
-                 [CONFLICTS rule] [LITERAL]",
+                 [CONFLICTS rule] [WITHIN region [region ...]] \
+                 [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] [LITERAL]",
         handler: Handler::Node(NodeCommand::PrefixCreate),
         ..SUB
     },
@@ -101,6 +102,17 @@ static SUBCOMMANDS: &[Command] = &[
         ..SUB
     },
     Command {
+        name: "policies",
+        arity: -2,
+        flags: ANYTIME | Flag::Level7 as u32,
+        complexity: "O(N) where N is the number of prefixes listed",
+        summary: "Lists the prefixes that have rules, or those of them that begin with some bytes.",
+        syntax: "[under]",
+        handler: Handler::Node(NodeCommand::PrefixPolicies),
+        tips: &["nondeterministic_output"],
+        ..SUB
+    },
+    Command {
         name: "reclaim",
         arity: -3,
         flags: CHANGES_GROUP,
@@ -115,10 +127,12 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -5,
         flags: CHANGES_GROUP,
         complexity: "O(N) where N is the number of keys that get other nodes",
-        summary: "Spreads a prefix over groups, or changes the settings of an open prefix.",
+        summary: "Sets the rules of a prefix, spreads it, or changes the settings of an open one.",
         syntax: "prefix <NODES node-id [node-id ...] | REGIONS region [region ...] | \
                  FORGET node-id [node-id ...] | COPIES copies | READ quorum | WRITE quorum | \
-                 CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO>> \
+                 CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO> | \
+                 WITHIN region [region ...] | READERS region [region ...] [FRESH] | \
+                 EACH delimiter | FOLLOW seconds> \
                  [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),
         ..SUB

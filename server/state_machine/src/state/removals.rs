@@ -79,5 +79,6 @@ fn is_handoff_step(command: CommandRef) -> bool {
             | "_sort"
             | "_spreadrule"
             | "_steer"
+            | "_copypolicies"
     )
 }

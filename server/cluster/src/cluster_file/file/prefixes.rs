@@ -3,7 +3,7 @@
 use bailiwick_keyspace::slot_range::NAME_SUFFIX_MAX_BYTES;
 use bailiwick_state_machine::authority::MAX_PREFIX_BYTES;
 
-use super::{PREFIX_KEYS, Reader, rules};
+use super::{PREFIX_KEYS, Reader, policies, rules};
 use crate::cluster_file::toml::{Entry, Found, start};
 use crate::cluster_file::{DEFAULT_GROUP, NodeEntry, PrefixEntry, SpreadRule};
 
@@ -32,6 +32,7 @@ impl Reader<'_> {
                 found.value
             }),
         };
+        let policy = policies::read(&mut self.toml, &entry);
         let spread = match (has("spread"), has("spread-region")) {
             (false, false) => None,
             (true, false) => Some(self.spread_groups(&entry)?),
@@ -56,6 +57,7 @@ impl Reader<'_> {
             prefix,
             group,
             spread,
+            policy: policy?,
         })
     }
 

@@ -1,0 +1,41 @@
+//! [`NodePolicies`]: the policies of the cluster, as this node knows them.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::policy::Policies;
+use parking_lot::Mutex;
+
+/// A node's copy of the policies.
+#[derive(Default)]
+pub struct NodePolicies {
+    newest: ArcSwap<Policies>,
+    /// The versions that groups are known to have logged.
+    logged: Mutex<BTreeMap<GroupId, u64>>,
+}
+
+impl NodePolicies {
+    /// Returns the newest ones, without locking.
+    #[inline]
+    pub fn load(&self) -> Guard<Arc<Policies>> {
+        self.newest.load()
+    }
+
+    /// Puts newer ones in force. Only one thread at a time may do that.
+    pub fn install(&self, policies: Policies) {
+        self.newest.store(Arc::new(policies));
+    }
+
+    /// Returns the newest version that a group is known to have logged.
+    pub(crate) fn logged_by(&self, group: GroupId) -> u64 {
+        self.logged.lock().get(&group).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn note_logged(&self, group: GroupId, version: u64) {
+        let mut logged = self.logged.lock();
+        let known = logged.entry(group).or_default();
+        *known = version.max(*known);
+    }
+}

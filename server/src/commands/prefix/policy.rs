@@ -1,0 +1,189 @@
+//! The options of PREFIX that set rules, and `PREFIX POLICIES`.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::handoff::order;
+use bailiwick_cluster::planner;
+use bailiwick_cluster::routing::policies;
+use bailiwick_frame::Encoder;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::policy::{Policies, Policy, PolicyChange, PolicyError, is_rule_name};
+
+use super::open_info::text;
+use super::{is_prefix, tell, without_literal};
+use crate::commands::{Flow, NodeContext, NodeOutcome};
+use crate::node::Node;
+
+/// Interval for looking whether a new prefix has arrived.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// `PREFIX SET prefix rules [LITERAL]`.
+pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let (words, is_literal) = without_literal(context.args.from(3));
+    let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
+    if !is_literal && !is_prefix(&node, &prefix) && node.core.policies().own(&prefix).is_none() {
+        order::refuse_pattern(&prefix)?;
+    }
+    let change = parse(&node, &words)?;
+    tell(context, &words.join(&b' ').escape_ascii().to_string());
+    context.blocking(move |out| apply(&node, &prefix, &change).map(|()| out.ok()))
+}
+
+/// The rules at the end of `PREFIX CREATE`.
+pub(super) struct FirstRules(Option<PolicyChange>);
+
+impl FirstRules {
+    pub(super) const NONE: Self = Self(None);
+
+    /// Takes them off the words behind the prefix, and refuses them before anything is created.
+    pub(super) fn split_off(
+        node: &Node,
+        prefix: &[u8],
+        words: &mut Vec<&[u8]>,
+    ) -> Result<Self, CommandError> {
+        let takes_name = |word: &[u8]| {
+            let keywords = ["GROUP", "GROUPS", "AS", "REGION", "REGIONS"];
+            keywords
+                .iter()
+                .any(|it| word.eq_ignore_ascii_case(it.as_bytes()))
+        };
+        let begins = |at: &usize| {
+            is_rule_name(words[*at]) && !takes_name(words[at - 1]) && !is_region(node, words[*at])
+        };
+        let Some(at) = (1..words.len()).find(begins) else {
+            return Ok(Self::NONE);
+        };
+        let change = parse(node, &words.split_off(at))?;
+        node.core
+            .policies()
+            .with(prefix, &change)
+            .map_err(refused)?;
+        Ok(Self(Some(change)))
+    }
+
+    /// Sets them on the new prefix, once it is in this group if one is given. Blocks.
+    pub(super) fn set(&self, node: &Node, prefix: &[u8], home: Option<GroupId>) -> Outcome {
+        let Some(change) = &self.0 else {
+            return Ok(());
+        };
+        let directory = &order::cluster_node(&node.core)?.directory;
+        let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+        let owner = || directory.view().owner_of_prefix(prefix).map(|it| it.group);
+        while home.is_some() && owner() != home && Instant::now() < until {
+            std::thread::sleep(LOOK_AGAIN);
+        }
+        apply(node, prefix, change).map_err(|error| {
+            CommandError::composed(format!(
+                "{error} (the prefix was created; set its rules with PREFIX SET)"
+            ))
+        })
+    }
+}
+
+/// `PREFIX POLICIES [under]`: a map for each prefix that has rules of its own, in byte order.
+pub(in crate::commands) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let args = context.args;
+    if args.len() > 3 {
+        return Err(context.subcommand_error());
+    }
+    let policies = context.node.core.policies();
+    let rows = Vec::from_iter(policies.under(args.get(2).unwrap_or_default()));
+    let mut out = context.encoder();
+    out.array(rows.len());
+    for (prefix, policy) in rows {
+        out.map(2);
+        out.bulk(b"prefix");
+        out.bulk(prefix);
+        text("policy", &policy.to_string(), &mut out);
+    }
+    Ok(Flow::Continue)
+}
+
+/// The rules that hold for a prefix, as a part of `PREFIX INFO`.
+pub(super) struct PolicyReport(Policy);
+
+impl PolicyReport {
+    pub(super) fn of(node: &Node, prefix: &[u8]) -> Self {
+        Self(node.core.policies().effective(prefix))
+    }
+
+    /// The number of pairs that it writes.
+    pub(super) fn pairs(&self) -> usize {
+        usize::from(self.0 != Policy::default())
+    }
+
+    pub(super) fn write(&self, out: &mut Encoder<'_>) {
+        if self.0 != Policy::default() {
+            text("policy", &self.0.to_string(), out);
+        }
+    }
+}
+
+fn parse(node: &Node, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
+    order::cluster_node(&node.core)?;
+    let change = PolicyChange::parse(words, &|word| is_region(node, word)).map_err(refused)?;
+    (change.regions()).try_for_each(|region| planner::order::check_region(&node.core, region))?;
+    Ok(change)
+}
+
+/// Changes the policies, and has the groups with keys of the prefix log them. Blocks.
+fn apply(node: &Node, prefix: &[u8], change: &PolicyChange) -> Outcome {
+    node.change_policies(|present| {
+        let next = present.with(prefix, change).map_err(refused)?;
+        check_feasible(node, prefix, change, &next).map(|()| next)
+    })?;
+    let (core, policies) = (&node.core, node.core.policies().clone());
+    let view = order::cluster_node(core)?.directory.snapshot();
+    let owners = BTreeSet::from_iter(view.owners_with(prefix).map(|(_, owner)| owner.group));
+    // The directory may lack an owner, so all that can be reached are asked.
+    let others = core.known_groups().into_iter();
+    let others = others.filter(|it| !owners.contains(it) && !core.seems_lost(*it));
+    let _ = policies::copy_to(core, &policies, owners.iter().copied().chain(others));
+    let lacking = owners
+        .into_iter()
+        .find(|it| !policies::is_logged(core, &policies, *it));
+    lacking.map_or(Ok(()), |group| {
+        Err(CommandError::composed(format!(
+            "UNCERTAIN The rules were stored, but group '{}' has keys of the prefix and cannot be \
+             reached; they hold there as soon as it can be",
+            core.group_name(group)
+        )))
+    })
+}
+
+/// Refuses rules that the cluster cannot keep as it is now.
+fn check_feasible(
+    _node: &Node,
+    _prefix: &[u8],
+    change: &PolicyChange,
+    _next: &Policies,
+) -> Outcome {
+    let unavailable = |rule| {
+        Err(CommandError::composed(format!(
+            "ERR {rule} is not available in this version"
+        )))
+    };
+    if let Some(Some(_)) = change.within {
+        return unavailable("WITHIN");
+    }
+
+    if let Some(Some(_)) = change.readers {
+        return unavailable("READERS");
+    }
+
+    if let Some(Some(_)) = change.delimiter {
+        return unavailable("EACH");
+    }
+    Ok(())
+}
+
+fn is_region(node: &Node, word: &[u8]) -> bool {
+    let cluster = node.core.host().map(|host| host.cluster());
+    cluster.is_some_and(|it| it.regions().iter().any(|region| region.as_bytes() == word))
+}
+
+fn refused(reason: PolicyError) -> CommandError {
+    CommandError::composed(format!("ERR {reason}"))
+}

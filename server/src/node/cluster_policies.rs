@@ -1,0 +1,91 @@
+//! [`ClusterPolicies`]: gives a node the rules of prefixes, which are a `cluster_table`.
+
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::service::Service;
+use bailiwick_replication::Level;
+use bailiwick_state_machine::cluster_table::ClusterTable;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::policy::Policies;
+
+use super::Node;
+use crate::cluster_table::{self, CopyState, TableCopy, TableKeeper, TableKind};
+
+static KIND: TableKind = TableKind {
+    noun: "policies",
+    file: "POLICIES",
+    service: Service::Policies,
+    level: Level::V7,
+    command: b"_SETPOLICIES",
+    of_root: |state| state.authority.policies().table(),
+};
+
+const OUTDATED: CommandError = CommandError::text(
+    "ERR Rules of prefixes need level 7; upgrade all nodes, and run CLUSTER UPGRADE FINISH",
+);
+
+/// A node's part in the policies of its cluster.
+pub struct ClusterPolicies {
+    node: Weak<Node>,
+    copy: TableCopy<()>,
+}
+
+impl TableKeeper for ClusterPolicies {
+    type Local = ();
+
+    fn copy(&self) -> &TableCopy<()> {
+        &self.copy
+    }
+
+    fn adopt(&self, state: &mut CopyState<()>, table: ClusterTable) {
+        let version = table.version;
+        let Ok(policies) = Policies::decode(table.clone()) else {
+            return tracing::error!(version, "ignoring a malformed table of policies");
+        };
+        let Some(node) = self.node.upgrade() else {
+            return;
+        };
+        let prefixes = policies.iter().count();
+        tracing::info!(version, prefixes, "the rules of prefixes are in force");
+        node.core.policies.install(policies);
+        node.handoffs.call();
+        state.exchange.set_table(table);
+    }
+}
+
+impl Node {
+    /// Makes this node one that has the policies of a cluster, beginning with the copy in its data
+    /// directory.
+    pub fn keep_cluster_policies(self: &Arc<Self>, data: &Path) {
+        let keeper = self.cluster_policies.get_or_init(|| {
+            Arc::new(ClusterPolicies {
+                node: Arc::downgrade(self),
+                copy: TableCopy::new(&KIND, self.core.clone(), data),
+            })
+        });
+        let mut state = keeper.copy.state.lock();
+        if let Some((table, _)) = keeper.copy.read(&mut state) {
+            keeper.install(&mut state, table);
+        }
+    }
+
+    /// Changes the policies on all nodes, and waits for those that are linked. `edit` is called for
+    /// each attempt, with the present ones.
+    ///
+    /// # Errors
+    /// `edit` refuses, or the root group does not answer.
+    pub fn change_policies(
+        &self,
+        mut edit: impl FnMut(&Policies) -> Result<Policies, CommandError>,
+    ) -> Outcome {
+        let keeper = self.cluster_policies.get().ok_or(CommandError::Loading)?;
+        let timeout = Duration::from_millis(self.settings.load().request_timeout_ms);
+        let is_stored = cluster_table::update(&**keeper, Instant::now() + timeout, || {
+            let present = self.core.policies().clone();
+            Ok((present.version(), edit(&present)?.table().content.clone()))
+        })?;
+        is_stored.then_some(()).ok_or(OUTDATED)
+    }
+}

@@ -1,0 +1,177 @@
+//! [`PolicyChange`]: the options of `PREFIX SET` that add, replace or remove rules.
+
+use super::{Each, Policy, PolicyError, Readers};
+
+/// The words with which a rule begins.
+const RULE_NAMES: [&str; 4] = ["WITHIN", "READERS", "EACH", "FOLLOW"];
+
+/// The longest period of `FOLLOW`: a week.
+const FOLLOW_SECONDS_MAX: u32 = 7 * 24 * 3600;
+
+/// What to do with each kind of rule: `None` leaves it, and `Some(None)` removes it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::option_option, reason = "to leave a rule is not to remove it")]
+pub struct PolicyChange {
+    pub within: Option<Option<Vec<String>>>,
+    pub readers: Option<Option<Readers>>,
+    pub delimiter: Option<Option<u8>>,
+    pub follow_seconds: Option<Option<u32>>,
+}
+
+/// Whether a rule begins with this word.
+#[must_use]
+pub fn is_rule_name(word: &[u8]) -> bool {
+    RULE_NAMES.iter().any(|name| is(word, name))
+}
+
+impl PolicyChange {
+    /// Parses options. A word that names a region is no keyword where a region may stand: `WITHIN no`
+    /// must not remove the rule in a cluster with nodes in Norway.
+    ///
+    /// # Errors
+    /// The words are anything else.
+    pub fn parse(
+        mut words: &[&[u8]],
+        is_region: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Self, PolicyError> {
+        let mut change = Self::default();
+        while let Some((name, rest)) = words.split_first() {
+            words = rest;
+            let is_repeated = if is(name, "WITHIN") {
+                let regions = take_regions(&mut words, "WITHIN", is_region)?;
+                change.within.replace(regions).is_some()
+            } else if is(name, "READERS") {
+                let readers = take_regions(&mut words, "READERS", is_region)?.map(|regions| {
+                    let is_fresh = take_keyword(&mut words, "FRESH");
+                    Readers { regions, is_fresh }
+                });
+                change.readers.replace(readers).is_some()
+            } else if is(name, "EACH") {
+                change
+                    .delimiter
+                    .replace(take_delimiter(&mut words)?)
+                    .is_some()
+            } else if is(name, "FOLLOW") {
+                change
+                    .follow_seconds
+                    .replace(take_seconds(&mut words)?)
+                    .is_some()
+            } else {
+                return Err(PolicyError::unexpected(name));
+            };
+            if is_repeated {
+                let name = name.to_ascii_uppercase();
+                return Err(PolicyError(format!(
+                    "{} is given twice",
+                    name.escape_ascii()
+                )));
+            }
+        }
+        Ok(change)
+    }
+
+    /// Returns the change that gives a prefix without rules this policy.
+    #[must_use]
+    pub fn of(policy: &Policy) -> Self {
+        Self {
+            within: policy.within.clone().map(Some),
+            readers: policy.readers.clone().map(Some),
+            delimiter: policy.each.map(|it| Some(it.delimiter)),
+            follow_seconds: policy.each.map(|it| it.follow_seconds),
+        }
+    }
+
+    /// Returns the regions that it names.
+    pub fn regions(&self) -> impl Iterator<Item = &str> {
+        let readers = self.readers.iter().flatten().map(|it| &it.regions);
+        let lists = self.within.iter().flatten().chain(readers);
+        lists.flatten().map(String::as_str)
+    }
+
+    /// Returns the changed policy.
+    ///
+    /// # Errors
+    /// It would have `FOLLOW` without `EACH`.
+    pub fn apply(&self, old: Policy) -> Result<Policy, PolicyError> {
+        let delimiter = self.delimiter.unwrap_or(old.each.map(|it| it.delimiter));
+        if delimiter.is_none() && self.follow_seconds.flatten().is_some() {
+            return Err(PolicyError(
+                "FOLLOW moves the children of a prefix, so the same prefix needs EACH".to_owned(),
+            ));
+        }
+        let followed = old.each.and_then(|it| it.follow_seconds);
+        Ok(Policy {
+            within: self.within.clone().unwrap_or(old.within),
+            readers: self.readers.clone().unwrap_or(old.readers),
+            each: delimiter.map(|delimiter| Each {
+                delimiter,
+                follow_seconds: self.follow_seconds.unwrap_or(followed),
+            }),
+        })
+    }
+}
+
+impl PolicyError {
+    fn unexpected(word: &[u8]) -> Self {
+        let shown = word[..word.len().min(64)].escape_ascii();
+        Self(match is(word, "FRESH") {
+            true => "FRESH follows the regions of READERS, as in READERS us ap FRESH".to_owned(),
+            false => format!("expected WITHIN, READERS, EACH or FOLLOW, not '{shown}'"),
+        })
+    }
+}
+
+fn is(word: &[u8], keyword: &str) -> bool {
+    word.eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+fn take_keyword(words: &mut &[&[u8]], keyword: &str) -> bool {
+    let is_there = words.first().is_some_and(|word| is(word, keyword));
+    *words = &words[usize::from(is_there)..];
+    is_there
+}
+
+fn take_regions(
+    words: &mut &[&[u8]],
+    rule: &str,
+    is_region: &dyn Fn(&[u8]) -> bool,
+) -> Result<Option<Vec<String>>, PolicyError> {
+    if !words.first().is_some_and(|it| is_region(it)) && take_keyword(words, "NO") {
+        return Ok(None);
+    }
+    let is_keyword = |word: &[u8]| (is_rule_name(word) || is(word, "FRESH")) && !is_region(word);
+    let (named, rest) = words.split_at(words.iter().take_while(|it| !is_keyword(it)).count());
+    *words = rest;
+    let mut regions = Vec::from_iter(named.iter().map(|it| it.escape_ascii().to_string()));
+    regions.sort_unstable();
+    regions.dedup();
+    match regions.is_empty() {
+        true => Err(PolicyError(format!("{rule} needs regions, or NO"))),
+        false => Ok(Some(regions)),
+    }
+}
+
+fn take_delimiter(words: &mut &[&[u8]]) -> Result<Option<u8>, PolicyError> {
+    match words.split_off_first().copied() {
+        Some([delimiter]) => Ok(Some(*delimiter)),
+        Some(word) if is(word, "NO") => Ok(None),
+        _ => Err(PolicyError(
+            "EACH needs the one byte with which a child ends, as in EACH \":\", or NO".to_owned(),
+        )),
+    }
+}
+
+fn take_seconds(words: &mut &[&[u8]]) -> Result<Option<u32>, PolicyError> {
+    if take_keyword(words, "NO") {
+        return Ok(None);
+    }
+    let text = words
+        .split_off_first()
+        .and_then(|it| std::str::from_utf8(it).ok());
+    match text.and_then(|it| it.parse().ok()) {
+        Some(seconds @ 1..=FOLLOW_SECONDS_MAX) => Ok(Some(seconds)),
+        _ => Err(PolicyError(format!(
+            "FOLLOW needs 1 to {FOLLOW_SECONDS_MAX} seconds, or NO"
+        ))),
+    }
+}

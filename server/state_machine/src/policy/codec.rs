@@ -1,0 +1,89 @@
+//! The content of the table of policies.
+//!
+//! ```text
+//! content = (prefix | rule* | END u8)*                 prefixes in ascending order
+//! rule    = WITHIN u8 | regions
+//!         | READERS u8 | regions | is fresh u8
+//!         | EACH u8 | delimiter u8 | seconds of FOLLOW, or 0
+//! regions = count | name*
+//! ```
+//!
+//! Numbers are LEB128, and bytes follow their length. A new kind of rule needs a new level.
+
+use std::collections::BTreeMap;
+
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+
+use super::{Each, Policy, Readers};
+
+const END: u8 = 0;
+const WITHIN: u8 = 1;
+const READERS: u8 = 2;
+const EACH: u8 = 3;
+
+pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (prefix, policy) in policies {
+        put_bytes(&mut out, prefix);
+        if let Some(regions) = &policy.within {
+            out.push(WITHIN);
+            put_regions(&mut out, regions);
+        }
+        if let Some(readers) = &policy.readers {
+            out.push(READERS);
+            put_regions(&mut out, &readers.regions);
+            out.push(readers.is_fresh.into());
+        }
+        if let Some(each) = &policy.each {
+            out.extend([EACH, each.delimiter]);
+            put_varint(&mut out, each.follow_seconds.unwrap_or(0).into());
+        }
+        out.push(END);
+    }
+    out
+}
+
+pub(super) fn decode(content: &[u8]) -> Result<BTreeMap<Vec<u8>, Policy>, DecodeError> {
+    let (mut reader, mut policies) = (Reader::new(content), BTreeMap::new());
+    while !reader.is_done() {
+        policies.insert(reader.string()?.to_vec(), take_policy(&mut reader)?);
+    }
+    Ok(policies)
+}
+
+fn take_policy(reader: &mut Reader<'_>) -> Result<Policy, DecodeError> {
+    let mut policy = Policy::default();
+    loop {
+        let malformed = DecodeError::Malformed(reader.at());
+        match reader.array()? {
+            [END] => return Ok(policy),
+            [WITHIN] => policy.within = Some(take_regions(reader)?),
+            [READERS] => {
+                let regions = take_regions(reader)?;
+                let is_fresh = reader.array()? != [0];
+                policy.readers = Some(Readers { regions, is_fresh });
+            }
+            [EACH] => {
+                let [delimiter] = reader.array()?;
+                let seconds = u32::try_from(reader.varint()?).map_err(|_| malformed)?;
+                let follow_seconds = Some(seconds).filter(|it| *it > 0);
+                policy.each = Some(Each {
+                    delimiter,
+                    follow_seconds,
+                });
+            }
+            _ => return Err(malformed),
+        }
+    }
+}
+
+fn put_regions(out: &mut Vec<u8>, regions: &[String]) {
+    put_varint(out, regions.len() as u64);
+    regions.iter().for_each(|it| put_bytes(out, it.as_bytes()));
+}
+
+fn take_regions(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+    let count = reader.length()?;
+    let name = |_| Ok(String::from_utf8_lossy(reader.string()?).into_owned());
+    (0..count).map(name).collect()
+}

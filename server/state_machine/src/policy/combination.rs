@@ -1,0 +1,80 @@
+//! Which rules go together, on one prefix and on nested ones.
+
+use super::{Policies, Policy};
+
+/// Maximum length of a prefix, as for those that groups own.
+const PREFIX_BYTES_MAX: usize = 512;
+
+/// Maximum size of all policies. Each change carries them to every node and group.
+const TABLE_BYTES_MAX: usize = 256 * 1024;
+
+/// Why a rule cannot be set, as a part of a sentence.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct PolicyError(pub(super) String);
+
+/// Checks the rules that a change of this prefix may have put in conflict.
+pub(super) fn check(policies: &Policies, changed: &[u8]) -> Result<(), PolicyError> {
+    if changed.len() > PREFIX_BYTES_MAX {
+        return Err(PolicyError(format!(
+            "a prefix has at most {PREFIX_BYTES_MAX} bytes"
+        )));
+    }
+    if policies.table.content.len() > TABLE_BYTES_MAX {
+        return Err(PolicyError(format!(
+            "the rules of all prefixes may take {} KiB; a rule holds for all that is below its \
+             prefix, so set it on a shorter one",
+            TABLE_BYTES_MAX / 1024
+        )));
+    }
+    let mut concerned = policies.under(changed);
+    match concerned.find_map(|(prefix, own)| conflict(policies, prefix, own)) {
+        Some(reason) => Err(PolicyError(reason)),
+        None => Ok(()),
+    }
+}
+
+fn conflict(policies: &Policies, prefix: &[u8], own: &Policy) -> Option<String> {
+    let shown = prefix.escape_ascii();
+    let outside = |regions: &[String], (at, allowed): (&[u8], &[String])| {
+        let region = regions.iter().find(|it| !allowed.contains(it))?;
+        let (at, allowed) = (at.escape_ascii(), allowed.join(" "));
+        Some(format!(
+            "region '{region}' is outside WITHIN {allowed} of '{at}'"
+        ))
+    };
+    let above = policies.within.parent(prefix).map(|(at, it)| (at, &it[..]));
+    if let Some(reason) = own
+        .within
+        .as_ref()
+        .zip(above)
+        .and_then(|(it, rule)| outside(it, rule))
+    {
+        return Some(format!(
+            "WITHIN of '{shown}' can only narrow the rule above it, but {reason}"
+        ));
+    }
+    if let Some((at, readers)) = policies.readers(prefix) {
+        let at = at.escape_ascii();
+        if let Some(reason) = policies
+            .within(prefix)
+            .and_then(|it| outside(&readers.regions, it))
+        {
+            return Some(format!(
+                "READERS of '{at}' would copy the keys of '{shown}', but {reason}"
+            ));
+        }
+        if let Some((each, _)) = policies.each(prefix) {
+            let each = each.escape_ascii();
+            return Some(format!(
+                "READERS of '{at}' and EACH of '{each}' do not go together: readers copy from one \
+                 home, and children have many"
+            ));
+        }
+    }
+    let (above, _) = own.each.and(policies.each.parent(prefix))?;
+    Some(format!(
+        "EACH of '{shown}' is below EACH of '{}', but a child has no children of its own",
+        above.escape_ascii()
+    ))
+}

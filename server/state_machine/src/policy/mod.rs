@@ -1,0 +1,196 @@
+//! [`Policies`]: what operators have said shall hold for the keys under a prefix.
+//!
+//! A *rule* is one option of `PREFIX SET`, such as `WITHIN eu`; the *policy* of a prefix is all its
+//! rules. A rule holds for all keys that begin with its prefix, unless a longer prefix has one of the
+//! same kind. It does not matter which groups own them.
+//!
+//! The policies of a cluster are one `ClusterTable`. The root group puts its changes in order, and
+//! every other group logs copies, so applying an entry can depend on them.
+//!
+//! Invariant: the rules of a table go together (`combination`).
+
+mod change;
+mod codec;
+mod combination;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use bailiwick_keyspace::PrefixMap;
+use bailiwick_keyspace::codec::DecodeError;
+
+use crate::cluster_table::ClusterTable;
+pub use change::{PolicyChange, is_rule_name};
+pub use combination::PolicyError;
+
+/// The rules of one prefix.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// The only regions on whose disks the keys may be; sorted, and at least one.
+    pub within: Option<Vec<String>>,
+    pub readers: Option<Readers>,
+    pub each: Option<Each>,
+}
+
+/// Copies that answer reads, and do not vote.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Readers {
+    /// Sorted, and at least one.
+    pub regions: Vec<String>,
+    /// True if writes wait for the readers, whose reads are then linearizable.
+    pub is_fresh: bool,
+}
+
+/// A child for each name below the prefix, with a home of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Each {
+    /// The last byte of a child.
+    pub delimiter: u8,
+    /// Time for which another region must make most requests before a child moves there.
+    pub follow_seconds: Option<u32>,
+}
+
+/// One version of the policies of a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Policies {
+    table: ClusterTable,
+    own: BTreeMap<Vec<u8>, Policy>,
+    within: PrefixMap<Vec<String>>,
+    readers: PrefixMap<Readers>,
+    each: PrefixMap<Each>,
+}
+
+impl Policies {
+    /// Reads a table.
+    ///
+    /// # Errors
+    /// Its content is not that of policies.
+    pub fn decode(table: ClusterTable) -> Result<Self, DecodeError> {
+        Ok(Self::index(codec::decode(&table.content)?, table))
+    }
+
+    /// Returns these policies with a change of one prefix, under the same version.
+    ///
+    /// # Errors
+    /// The rules would not go together, or be too many.
+    pub fn with(&self, prefix: &[u8], change: &PolicyChange) -> Result<Self, PolicyError> {
+        let mut own = self.own.clone();
+        let policy = change.apply(own.remove(prefix).unwrap_or_default())?;
+        if policy != Policy::default() {
+            own.insert(prefix.to_vec(), policy);
+        }
+        let table = ClusterTable {
+            version: self.table.version,
+            content: codec::encode(&own).into(),
+        };
+        let changed = Self::index(own, table);
+        combination::check(&changed, prefix).map(|()| changed)
+    }
+
+    /// Returns the encoded policies with their version.
+    #[must_use]
+    pub fn table(&self) -> &ClusterTable {
+        &self.table
+    }
+
+    /// Rises with every change; 0 before the first.
+    #[must_use]
+    pub fn version(&self) -> u64 {
+        self.table.version
+    }
+
+    /// Whether no prefix has a rule.
+    #[must_use]
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.own.is_empty()
+    }
+
+    /// Returns the prefixes that have rules, in byte order.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &Policy)> {
+        self.under(b"")
+    }
+
+    /// Like [`Policies::iter`], for the prefixes that begin with these bytes.
+    pub fn under<'a>(&'a self, head: &'a [u8]) -> impl Iterator<Item = (&'a [u8], &'a Policy)> {
+        let rest = self.own.range(head.to_vec()..);
+        let rest = rest.map(|(prefix, policy)| (&prefix[..], policy));
+        rest.take_while(move |(prefix, _)| prefix.starts_with(head))
+    }
+
+    /// Returns the rules that were set for exactly this prefix.
+    #[must_use]
+    pub fn own(&self, prefix: &[u8]) -> Option<&Policy> {
+        self.own.get(prefix)
+    }
+
+    /// Returns the rules that hold for a key or prefix, inherited ones included.
+    #[must_use]
+    pub fn effective(&self, key: &[u8]) -> Policy {
+        Policy {
+            within: self.within(key).map(|(_, it)| it.to_vec()),
+            readers: self.readers(key).map(|(_, it)| it.clone()),
+            each: self.each(key).map(|(_, it)| *it),
+        }
+    }
+
+    /// Returns the regions to which a key is confined, and the prefix of that rule.
+    #[must_use]
+    pub fn within<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &[String])> {
+        self.within
+            .longest(key)
+            .map(|(prefix, it)| (prefix, &it[..]))
+    }
+
+    /// Returns the readers of a key, and the prefix of that rule.
+    #[must_use]
+    #[inline]
+    pub fn readers<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &Readers)> {
+        self.readers.longest(key)
+    }
+
+    /// Returns the rule by which a key is part of a child, and the prefix of that rule.
+    #[must_use]
+    #[inline]
+    pub fn each<'k>(&self, key: &'k [u8]) -> Option<(&'k [u8], &Each)> {
+        self.each.longest(key)
+    }
+
+    fn index(own: BTreeMap<Vec<u8>, Policy>, table: ClusterTable) -> Self {
+        fn of<T: Clone>(
+            own: &BTreeMap<Vec<u8>, Policy>,
+            rule: impl Fn(&Policy) -> Option<T>,
+        ) -> PrefixMap<T> {
+            let rules = own.iter();
+            PrefixMap::from_iter(rules.filter_map(|(prefix, it)| Some((prefix.clone(), rule(it)?))))
+        }
+        Self {
+            within: of(&own, |it| it.within.clone()),
+            readers: of(&own, |it| it.readers.clone()),
+            each: of(&own, |it| it.each),
+            own,
+            table,
+        }
+    }
+}
+
+/// The options of `PREFIX SET` that set it.
+impl fmt::Display for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut words = Vec::new();
+        if let Some(regions) = &self.within {
+            words.push(format!("WITHIN {}", regions.join(" ")));
+        }
+        if let Some(readers) = &self.readers {
+            words.push(format!("READERS {}", readers.regions.join(" ")));
+            words.extend(readers.is_fresh.then(|| "FRESH".to_owned()));
+        }
+        if let Some(each) = &self.each {
+            words.push(format!("EACH \"{}\"", each.delimiter.escape_ascii()));
+            words.extend(each.follow_seconds.map(|it| format!("FOLLOW {it}")));
+        }
+        f.write_str(&words.join(" "))
+    }
+}
