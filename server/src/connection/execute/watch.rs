@@ -22,6 +22,9 @@ use crate::connection::routing::ask::{ask_on, prepared};
 use crate::connection::routing::join::all;
 use crate::connection::routing::reroute::deadline;
 
+const KEYS_MOVE: CommandError =
+    CommandError::text("TRYAGAIN The keys keep moving between groups, and are not watched");
+
 /// A key, the group that has reported its state, and that state.
 type KeyState<'a> = (&'a [u8], Target, WatchState);
 
@@ -109,11 +112,8 @@ impl Connection {
                 break Err(CommandError::CROSSSLOT);
             }
             let asked = all(parts.iter().map(|part| self.ask_states(args, part))).await;
-            match asked.into_iter().collect::<Result<Vec<_>, _>>() {
-                // The keys of a part have been divided meanwhile, and the directory knows it.
-                Err(error)
-                    if error.to_string().starts_with("CROSSSLOT") && Instant::now() < deadline => {}
-                outcome => break outcome,
+            if let Some(outcome) = conclude(asked, Instant::now() >= deadline) {
+                break outcome;
             }
         };
         let mut reply = Vec::new();
@@ -175,6 +175,21 @@ impl Connection {
     }
 }
 
+/// Combines the answers of the parts; `None` if the keys are to be divided anew, and asked for again.
+fn conclude<T>(
+    answers: Vec<Result<T, CommandError>>,
+    is_late: bool,
+) -> Option<Result<Vec<T>, CommandError>> {
+    match answers.into_iter().collect::<Result<_, _>>() {
+        // The keys of a part have been divided meanwhile, and the directory knows it. Clients would
+        // take this error for good, and not repeat the request.
+        Err(error) if error.to_string().starts_with("CROSSSLOT") => {
+            is_late.then_some(Err(KEYS_MOVE))
+        }
+        outcome => Some(outcome),
+    }
+}
+
 /// Parses the reply of `_WATCH` for this number of keys.
 fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandError> {
     match internal_request::parse(reply) {
@@ -185,5 +200,18 @@ fn watch_states(reply: &[u8], keys: usize) -> Result<Vec<WatchState>, CommandErr
         }
         Ok(_) => Err(CommandError::text("ERR unexpected reply from a group")),
         Err(failure) => Err(CommandError::composed(failure.to_string())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_that_a_move_divides_are_asked_for_again_and_never_refused_for_good() {
+        let divided = || vec![Ok(1), Err(CommandError::CROSSSLOT)];
+        assert_eq!(conclude(divided(), false), None);
+        assert_eq!(conclude(divided(), true), Some(Err(KEYS_MOVE)));
+        assert_eq!(conclude(vec![Ok(1), Ok(2)], true), Some(Ok(vec![1, 2])));
     }
 }

@@ -276,3 +276,18 @@ async fn pursue(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_needs_several_groups_becomes_a_transaction_however_late_it_is() {
+        let (key, over) = (b"us:a".to_vec(), Instant::now());
+        assert!(!is_too_late(
+            &NotServed::Scattered { key: key.clone() },
+            over
+        ));
+        assert!(is_too_late(&NotServed::Locked { key }, over));
+    }
+}
