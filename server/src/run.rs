@@ -387,6 +387,7 @@ fn start_member(
                 Service::Diagnostics,
                 Arc::new(DiagnosticsService(Arc::downgrade(node))),
             ),
+            (Service::Near, core.near.clone()),
             (Service::Open, node.core.open_prefixes.clone()),
             (Service::OpenReport, node.core.open_prefixes.clone()),
         ],
@@ -411,6 +412,7 @@ fn start_member(
     let open_prefixes = open::start(core, &cluster_node)?;
     let mut threads = cluster_node.start(&core.group_replicas, ports);
     threads.push(open_prefixes);
+    threads.extend(core.near.start(&cluster_node, &core.group_replicas));
     threads.extend([node.reporter.start(core), node.handoffs.start(core)]);
     threads.push(node.planner.start(core, now.replace_after_s));
     let on_ready = open.clone();
@@ -582,6 +584,7 @@ fn finish(node: &Node) {
     if let Some(cluster_node) = node.core.cluster_node() {
         node.pubsub.close();
         node.reporter.close();
+        node.core.near.close();
         cluster_node.close();
     }
     node.core.tracer().set_on(false);

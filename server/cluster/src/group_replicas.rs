@@ -165,6 +165,11 @@ impl GroupReplicas {
         Tuning::clone(&self.tuning.load())
     }
 
+    /// The setting `maxmemory`; 0 for no limit.
+    pub(crate) fn max_memory_bytes(&self) -> u64 {
+        self.tuning.load().max_memory_bytes
+    }
+
     /// The memory of all the node's data.
     #[must_use]
     pub fn memory(&self) -> &NodeMemory {

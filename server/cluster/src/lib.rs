@@ -5,6 +5,7 @@
 //! on other nodes, and [`transaction`] in several groups at once. [`cluster_node`] joins them with links and threads. [`NodeCore`] gives the code
 //! that serves clients access to all of it. [`joining`] adds and removes nodes, and
 //! [`planner`] places members and leaders on them.
+//! [`near`] keeps copies in other regions, and reads from them.
 //! [`overlay`] reaches those to which there is no link. [`client_memory`] bounds the buffers of
 //! clients, which the groups fill. [`upgrade`] decides when the groups may use a new level.
 
@@ -26,6 +27,7 @@ pub mod group_replicas;
 pub mod handoff;
 pub mod health;
 pub mod joining;
+pub mod near;
 pub mod node_core;
 pub mod node_key;
 pub mod open;

@@ -16,6 +16,7 @@ use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, TlsAddresses};
 use crate::cluster_node::ClusterNode;
 use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
+use crate::near::NearReads;
 use crate::open_replicas::OpenService;
 use crate::policies::NodePolicies;
 use crate::proposal::{Proposal, Target, turn_away};
@@ -43,6 +44,8 @@ pub struct NodeCore {
     pub group_replicas: Arc<GroupReplicas>,
     /// The replicas of open prefixes.
     pub open_prefixes: Arc<OpenService>,
+    /// Readers, and reads from copies in this region.
+    pub near: Arc<NearReads>,
     /// Requests for certain nodes.
     pub remote: Arc<RemoteCalls>,
     /// The level of the cluster, and what other nodes say about its upgrade.
@@ -92,6 +95,7 @@ impl NodeCore {
             attention,
             place: place.map_or_else(OnceLock::new, OnceLock::from),
             open_prefixes: Arc::default(),
+            near: Arc::default(),
             remote: Arc::default(),
             policies: Arc::default(),
             remembered_databases: AtomicUsize::new(0),
@@ -229,6 +233,14 @@ impl NodeCore {
     /// Works at any point in a node's life: before any group is available the answer is `LOADING`,
     /// from here or from the proxy. So callers need not know how far the start has come.
     pub fn submit(&self, proposals: &mut Vec<Box<Proposal>>) {
+        for mut proposal in proposals.extract_if(.., |it| it.request.near.is_some()) {
+            let near = proposal
+                .request
+                .near
+                .take()
+                .expect("it was picked for that");
+            self.near.submit(proposal, near);
+        }
         while let Some(id) = proposals.first().map(|proposal| proposal.request.target) {
             let is_other = |proposal: &mut Box<Proposal>| proposal.request.target != id;
             // Nearly always all of them are for the same group.

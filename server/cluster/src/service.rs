@@ -42,6 +42,8 @@ pub enum Service {
     Upgrade = 29,
     /// The policies of prefixes.
     Policies = 40,
+    /// Streams to readers, and reads from copies.
+    Near = 44,
 }
 
 impl Service {
@@ -68,6 +70,7 @@ impl Service {
             27 => Self::Diagnostics,
             29 => Self::Upgrade,
             40 => Self::Policies,
+            44 => Self::Near,
             _ => return None,
         })
     }

@@ -88,6 +88,22 @@ pub enum InjectedBug {
     FrozenWhileLocked,
     /// A coordinator aborts an attempt whose decider has not answered.
     AbortedWhenUncertain,
+    /// A reader counts its age from the arrival of an update.
+    AgeFromArrival,
+    /// A reader takes its clock to be exact.
+    ReaderDriftIgnored,
+    /// A leader vouches for its state without knowing that it still leads.
+    FeedNotConfirmed,
+    /// A reader answers a connection that has seen a later state.
+    PositionIgnored,
+    /// A write is logged although a holder of a lease has not confirmed its announcement.
+    AnnouncementNotAwaited,
+    /// An announcement ends when its write is logged, and not when it is applied.
+    AnnouncementEndsEarly,
+    /// A new leader does not wait for the leases that its predecessor has granted.
+    LeasesNotInherited,
+    /// A reader shows keys that a transaction has locked.
+    LocksNotCopied,
 }
 
 #[cfg(debug_assertions)]

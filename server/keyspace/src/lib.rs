@@ -62,7 +62,7 @@ pub use access::{AccessClock, AccessPolicy};
 pub use awaited::Awaited;
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
-pub use databases::{CREATION_SLOTS, Keyspace, ReadLog, SORT_STEP_KEYS, WatchState};
+pub use databases::{CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, WatchState};
 pub use defrag::{DefragCursor, DefragStep, Placement};
 pub use elements::{Elements, Restore};
 pub use entry::{Entry, Stamp};

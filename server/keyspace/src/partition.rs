@@ -41,7 +41,7 @@ pub(super) struct Partition {
 
 /// Changes that an export has to send.
 #[derive(Default)]
-struct Tracked {
+pub(crate) struct Tracked {
     restart: bool,
     keys: BTreeSet<(usize, Box<[u8]>)>,
 }
@@ -83,19 +83,7 @@ impl Partition {
     }
 
     pub(super) fn take_changes(&self, max: usize) -> Option<Changes> {
-        let mut tracked = self.tracked.lock();
-        let tracked = tracked.as_mut()?;
-        let mut changes = Changes {
-            restart: std::mem::take(&mut tracked.restart),
-            ..Changes::default()
-        };
-        while changes.keys.len() < max
-            && let Some(key) = tracked.keys.pop_first()
-        {
-            changes.keys.push(key);
-        }
-        changes.left = tracked.keys.len();
-        Some(changes)
+        Some(self.tracked.lock().as_mut()?.take(max))
     }
 
     /// Records that a key was written or removed, if changes are tracked.
@@ -115,7 +103,17 @@ impl Partition {
 }
 
 impl Tracked {
-    fn note(&mut self, database: usize, key: &[u8]) {
+    pub(crate) fn take(&mut self, max: usize) -> Changes {
+        let restart = std::mem::take(&mut self.restart);
+        let keys = std::iter::from_fn(|| self.keys.pop_first()).take(max);
+        Changes {
+            restart,
+            keys: keys.collect(),
+            left: self.keys.len(),
+        }
+    }
+
+    pub(crate) fn note(&mut self, database: usize, key: &[u8]) {
         if self.restart {
             return;
         }
@@ -125,7 +123,7 @@ impl Tracked {
         self.keys.insert((database, key.into()));
     }
 
-    fn note_all(&mut self) {
+    pub(crate) fn note_all(&mut self) {
         self.restart = true;
         self.keys.clear();
     }

@@ -3,6 +3,9 @@
 //! A connection's own thread keeps these fields up to date with plain stores; others read them.
 
 pub(crate) mod push_queue;
+mod read_session;
+
+pub use read_session::ReadSession;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -89,6 +92,8 @@ pub struct Client {
     pub library: Mutex<(String, String)>,
     /// The client's span that its requests belong to: from `CLIENT SETINFO`, or an HTTP header.
     pub traceparent: Mutex<Option<Traceparent>>,
+    /// What it asks of the copies that answer its reads.
+    pub reads: Mutex<ReadSession>,
     /// The selected database.
     pub database: AtomicU32,
     /// Protocol version: 2 or 3.
@@ -161,6 +166,7 @@ impl Client {
             user: Mutex::new(DEFAULT_USER.to_owned()),
             library: Mutex::default(),
             traceparent: Mutex::default(),
+            reads: Mutex::default(),
             database: AtomicU32::new(0),
             protocol: AtomicU32::new(2),
             flags: AtomicU32::new(0),

@@ -2,14 +2,14 @@
 //! cluster modes.
 
 use bailiwick_cluster::cluster_file::Port;
-use bailiwick_frame::Protocol;
+use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::acl::DEFAULT_USER;
-use bailiwick_state_machine::commands::{CommandError, NodeCommand, int32};
+use bailiwick_state_machine::commands::{CommandError, NodeCommand, int32, is_option};
 
 use super::acl::note_failed_login;
 use super::client::tracking;
 use super::{Flow, NodeContext, NodeOutcome, pubsub};
-use crate::clients::ClientFlag;
+use crate::clients::{ClientFlag, ReadSession};
 use crate::session::ReplyMode;
 
 /// The Redis version whose behaviour clients can expect.
@@ -222,6 +222,7 @@ pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
     session.redirects_all = false;
     session.is_atomic = true;
     *session.client.traceparent.lock() = None;
+    session.client.reads.lock().max_age_ms = None;
     let user = context.node.users.default_user().clone();
     session.is_authenticated = user.needs_no_password();
     session.set_user(user);
@@ -245,11 +246,24 @@ pub(super) fn reset(context: &mut NodeContext<'_>) -> NodeOutcome {
 pub(super) fn cluster_mode(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     let client = &context.session.client;
     match which {
-        NodeCommand::Readonly => client.set(ClientFlag::Readonly, true),
-        NodeCommand::Readwrite => client.set(ClientFlag::Readonly, false),
+        NodeCommand::Readonly | NodeCommand::Readwrite => {
+            let max_age_ms = max_age_of(context.args)?;
+            // With a bound, this node's own state is of no use: it does not know its age.
+            let is_unbounded = which == NodeCommand::Readonly && max_age_ms.is_none();
+            client.set(ClientFlag::Readonly, is_unbounded);
+            client.reads.lock().max_age_ms = max_age_ms;
+        }
         // ASKING matters while a slot migrates, together with a redirect that does not exist here.
         // Requests wait while a prefix moves, so there is nothing to remember.
         _ => {}
     }
     context.ok()
+}
+
+fn max_age_of(args: Args<'_>) -> Result<Option<u32>, CommandError> {
+    match args.len() {
+        1 => Ok(None),
+        3 if is_option(args, 1, "maxage") => ReadSession::parse_max_age(args.arg(2)).map(Some),
+        _ => Err(CommandError::arity("readonly")),
+    }
 }

@@ -241,6 +241,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::RouteExplain => route::explain(context),
         C::RouteAtomic => route::atomic(context),
         C::RouteMode => route::mode(context),
+        C::RouteToken => route::token(context),
         C::GroupList => group::list::list(context),
         C::GroupInfo => group::info::info(context),
         C::GroupAdd | C::GroupRemove | C::GroupReplace | C::GroupTransfer => {

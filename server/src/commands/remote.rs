@@ -60,6 +60,12 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 out.bulk(&state.authority.placement().encode());
             }
         }
+        RemoteRequest::Readers(id) => {
+            if member_of(id).is_some_and(|group| group.standing().leads()) {
+                let readers = crate::status::readers::of_group(node, id);
+                out.bulk(&serde_json::to_vec(&readers).unwrap_or_default());
+            }
+        }
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -190,3 +190,17 @@ pub(super) fn atomic(context: &mut NodeContext<'_>) -> NodeOutcome {
     };
     context.ok()
 }
+
+/// `ROUTE TOKEN [token]`.
+pub(super) fn token(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let mut reads = context.session.client.reads.lock();
+    match context.args.len() {
+        2 => {}
+        3 => reads.adopt(context.args.arg(2))?,
+        _ => return Err(CommandError::arity("route|token")),
+    }
+    let token = reads.token(&context.node.core);
+    drop(reads);
+    context.encoder().bulk(token.as_bytes());
+    Ok(Flow::Continue)
+}

@@ -30,6 +30,7 @@ mod request;
 mod response;
 mod router;
 mod server;
+mod sync_token;
 mod transport;
 mod upstash;
 

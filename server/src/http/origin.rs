@@ -84,7 +84,10 @@ pub(super) fn allow_listed(node: &Node, request: &HttpRequest, response: &mut Ht
     };
     let mut set = |name, value| set_header(response, name, value);
     set("access-control-allow-origin", origin);
-    set("access-control-expose-headers", "etag, ttl");
+    set(
+        "access-control-expose-headers",
+        "etag, ttl, upstash-sync-token",
+    );
     if request.method() == Method::OPTIONS {
         let wanted = header(request, "access-control-request-headers");
         set("access-control-allow-headers", wanted.unwrap_or_default());

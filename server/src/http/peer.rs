@@ -18,6 +18,7 @@ use super::bridge::Bridge;
 use super::memory::ResponseMemory;
 use super::request::{HttpRequest, header};
 use super::response::{HttpError, check_reply};
+use super::sync_token::RequestReads;
 use super::transport::Transport;
 use crate::clients::ClientFlag;
 use crate::connection::Ends;
@@ -49,6 +50,7 @@ pub(super) struct HttpPeer {
     idle_bridge: Cell<Option<Bridge>>,
     /// The trace that the present request belongs to.
     traceparent: Cell<Option<Traceparent>>,
+    pub(super) reads: RequestReads,
 }
 
 impl HttpPeer {
@@ -68,6 +70,7 @@ impl HttpPeer {
             common_name: None,
             idle_bridge: Cell::new(None),
             traceparent: Cell::new(None),
+            reads: RequestReads::default(),
         }
     }
 
@@ -133,6 +136,7 @@ impl HttpPeer {
     }
 
     fn keep_bridge(&self, bridge: Bridge, last: &CommandBatch) {
+        self.reads.take_back(bridge.client());
         if !last.changes_session() {
             self.idle_bridge.set(Some(bridge));
         }
@@ -142,6 +146,7 @@ impl HttpPeer {
     pub(super) fn take_bridge(&self, user: &Arc<User>) -> Result<Bridge, HttpError> {
         let bridge = self.idle_or_new_bridge(user)?;
         bridge.set_traceparent(self.traceparent.get());
+        self.reads.lend(bridge.client());
         Ok(bridge)
     }
 

@@ -35,6 +35,7 @@ pub(super) async fn respond(
     };
     let mut response = routed.unwrap_or_else(HttpError::into_response);
     peer.memory.count(&mut response);
+    peer.reads.end(peer.node(), &mut response);
     set_header(&mut response, "cache-control", "no-store");
     // Values are written by clients, and must never run as a page or a script of this origin.
     set_header(&mut response, "x-content-type-options", "nosniff");
@@ -63,6 +64,7 @@ async fn route(peer: &HttpPeer, request: &mut HttpRequest) -> HttpResult {
     }
     let login = auth::log_in(peer, request)?;
     peer.note_traceparent(request);
+    peer.reads.begin(peer.node(), request)?;
     if login.user.needs_no_password() {
         origin::check_host(peer.node(), request)?;
     }

@@ -13,6 +13,7 @@ mod exposition;
 mod groups;
 mod open;
 mod planner;
+mod readers;
 mod redis;
 mod transactions;
 
@@ -49,6 +50,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     groups::write(node, &groups, &mut out);
     cluster::write(node, &mut out);
     transactions::write(node, &mut out);
+    readers::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(SPANS, node.core.tracer());

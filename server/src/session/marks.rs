@@ -15,13 +15,6 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// Whether this node's copy of a group may be shown to a client that allows copies. It must not
-    /// be older than what the client has seen.
-    #[must_use]
-    pub fn allow_copy(&self, target: Target) -> bool {
-        !self.ahead.contains(&target)
-    }
-
     /// Notes that a group has logged something for the client, or may have.
     pub fn note_write(&mut self, target: Target) {
         self.written.insert(target);
@@ -52,11 +45,11 @@ mod tests {
     #[test]
     fn after_an_answer_from_elsewhere_a_copy_is_shown_when_it_is_up_to_date() {
         let (mut marks, group) = (Marks::default(), Target::Group(GroupId(3)));
-        assert!(marks.allow_copy(group));
+        assert!(!marks.ahead.contains(&group));
         marks.note_answer(group, false);
-        assert!(!marks.allow_copy(group));
-        assert!(marks.allow_copy(GroupId(4).into()));
+        assert!(marks.ahead.contains(&group));
+        assert!(!marks.ahead.contains(&GroupId(4).into()));
         marks.note_answer(group, true);
-        assert!(marks.allow_copy(group));
+        assert!(!marks.ahead.contains(&group));
     }
 }

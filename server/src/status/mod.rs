@@ -10,6 +10,7 @@
 mod exchange;
 pub(crate) mod plan;
 pub(crate) mod problems;
+pub(crate) mod readers;
 pub(crate) mod report;
 pub(crate) mod snapshot;
 pub(crate) mod spread;

@@ -12,6 +12,7 @@ use bailiwick_state_machine::state::State;
 use serde::{Deserialize, Serialize};
 
 use super::plan::PlanReport;
+use super::readers::{self, ReaderReport};
 use super::spread::{self, RangesReport};
 use super::text::prefix_id;
 use crate::config::EvictionPolicy;
@@ -107,6 +108,8 @@ pub(crate) struct GroupReport {
     /// The numbers of transactions in doubt, by the names of their deciders.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) in_doubt: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) readers: Vec<ReaderReport>,
 }
 
 /// A member, as the leader sees it.
@@ -248,6 +251,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
         name: node.core.group_name(group.id()),
         members: of_members(&members),
         ranges: spread::ranges(node, group, prefixes),
+        readers: readers::of_group(node, group.id()),
         ..GroupReport::default()
     };
     // The state is locked for one prefix at a time, since writes wait meanwhile.

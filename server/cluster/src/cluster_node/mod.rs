@@ -231,6 +231,7 @@ impl NodeServices for ClusterNode {
                 | Service::Open
                 | Service::OpenReport
                 | Service::Remote
+                | Service::Near
                 | Service::Roster => others.push(frame),
             }
         }

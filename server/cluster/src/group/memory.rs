@@ -308,7 +308,7 @@ impl Group {
         }
         let (state, tuning) = (self.state_unless_held()?, self.tuning());
         let clock = AccessClock::new(tuning.access, self.time_ms(&state), fastrand::u64(..));
-        coldness(&state.keyspace, &tuning, &clock).filter(|_| !state.upstream.is_following())
+        coldness(&state, &tuning, &clock).filter(|_| !state.upstream.is_following())
     }
 }
 

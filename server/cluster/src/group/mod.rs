@@ -28,6 +28,7 @@ mod cluster_level;
 pub(crate) mod disk;
 mod hooks;
 mod host;
+mod leases;
 mod memory;
 mod observer;
 mod order;
@@ -62,6 +63,7 @@ pub use cluster_level::ClusterLevel;
 pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
 pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
+pub use leases::{LEASE_NS, Leases};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;
 pub use order::local::commit::is_suspendable;
@@ -220,6 +222,17 @@ impl Group {
         };
         // Before its first entry a group has nothing to read.
         (state.keyspace.databases() > 0 && !self.lacks_keys()).then_some(state)
+    }
+
+    /// The last entry that this node has applied. No client has seen a later one here.
+    #[must_use]
+    pub fn last_applied(&self) -> u64 {
+        self.shared.readers.applied()
+    }
+
+    /// What the group shares with the feeder of its readers.
+    pub(crate) fn readers(&self) -> &leases::ReaderPort {
+        &self.shared.readers
     }
 
     /// See [`Shared::lacks_keys`].
@@ -470,7 +483,7 @@ impl Group {
     }
 
     /// Gives the member a turn even if the group is quiet, so that it notices a change.
-    fn ask_for_turn(&self) {
+    pub(crate) fn ask_for_turn(&self) {
         if let Some(group_replica) = self.group_replica() {
             group_replica.inbox.push(Event::Look);
         }

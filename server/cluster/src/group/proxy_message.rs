@@ -4,6 +4,7 @@
 //! message  = READ  group id section*          read-only requests
 //!          | WRITE group id proposal          a proposal for the group's log
 //!          | DONE  group id leader outcome*   the outcomes, one per request
+//!          | DONE_AT group id leader applied outcome*   the same, to nodes of level 7
 //!          | ELSEWHERE group id leader        not taken; ask the leader, or another member
 //!          | REFUSED group id text            not executed, for this reason
 //!          | WOKEN count (incarnation number)*  the receiver's waiters with replies to fetch
@@ -47,6 +48,8 @@ pub enum ProxyMessage {
         request_batch: RequestBatch,
         /// The leader of the group.
         leader: Option<NodeId>,
+        /// An entry behind which the outcomes show nothing; not for nodes below level 7.
+        applied: Option<u64>,
         /// The outcomes.
         body: Bytes,
     },
@@ -86,6 +89,7 @@ const DONE: u8 = 3;
 const ELSEWHERE: u8 = 4;
 const REFUSED: u8 = 5;
 const WOKEN: u8 = 6;
+const DONE_AT: u8 = 7;
 
 impl ProxyMessage {
     /// The message as a frame.
@@ -108,10 +112,12 @@ impl ProxyMessage {
             Self::Done {
                 request_batch,
                 leader,
+                applied,
                 body,
             } => {
-                request_batch.put(&mut out, DONE);
+                request_batch.put(&mut out, applied.map_or(DONE, |_| DONE_AT));
                 put_varint(&mut out, leader.map_or(0, |node| node.0));
+                applied.iter().for_each(|it| put_varint(&mut out, *it));
                 out.extend_from_slice(body);
             }
             Self::Elsewhere {
@@ -167,9 +173,10 @@ impl ProxyMessage {
                 group: group(&mut reader)?,
                 body: payload.slice(reader.at()..),
             },
-            DONE => Self::Done {
+            DONE | DONE_AT => Self::Done {
                 request_batch: RequestBatch::take(&mut reader)?,
                 leader: node(&mut reader)?,
+                applied: (tag == DONE_AT).then(|| reader.varint()).transpose()?,
                 body: payload.slice(reader.at()..),
             },
             ELSEWHERE => Self::Elsewhere {
@@ -309,6 +316,13 @@ mod tests {
             ProxyMessage::Done {
                 request_batch,
                 leader: Some(NodeId(3)),
+                applied: None,
+                body: body.clone(),
+            },
+            ProxyMessage::Done {
+                request_batch,
+                leader: None,
+                applied: Some(300),
                 body,
             },
             ProxyMessage::Elsewhere {

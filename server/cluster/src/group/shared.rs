@@ -16,6 +16,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 
 use super::clock::{GroupClock, boot_ns};
 use super::disk::stall::StallWatch;
+use super::leases::ReaderPort;
 use super::memory::GroupMemory;
 use super::script::monitor::ScriptMonitor;
 use super::script::reader::ReadScriptWorker;
@@ -65,6 +66,7 @@ pub struct Shared {
     serves_all: AtomicBool,
     pub(super) hooks: GroupHooks,
     pub(super) standby: Arc<Standby>,
+    pub(super) readers: ReaderPort,
 }
 
 impl Shared {
@@ -72,7 +74,10 @@ impl Shared {
     #[must_use]
     pub fn new(state: State, tuning: Tuning, standing: Standing, hooks: GroupHooks) -> Self {
         hooks.cluster_level.raise(state.level);
+        let readers = ReaderPort::default();
+        readers.note_applied(state.applied);
         Self {
+            readers,
             serves_all: AtomicBool::new(state.authority.serves_all()),
             copies: state.copies.clone(),
             memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
@@ -168,6 +173,7 @@ impl Shared {
         self.note_served(state);
         self.hooks.cluster_level.raise(state.level);
         self.memory.note(state.memory_bytes());
+        self.readers.note_applied(state.applied);
         self.standby.summon_all();
         if let Some(wakeups) = &self.hooks.wakeups {
             wakeups.note_replaced(group, |id| state.waiters.get(id).is_some());

@@ -11,6 +11,7 @@
 
 mod item;
 mod mailbox;
+mod near;
 mod outcome;
 mod request;
 mod target;
@@ -24,6 +25,7 @@ use bailiwick_state_machine::state::replace_reply;
 pub use item::{Item, Transaction, TransactionStep};
 pub use mailbox::Mailbox;
 pub(crate) use mailbox::deliver;
+pub use near::{Freshness, NearCopy, NearRead, ReadBound, UNKNOWN_POSITION};
 pub use outcome::{ProposalOutcome, Timing, Unserved};
 pub use request::ProposalRequest;
 pub use target::{OpenPrefixId, Target};

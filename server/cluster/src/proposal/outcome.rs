@@ -36,6 +36,8 @@ pub struct ProposalOutcome {
     pub is_uncertain: bool,
     /// True if this node ran it, and so knows what its scripts have read.
     pub ran_here: bool,
+    /// If another node or a reader has answered: an entry behind which the replies show nothing.
+    pub position: Option<u64>,
     /// The groups of its keys, if it ran as a transaction across groups.
     pub involved: Vec<GroupId>,
     /// The calls that its scripts were denied, if this node ran it.

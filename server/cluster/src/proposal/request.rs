@@ -43,6 +43,8 @@ pub struct ProposalRequest {
     pub runs_script: bool,
     /// True if its client accepts this node's state, even if others are ahead.
     pub may_be_stale: bool,
+    /// The copy that is asked before the group.
+    pub near: Option<super::NearRead>,
     /// True if an item whose keys turn out to belong to several groups runs as a transaction.
     pub is_atomic: bool,
     /// True if the writes behind an item that is not served must not run.
@@ -75,6 +77,7 @@ impl Default for ProposalRequest {
             listener: 0,
             runs_script: false,
             may_be_stale: false,
+            near: None,
             is_atomic: false,
             keeps_order: false,
             logs_reads_before: 0,

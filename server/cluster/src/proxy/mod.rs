@@ -22,7 +22,7 @@ mod request_sender;
 mod service;
 mod work_queue;
 
-#[cfg(test)]
+pub(crate) use outcome::distribute;
 pub(crate) use request_batch::pack_writes;
 pub use request_sender::{Groups, RequestSender, Timeouts};
 pub use service::Proxy;

@@ -15,7 +15,7 @@ use crate::proposal::{Item, Proposal, Unserved};
 ///
 /// # Errors
 /// The outcomes do not match these requests; no reply was given then.
-pub(super) fn distribute(
+pub(crate) fn distribute(
     body: &[u8],
     proposals: &mut [Box<Proposal>],
     part_is_enough: bool,

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Links;
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{
     ReadView, ReplyLimits, RequestPlace, TimedCommand, as_sent, decode_proposal_head, may_be_slow,
@@ -26,8 +26,8 @@ use parking_lot::Mutex;
 use super::proxy_handler::{self, ProxyHandler};
 use super::read_traces::ReadTraces;
 use super::work_queue::{ProxyWork, WorkQueue};
-use crate::group::Group;
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
+use crate::group::{Group, Host};
 use crate::group_replicas::GroupReplicas;
 use crate::proposal::{Item, Mailbox, Proposal};
 
@@ -46,7 +46,7 @@ pub(super) fn thread_count() -> usize {
 
 /// What the threads share.
 pub(super) struct ProxyServer {
-    me: NodeId,
+    host: Arc<Host>,
     group_replicas: Arc<GroupReplicas>,
     links: Links,
     traces: Arc<ReadTraces>,
@@ -61,18 +61,16 @@ pub(super) struct ProxyServer {
 }
 
 impl ProxyServer {
-    /// Creates the server of node `me`.
     pub(super) fn new(
-        me: NodeId,
+        host: Arc<Host>,
         group_replicas: Arc<GroupReplicas>,
-        links: Links,
         traces: Arc<ReadTraces>,
         queue: Arc<WorkQueue>,
     ) -> Self {
         Self {
-            me,
+            links: host.links().clone(),
+            host,
             group_replicas,
-            links,
             traces,
             queue,
             mailbox: Arc::default(),
@@ -164,7 +162,7 @@ impl ProxyServer {
         ) {
             return match is_held_up {
                 true => self.put_off(from, request_batch, body),
-                false => self.send(from, &self.done(&group, request_batch, outcomes)),
+                false => self.send(from, &self.done(&group, (from, request_batch), outcomes)),
             };
         }
         drop(turn);
@@ -260,21 +258,28 @@ impl ProxyServer {
         let group_replica = group_replica.filter(|_| !served.outcomes.is_empty());
         let message = match group_replica.filter(|group_replica| group_replica.standing().serves())
         {
-            Some(group) => self.done(&group, served.request_batch, served.outcomes),
+            Some(group) => self.done(&group, (served.to, served.request_batch), served.outcomes),
             None => elsewhere(served.request_batch),
         };
         self.send(served.to, &message);
     }
 
-    fn done(&self, group: &Group, request_batch: RequestBatch, outcomes: Vec<u8>) -> ProxyMessage {
+    fn done(
+        &self,
+        group: &Group,
+        (to, request_batch): (NodeId, RequestBatch),
+        outcomes: Vec<u8>,
+    ) -> ProxyMessage {
+        let is_new = self.host.linked(to).is_some_and(|it| it.level >= Level::V7);
         let standing = group.standing();
         ProxyMessage::Done {
             request_batch,
             leader: if standing.leads() {
-                Some(self.me)
+                Some(self.host.me().node)
             } else {
                 standing.leader()
             },
+            applied: is_new.then(|| group.last_applied()),
             body: outcomes.into(),
         }
     }

@@ -34,7 +34,7 @@ use super::outcome;
 use super::request_batch::{is_new_to_some, pack_reads, pack_writes, shares};
 use crate::group::batch_clients::{BatchClients, BatchName};
 use crate::group::proxy_message::{ProxyMessage, RequestBatch};
-use crate::proposal::{Item, Proposal};
+use crate::proposal::{Item, Proposal, UNKNOWN_POSITION};
 use crate::trace::TraceNotice;
 
 /// Requests beyond this many bytes go into the next request batch.
@@ -76,6 +76,8 @@ pub struct RequestSender {
     /// The number of the last request batch of reads, for any group.
     last_read: u64,
     group_queues: BTreeMap<GroupId, GroupQueue>,
+    /// For each group, the last entry that any answer has shown.
+    pub(super) positions: BTreeMap<GroupId, u64>,
     up: BTreeSet<NodeId>,
     outages: Outages,
     messages: Vec<(NodeId, ProxyMessage)>,
@@ -94,6 +96,7 @@ impl RequestSender {
             timeouts,
             last_read: origin.incarnation << INCARNATION_SHIFT,
             group_queues: BTreeMap::new(),
+            positions: BTreeMap::new(),
             up: BTreeSet::new(),
             outages: Outages::default(),
             messages: Vec::new(),
@@ -160,10 +163,11 @@ impl RequestSender {
             ProxyMessage::Done {
                 request_batch,
                 leader,
+                applied,
                 body,
             } => {
                 self.note_leader(from, request_batch.group, leader, now);
-                self.done(from, request_batch, &body);
+                self.done(from, request_batch, (applied, &body));
             }
             ProxyMessage::Elsewhere {
                 request_batch,
@@ -289,10 +293,22 @@ impl RequestSender {
         claim.map_or(heard.leader, |(node, _)| Some(node))
     }
 
-    fn done(&mut self, from: NodeId, request_batch: RequestBatch, body: &Bytes) {
+    fn done(
+        &mut self,
+        from: NodeId,
+        request_batch: RequestBatch,
+        (applied, body): (Option<u64>, &Bytes),
+    ) {
         let Some(mut pending) = self.take(request_batch) else {
             return;
         };
+        let position = applied.unwrap_or(UNKNOWN_POSITION);
+        let highest = self.positions.entry(request_batch.group).or_default();
+        // Only members of an earlier build leave it unknown, and then the group has no readers.
+        *highest = applied.unwrap_or(0).max(*highest);
+        for proposal in &mut pending.proposals {
+            proposal.outcome.position = proposal.outcome.position.max(Some(position));
+        }
         if let Err(error) = outcome::distribute(body, &mut pending.proposals, request_batch.reads) {
             tracing::error!(peer = from.0, %error, "malformed reply from another node");
             self.fail(pending.proposals, &CommandError::UNCERTAIN);

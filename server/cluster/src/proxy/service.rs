@@ -86,11 +86,9 @@ impl Proxy {
         let _ = self.wakeups.set(group_replicas.wakeups.clone());
         let traces = Arc::new(ReadTraces::new(group_replicas.tracer.clone()));
         let _ = self.read_traces.set(traces.clone());
-        let (me, links) = (NodeId(self.node.into()), self.host.links().clone());
         let server = ProxyServer::new(
-            me,
+            self.host.clone(),
             group_replicas.clone(),
-            links,
             traces,
             self.queue.clone(),
         );
@@ -183,6 +181,13 @@ impl Proxy {
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<NodeId> {
         self.request_sender.lock().leader(group, &*self.groups)
+    }
+
+    /// For each group, the last entry that another node has shown to this one's clients.
+    pub(crate) fn positions(&self) -> Vec<(GroupId, u64)> {
+        let request_sender = self.request_sender.lock();
+        let positions = request_sender.positions.iter();
+        positions.map(|(group, it)| (*group, *it)).collect()
     }
 
     /// Checks again: a leader or member may have become known.

@@ -30,6 +30,8 @@ pub enum RemoteRequest {
     },
     /// A node's sizes and samples of ranges, for the planner.
     RangeLoads,
+    /// The readers of a group, for its leader.
+    Readers(GroupId),
 }
 
 impl RemoteRequest {
@@ -50,6 +52,7 @@ impl RemoteRequest {
                 disk_bytes,
             } => (6, vec![memory_bytes, disk_bytes]),
             Self::RangeLoads => (7, Vec::new()),
+            Self::Readers(group) => (20, vec![group.0.into()]),
         };
         out.push(kind);
         numbers
@@ -83,6 +86,7 @@ impl RemoteRequest {
                 disk_bytes: reader.varint()?,
             },
             [7] => Self::RangeLoads,
+            [20] => Self::Readers(group(reader)?),
             _ => return Err(DecodeError::Malformed(0)),
         })
     }

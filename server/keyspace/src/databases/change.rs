@@ -29,6 +29,7 @@ impl Keyspace {
             self.remember(slot, database, key);
         }
         self.partitions[slot].note(database, key);
+        self.taps.note(database, key);
         self.awaited.note_set(database, key);
         self.change_table(slot, database, change)
     }
@@ -51,6 +52,7 @@ impl Keyspace {
         }
         let partition = &mut self.partitions[slot];
         partition.note(database, key);
+        self.taps.note(database, key);
         Some(self.change_table(slot, database, change))
     }
 

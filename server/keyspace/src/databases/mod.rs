@@ -17,6 +17,7 @@ mod partitions;
 mod patches;
 mod read_log;
 mod sorting;
+mod taps;
 mod undo;
 mod watch;
 
@@ -24,6 +25,7 @@ use std::collections::BTreeMap;
 
 pub use read_log::ReadLog;
 pub use sorting::SORT_STEP_KEYS;
+pub use taps::KeyTap;
 pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
@@ -79,6 +81,7 @@ pub struct Keyspace {
     pub awaited: Awaited,
     /// Reads that the other replicas are to count. Not part of the state.
     pub read_log: ReadLog,
+    taps: taps::Taps,
     /// True while the commands of a Redis master run, for which no key has expired.
     pub ignores_expiry: bool,
     /// Record of changes, while they may have to be rolled back.
@@ -120,6 +123,7 @@ impl Keyspace {
             garbage: Vec::new(),
             awaited: Awaited::default(),
             read_log: ReadLog::default(),
+            taps: taps::Taps::default(),
             ignores_expiry: false,
             undo: None,
             spare_undo: None,
@@ -279,6 +283,7 @@ impl Keyspace {
                 let partition = &mut self.partitions[slot];
                 for key in &keys {
                     partition.note(database, key);
+                    self.taps.note(database, key);
                     self.awaited.note_change(database, key);
                 }
             }
@@ -326,6 +331,7 @@ impl Keyspace {
                 std::mem::replace(table, Table::new(seed))
             });
             self.partitions[slot].note_all();
+            self.taps.note_all();
             match &mut self.undo {
                 Some(undo) => undo.note_cleared(slot, database, cleared),
                 None => self.garbage.push(Garbage::Table(cleared)),
@@ -347,6 +353,7 @@ impl Keyspace {
             }
         }
         self.totals.swap(first, second);
+        self.taps.note_all();
         self.awaited.note_all();
         if let Some(undo) = &mut self.undo {
             undo.note_swapped(first, second);

@@ -85,6 +85,9 @@ impl Keyspace {
     /// Drops a partition with all its keys.
     pub fn drop_partition(&mut self, prefix: &[u8]) {
         let partition = self.take_partition(prefix);
+        if partition.is_visible() {
+            self.taps.note_partition(prefix);
+        }
         let tables = partition
             .tables
             .into_iter()

@@ -14,11 +14,11 @@ impl Keyspace {
         patch: &Patch<'_>,
         access: u32,
     ) -> bool {
-        let Some(&slot) = self.staged.get(prefix) else {
+        let Some(slot) = self.find_partition(prefix) else {
             return false;
         };
         let (seed, stamp) = (self.seed, self.stamp(access));
-        self.change_in(slot as usize, database, key, |table| {
+        self.change_in(slot, database, key, |table| {
             patch.apply(table, key, seed, stamp)
         })
     }

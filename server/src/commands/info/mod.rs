@@ -8,6 +8,7 @@
 pub(super) mod keyspace;
 mod master;
 mod newer;
+mod readers;
 mod redis;
 pub(super) mod replication;
 pub(super) mod state;
@@ -157,6 +158,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Transactions",
         by_default: false,
         content: Content::Node(transactions::section),
+    },
+    InfoSection {
+        title: "Readers",
+        by_default: false,
+        content: Content::Node(readers::section),
     },
     InfoSection {
         title: "Keyspace",

@@ -7,6 +7,7 @@
 mod in_doubt;
 pub(super) mod open_info;
 pub(super) mod policy;
+mod readers;
 pub(super) mod reclaim;
 mod report;
 pub(super) mod spread;

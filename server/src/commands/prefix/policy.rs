@@ -12,6 +12,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::policy::{Policies, Policy, PolicyChange, PolicyError, is_rule_name};
 
 use super::open_info::text;
+use super::readers::ReaderList;
 use super::{is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
@@ -102,22 +103,28 @@ pub(in crate::commands) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
 }
 
 /// The rules that hold for a prefix, as a part of `PREFIX INFO`.
-pub(super) struct PolicyReport(Policy);
+pub(super) struct PolicyReport(Policy, Option<ReaderList>);
 
 impl PolicyReport {
     pub(super) fn of(node: &Node, prefix: &[u8]) -> Self {
-        Self(node.core.policies().effective(prefix))
+        let policy = node.core.policies().effective(prefix);
+        let readers = policy
+            .readers
+            .as_ref()
+            .map(|_| ReaderList::of(node, prefix));
+        Self(policy, readers)
     }
 
     /// The number of pairs that it writes.
     pub(super) fn pairs(&self) -> usize {
-        usize::from(self.0 != Policy::default())
+        usize::from(self.0 != Policy::default()) + usize::from(self.1.is_some())
     }
 
     pub(super) fn write(&self, out: &mut Encoder<'_>) {
         if self.0 != Policy::default() {
             text("policy", &self.0.to_string(), out);
         }
+        self.1.iter().for_each(|readers| readers.write(out));
     }
 }
 
@@ -170,7 +177,7 @@ fn check_feasible(
     }
 
     if let Some(Some(_)) = change.readers {
-        return unavailable("READERS");
+        super::readers::check_feasible(_node, _prefix)?;
     }
 
     if let Some(Some(_)) = change.delimiter {

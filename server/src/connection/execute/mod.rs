@@ -25,6 +25,7 @@
 mod admission;
 mod busy;
 mod fast_path;
+mod near;
 mod node_command;
 mod overtaking;
 mod reads;
@@ -53,7 +54,7 @@ use super::measure::trace::sets_traceparent;
 use super::wire::foreign::{Foreign, is_http_header};
 use super::wire::push::ends_listening;
 use super::{Connection, End, FLUSH_BYTES, blocking};
-use crate::clients::{ClientFlag, bump};
+use crate::clients::bump;
 use crate::clock;
 use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
@@ -223,6 +224,7 @@ impl Connection {
         proposal.request.may_be_stale = self.accepts_copy(proposal.request.target);
         let told = self.listeners_for(&proposal);
         proposal.request.given = told.map(|told| (told, false));
+        self.offer_to_copies(&mut proposal);
         let worker = self.guard.worker.clone();
         let mut before = proposal.outcome.replies.len();
         let (has_items, began_ns) = (!proposal.request.items.is_empty(), worker.batch_began_ns());
@@ -273,11 +275,13 @@ impl Connection {
 
     /// Whether this node's copy of a group may answer the client, even if others are ahead.
     fn accepts_copy(&self, target: Target) -> bool {
-        self.session.client.has(ClientFlag::Readonly) && self.session.marks.allow_copy(target)
+        let ahead = near::groups_ahead(&self.guard.worker.node.core, &self.session);
+        ahead.is_some_and(|ahead| !ahead.contains(&target))
     }
 
     /// Notes what the client has seen of a group, and done to it, by an answered proposal.
     fn note_marks(&mut self, proposal: &Proposal) {
+        self.note_position(proposal);
         let target = proposal.request.target;
         // A group that could not be reached has shown the client nothing.
         let failures = &proposal.outcome.failures;
@@ -414,7 +418,7 @@ impl Connection {
                 run.reads.finish();
                 let reader = self.reader();
                 let step = self.run_own(command, args, (target, items), out);
-                run.reads.renew_watch();
+                run.reads.renew(&self.session);
                 if matches!(step, Step::Behind(Stop::Propose)) {
                     proposal.request.note_scripts();
                     if proposal.request.runs_script {

@@ -148,6 +148,7 @@ impl Connection {
                 | Pending::Migrate
         ) {
             // Any node may answer these requests.
+            self.note_detour();
             for group in self.guard.worker.node.core.group_replicas.all().keys() {
                 self.session.marks.note_answer((*group).into(), false);
             }

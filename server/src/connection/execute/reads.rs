@@ -25,7 +25,8 @@ use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::upstream::FollowMode;
 use parking_lot::RwLockReadGuard;
 
-use crate::clients::{Client, ClientFlag};
+use super::near::groups_ahead;
+use crate::clients::Client;
 use crate::connection::FLUSH_BYTES;
 use crate::session::Session;
 use crate::worker::Worker;
@@ -74,17 +75,13 @@ impl<'a> Reads<'a> {
         group_replicas: &'a BTreeMap<GroupId, Arc<Group>>,
         session: &Session,
     ) -> Self {
-        let may_be_stale = session.client.has(ClientFlag::Readonly);
+        let ahead = groups_ahead(&worker.node.core, session);
         Self {
             worker,
             group_replicas,
             touch: !session.no_touch,
-            may_be_stale,
-            ahead: if may_be_stale {
-                session.marks.ahead.clone()
-            } else {
-                BTreeSet::new()
-            },
+            may_be_stale: ahead.is_some(),
+            ahead: ahead.unwrap_or_default(),
             watches_fast: worker.node.profiler.times_all(),
             last_nanos: 0,
             prefetched: 0,
@@ -115,8 +112,11 @@ impl<'a> Reads<'a> {
         self.watches_fast
     }
 
-    /// Looks again whether it has, after a command that may have changed that.
-    pub(super) fn renew_watch(&mut self) {
+    /// Looks again whether it has, and what the client accepts, after a command that may have changed
+    /// these.
+    pub(super) fn renew(&mut self, session: &Session) {
+        let ahead = groups_ahead(&self.worker.node.core, session);
+        (self.may_be_stale, self.ahead) = (ahead.is_some(), ahead.unwrap_or_default());
         self.watches_fast = self.worker.node.profiler.times_all();
     }
 

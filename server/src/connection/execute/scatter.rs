@@ -202,6 +202,7 @@ impl Connection {
             let args = whole.request.args(request);
             part.requests.push(&mut part.buffer, args.iter());
         }
+        (parts.iter_mut()).for_each(|(_, part)| self.offer_to_copies(part));
         parts
     }
 }

@@ -165,6 +165,7 @@ impl Connection {
 
     /// Notes that the client may have written in these groups, or seen more than this node's copies have.
     pub(crate) fn note_involved(&mut self, groups: &[GroupId], has_written: bool) {
+        self.note_detour();
         for &group in groups {
             self.session.marks.note_answer(group.into(), false);
             if has_written {

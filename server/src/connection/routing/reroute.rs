@@ -34,6 +34,7 @@ impl Connection {
     /// the error that stands in their place.
     pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
         let (target, awaited) = (proposal.request.target, self.resumption.hand_back(proposal));
+        self.note_detour();
         proposal.outcome.refused.clear();
         let unserved = std::mem::take(&mut proposal.outcome.unserved);
         let replies = std::mem::take(&mut proposal.outcome.replies);

@@ -2,6 +2,7 @@
 //! `bailiwick status` both come from here.
 
 mod maintenance;
+mod readers;
 
 use std::collections::BTreeMap;
 
@@ -73,6 +74,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
             found.extend(of_disk(node.id, report));
         }
     }
+    found.extend(readers::problems(status));
     found.extend(gaps);
     found.extend(maintenance::problems(status));
     found.sort_by_key(|problem| problem.severity);

@@ -32,6 +32,7 @@
 
 mod codec;
 mod cordons;
+mod coverage;
 mod destination;
 mod domain;
 mod groups;
@@ -64,6 +65,7 @@ use crate::policy::Policies;
 use crate::transactions::Transactions;
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
+pub use coverage::{CopyFence, Coverage, KeySet};
 pub use domain::{Arriving, Delegated, Departed, Domain, Moving, Owned, Phase, Staged};
 pub use holdings::Holdings;
 pub(crate) use not_served::CROSSSLOT;
@@ -181,6 +183,8 @@ enum Fence {
     One(Box<[u8]>),
     /// The domains must be searched.
     Domains,
+    /// This is no group, but the copy of a reader.
+    Copy(Box<CopyFence>),
 }
 
 impl Authority {

@@ -35,6 +35,7 @@ impl Authority {
         match &self.fence {
             Fence::All => Place::Here,
             Fence::One(prefix) if key.starts_with(prefix) => Place::Here,
+            Fence::Copy(fence) => fence.place(key),
             _ => self.look_up(key),
         }
     }

@@ -526,6 +526,19 @@ static ROUTE_SUBCOMMANDS: &[Command] = &[
         handler: Handler::Node(NodeCommand::RouteMode),
         ..DEFAULT
     },
+    Command {
+        name: "token",
+        arity: -2,
+        flags: ANYTIME | Flag::Noscript as u32 | Flag::Level7 as u32,
+        group: Group::Cluster,
+        since: "0.2.0",
+        complexity: "O(N) where N is the number of groups",
+        summary: "Returns a token of what this connection has seen and written, after adding that of another one.",
+        syntax: "[token]",
+        parent: "route",
+        handler: Handler::Node(NodeCommand::RouteToken),
+        ..DEFAULT
+    },
 ];
 
 /// Returns the row of a subcommand that changes a group.

@@ -87,11 +87,13 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "readonly",
+        arity: -1,
         flags: FAST | ANYTIME,
         categories: Category::Connection as u32,
         group: Group::Cluster,
         since: "3.0.0",
-        summary: "Lets reads show what this node has, which may be behind the leader.",
+        summary: "Lets reads show what a copy in this region has, which may be behind the leader.",
+        syntax: "[MAXAGE milliseconds]",
         handler: Handler::Node(NodeCommand::Readonly),
         ..DEFAULT
     },

@@ -97,6 +97,7 @@ pub enum NodeCommand {
     RouteAtomic,
     RouteExplain,
     RouteMode,
+    RouteToken,
     GroupList,
     GroupInfo,
     GroupAdd,

@@ -151,6 +151,25 @@ impl Policies {
         self.readers.longest(key)
     }
 
+    /// Whether any prefix has readers.
+    #[must_use]
+    #[inline]
+    pub fn has_readers(&self) -> bool {
+        !self.readers.is_empty()
+    }
+
+    /// Returns the prefixes that have a rule about readers, in byte order.
+    pub fn all_readers(&self) -> impl Iterator<Item = (&[u8], &Readers)> {
+        self.readers.iter()
+    }
+
+    /// Whether writes of a key wait for its readers.
+    #[must_use]
+    #[inline]
+    pub fn is_fresh(&self, key: &[u8]) -> bool {
+        self.has_readers() && self.readers(key).is_some_and(|(_, it)| it.is_fresh)
+    }
+
     /// Returns the rule by which a key is part of a child, and the prefix of that rule.
     #[must_use]
     #[inline]

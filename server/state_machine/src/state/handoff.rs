@@ -52,6 +52,8 @@ pub struct Exported {
     sent: HashMap<u64, u64>,
     digest: u64,
     large: LargeKeys,
+    /// True if keys are taken from whichever partition has them.
+    is_of_visible_keys: bool,
 }
 
 impl Exported {
@@ -129,12 +131,24 @@ impl State {
             if chunk.len() >= max_bytes {
                 return (chunk, done);
             }
-            match self.keyspace.partition_entry(prefix, *database, key) {
+            match self.entry_to_export(prefix, (*database, key), exported) {
                 Some(entry) => put_entry(entry, *database, &mut chunk, exported),
                 None => put_gone(*database, key, &mut chunk, exported),
             }
         }
         (chunk, keys.len())
+    }
+
+    fn entry_to_export(
+        &self,
+        prefix: &[u8],
+        (database, key): (usize, &[u8]),
+        exported: &Exported,
+    ) -> Option<&Entry> {
+        match exported.is_of_visible_keys {
+            true => self.keyspace.entry(database, key),
+            false => self.keyspace.partition_entry(prefix, database, key),
+        }
     }
 }
 

@@ -23,6 +23,7 @@ mod handoff;
 mod origins;
 mod outlet;
 mod read_view;
+pub mod readers;
 mod removals;
 mod serve;
 #[cfg(test)]

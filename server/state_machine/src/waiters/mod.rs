@@ -69,6 +69,16 @@ impl Waiters {
         self.waiting.is_empty() && self.served.is_empty()
     }
 
+    /// Returns the lists with this head to which a waiter pushes when it is served.
+    pub(crate) fn destinations_with<'a>(
+        &'a self,
+        head: &'a [u8],
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let rest = self.destinations.range(Box::<[u8]>::from(head)..);
+        rest.map(|(key, _)| &**key)
+            .take_while(move |key| key.starts_with(head))
+    }
+
     /// Returns the number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -190,7 +190,7 @@ impl EntryBuilder {
         let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
         let (allowance, random) = (shared.memory.allowance(&tuning), || self.random.u64(..));
         let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
-        let mut room = make_room(&state.keyspace, allowance, &tuning, &clock, random);
+        let mut room = make_room(state, allowance, &tuning, &clock, random);
         if let Some(budget) = &mut room.budget {
             // The node's other groups see the same free memory, and may be using it at this moment.
             budget.growth_bytes /= shared.memory.sharers();

@@ -6,6 +6,8 @@
 
 use bailiwick_keyspace::{AccessClock, Entry, Keyspace, Sampler};
 use bailiwick_state_machine::commands::MemoryBudget;
+use bailiwick_state_machine::policy::Policies;
+use bailiwick_state_machine::state::State;
 
 use crate::group::memory::Allowance;
 use crate::group::tuning::{Eviction, Tuning};
@@ -44,12 +46,13 @@ pub struct EvictionPlan {
 
 /// Finds victims until the keyspace is within its allowance.
 pub fn make_room(
-    keyspace: &Keyspace,
+    state: &State,
     allowance: Allowance,
     tuning: &Tuning,
     clock: &AccessClock,
     mut random: impl FnMut() -> u64,
 ) -> EvictionPlan {
+    let (keyspace, policies) = (&state.keyspace, state.authority.policies());
     let mut bytes = keyspace.memory_bytes() as u64;
     let mut room = EvictionPlan::default();
     let evicts = tuning.eviction != Eviction::None && bytes > allowance.target_bytes;
@@ -59,7 +62,9 @@ pub fn make_room(
         Vec::new()
     };
     while evicts && bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
-        let Some((database, entry)) = choose(&samplers, tuning, clock, &room, &mut random) else {
+        let Some((database, entry)) =
+            choose((&samplers, policies), tuning, clock, &room, &mut random)
+        else {
             break;
         };
         bytes = bytes.saturating_sub(entry.memory_bytes() as u64);
@@ -80,10 +85,11 @@ pub fn make_room(
 
 /// Returns the mean priority of the keys that would be evicted next, for comparing groups under the
 /// same policy; `None` if no key can be evicted.
-pub fn coldness(keyspace: &Keyspace, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
-    let (samplers, none) = (samplers(keyspace), EvictionPlan::default());
+pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
+    let (samplers, none) = (samplers(&state.keyspace), EvictionPlan::default());
+    let keys = (&samplers[..], &**state.authority.policies());
     let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
-        let (_, entry) = choose(&samplers, tuning, clock, &none, &mut || clock.random())?;
+        let (_, entry) = choose(keys, tuning, clock, &none, &mut || clock.random())?;
         score(entry, tuning.eviction, clock)
     });
     let (sum, count) = scores.fold((0, 0), |(sum, count), it| (sum + u128::from(it), count + 1));
@@ -96,7 +102,7 @@ fn samplers(keyspace: &Keyspace) -> Vec<Sampler<'_>> {
 }
 
 fn choose<'a>(
-    samplers: &[Sampler<'a>],
+    (samplers, policies): (&[Sampler<'a>], &Policies),
     tuning: &Tuning,
     clock: &AccessClock,
     room: &EvictionPlan,
@@ -112,7 +118,9 @@ fn choose<'a>(
             let Some(entry) = sampler.random(random()) else {
                 break;
             };
-            let Some(score) = score(entry, tuning.eviction, clock) else {
+            // Readers could not be told in time.
+            let score = score(entry, tuning.eviction, clock);
+            let Some(score) = score.filter(|_| !policies.is_fresh(entry.key())) else {
                 continue;
             };
             wanted -= 1;

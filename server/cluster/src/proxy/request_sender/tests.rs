@@ -111,6 +111,7 @@ fn done(request_batch: RequestBatch, leader: u64, replies: &[&[u8]]) -> ProxyMes
     ProxyMessage::Done {
         request_batch,
         leader: Some(NodeId(leader)),
+        applied: None,
         body: body.into(),
     }
 }

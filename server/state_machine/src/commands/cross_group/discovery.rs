@@ -43,7 +43,9 @@ pub(super) fn run_decisive(
         (*ctx.growth_left, runs) = (growth_left, runs + 1);
         let (authority, known) = (&mut *ctx.authority, found.len());
         let is_free = |key: &[u8]| {
+            // Readers have to be told of a FRESH key before the entry that changes it.
             authority.place(key) == Place::Here
+                && !authority.policies().is_fresh(key)
                 && (authority.transactions.conflict(once(key), priority, false)).is_none()
         };
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());

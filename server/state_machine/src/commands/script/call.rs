@@ -409,6 +409,11 @@ fn end_by_keys(
         Access::Nothing => return Err(NOT_ALLOWED),
     };
     let scope = running.input.scope;
+    if scope.is_none()
+        && let Some(end) = end_by_readers(running, authority, command, args)?
+    {
+        return Ok(Some(end));
+    }
     if authority.serves_all() && scope.is_none() || command.keys.are_hidden_at(running.level, args)
     {
         return Ok(None);
@@ -446,6 +451,41 @@ fn end_by_keys(
             None
         }
     })
+}
+
+/// Keeps a script from changing `FRESH` keys of which their readers were not told. It runs again as
+/// a transaction, which names them.
+fn end_by_readers(
+    running: &Running<'_, '_>,
+    authority: &Authority,
+    command: &Command,
+    args: Args<'_>,
+) -> Result<Option<Ended>, CommandError> {
+    let (policies, is_keyless) = (authority.policies(), command.keys == Keys::None);
+    let Access::Write(context) = &running.access else {
+        return Ok((is_keyless && authority.is_of_copy()).then_some(Ended::Several));
+    };
+    // A batch of a Redis master is announced as a change of all keys.
+    if !policies.has_readers() || !command.is_write() || context.keyspace.ignores_expiry {
+        return Ok(None);
+    }
+    if is_keyless && policies.all_readers().any(|(_, it)| it.is_fresh) {
+        return Err(CommandError::composed(format!(
+            "ERR '{}' may change the keys of a FRESH prefix; call it outside of a script",
+            command.name
+        )));
+    }
+    let is_declared = |key: &[u8]| {
+        running.terms.is_some_and(|terms| {
+            let mut declared = Keys::counted(2).indexes(terms.request);
+            declared.any(|at| terms.request.arg(at) == key)
+        })
+    };
+    let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
+    let key = keys.find(|key| {
+        policies.is_fresh(key) && authority.place(key) == Place::Here && !is_declared(key)
+    });
+    Ok(key.map(|key| Ended::NotServed(NotServed::Scattered { key: key.to_vec() })))
 }
 
 /// Runs a command unless its reply is too long. The limits are fixed, so that all replicas agree.

@@ -62,6 +62,7 @@ pub(super) fn takes(command: &Command, words: usize, level: Level) -> bool {
     match (command.parent, command.name) {
         ("", "replicaof" | "slaveof") => words == 3,
         ("group", "replace") => words == 4,
+        ("", "readonly") => words == 1,
         _ if level >= Level::V6 => true,
         ("prefix", "create") => words >= 5,
         ("prefix", "drop") => words == 3,

@@ -276,6 +276,25 @@ impl Scripts {
         self.libraries.clear();
     }
 
+    /// The libraries and the loaded scripts, which all groups have. The text of an EVAL is left out: it
+    /// may contain data that has to stay in its region.
+    pub(crate) fn shared(&self) -> Self {
+        let loaded = self.scripts.iter().filter(|(_, it)| it.used.is_none());
+        Self {
+            scripts: loaded.map(|(name, it)| (*name, it.clone())).collect(),
+            libraries: self.libraries.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Changes with [`Scripts::shared`]; 0 if that is empty.
+    pub(crate) fn shared_digest(&self) -> u64 {
+        let loaded = self.scripts.iter().filter(|(_, it)| it.used.is_none());
+        let libraries = self.libraries.values().map(|it| &it.digest);
+        let digests = loaded.map(|(name, _)| name).chain(libraries);
+        digests.fold(0, |sum, it| sum.wrapping_add(xxh3_64(it)))
+    }
+
     /// A digest of all scripts and libraries.
     #[must_use]
     pub fn digest(&self) -> u64 {

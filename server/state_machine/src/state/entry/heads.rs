@@ -92,9 +92,10 @@ pub fn is_seal(entry: &[u8]) -> bool {
 }
 
 /// Commands by which groups transfer prefixes to each other.
-const ORDERS: [&[u8]; 17] = [
+const ORDERS: [&[u8]; 19] = [
     b"_ABORT",
     b"_COMMIT",
+    b"_COPYPOLICIES",
     b"_CORDON",
     b"_DELEGATE",
     b"_DEPART",
@@ -108,6 +109,7 @@ const ORDERS: [&[u8]; 17] = [
     b"_NODEFORGET",
     b"_NODEJOIN",
     b"_RECLAIM",
+    b"_SETPOLICIES",
     b"_SETTLE",
     b"_THAW",
 ];

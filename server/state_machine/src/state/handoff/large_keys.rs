@@ -72,6 +72,14 @@ impl Exported {
         exported
     }
 
+    /// The same for an export of single keys, whichever partition has them.
+    pub(crate) fn of_visible_keys(patch_above_bytes: usize) -> Self {
+        Self {
+            is_of_visible_keys: true,
+            ..Self::with_patches_above(patch_above_bytes)
+        }
+    }
+
     /// Whether [`State::export_patches`] has something to send. That comes before further keys.
     #[must_use]
     pub fn has_patches(&self) -> bool {
@@ -104,7 +112,7 @@ impl State {
         {
             let start = chunk.len();
             // The key may have changed in any way since it began to wait.
-            match self.keyspace.partition_entry(prefix, database, &key) {
+            match self.entry_to_export(prefix, (database, &key), exported) {
                 Some(entry) if exported.large.is_large(entry) => {
                     out.charge(key.len());
                     if !self.put_patch((entry, database), &mut out, &mut chunk, exported) {

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::Member;
 use super::in_flight::GAPS;
+use super::leading::announcing::concerns_readers;
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
 use crate::group::batch_clients::{BatchName, NotedBatch};
@@ -27,6 +28,9 @@ const MAX_PROPOSAL_BATCHES: usize = 4;
 /// The same if a majority is far. A follower's batch takes two round trips, and one leaves with
 /// each gap.
 const MAX_FAR_PROPOSAL_BATCHES: usize = 4 * GAPS as usize;
+
+/// The same for batches that wait for readers.
+const MAX_ANNOUNCED_BATCHES: usize = 1024;
 
 /// An encoded proposal of another node.
 pub(super) struct Forwarded {
@@ -152,7 +156,21 @@ impl Member {
             Some(_) => MAX_FAR_PROPOSAL_BATCHES,
             None => MAX_PROPOSAL_BATCHES,
         };
-        while !self.waiting.is_empty() && self.proposal_batches.len() < max_batches {
+        // Proposals that wait for readers are kept apart, too, so that they hold up no others.
+        let shared = self.shared.clone();
+        let has_readers = shared.state().authority.policies().has_readers();
+        let is_announced =
+            |it: &Proposal| has_readers && concerns_readers(&shared.state().authority, it);
+        while let Some((_, first)) = self.waiting.front() {
+            let are_announced = is_announced(first);
+            let max_batches = if are_announced {
+                MAX_ANNOUNCED_BATCHES
+            } else {
+                max_batches
+            };
+            if self.proposal_batches.count(are_announced) >= max_batches {
+                return;
+            }
             let mut bytes = self.proposal_batches.bytes();
             if bytes >= PENDING_BYTES {
                 return;
@@ -161,9 +179,9 @@ impl Member {
             let mut deadline = u64::MAX;
             while bytes < PENDING_BYTES
                 && let Some((_, next)) = self.waiting.front()
-                && proposals
-                    .last()
-                    .is_none_or(|last| !is_new(last) && !is_new(next))
+                && proposals.last().is_none_or(|last| {
+                    !is_new(last) && !is_new(next) && is_announced(next) == are_announced
+                })
                 && let Some((until, proposal)) = self.waiting.pop_front()
             {
                 bytes += proposal.request.bytes();
@@ -178,6 +196,9 @@ impl Member {
                 .proposal_batches
                 .open(proposals, refusals, deadline, noted);
             self.proposal_batches.opened_at = now;
+            if are_announced {
+                self.proposal_batches.note_announced(sequence);
+            }
             self.traced
                 .extend(traces.into_iter().map(|parent| TraceNotice {
                     group: self.options.group,

@@ -4,6 +4,7 @@
 //! others forwarded. An entry's time is the group's, which the leader keeps (`timekeeping`).
 //! Whether it may follow entries that are not decided yet is up to `in_flight`.
 
+pub(super) mod announcing;
 mod unserved;
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
@@ -124,7 +125,9 @@ impl Leading {
 
 impl Member {
     /// Detects the beginning and the end of a leadership.
-    pub(super) fn note_leadership(&mut self) {
+    pub(super) fn note_leadership(&mut self, now: u64) {
+        let leadership = self.replica.leadership();
+        (self.shared.readers.leases.lock()).note_leadership(leadership, now);
         let ballot = self.replica.ballot();
         if !self.replica.is_leader() {
             if self.leading.since.take().is_some() {
@@ -188,8 +191,9 @@ impl Member {
         let post = self.post(own, ballot);
         let level = self.next_level();
         let due = self.due(post, level, now);
-        let has_requests = !self.forwarded.is_empty() || !due.is_empty();
-        let mut due = due.into_iter();
+        let admitted = self.admit(due, now);
+        let has_requests = admitted.forwarded > 0 || !admitted.own.is_empty();
+        let mut due = admitted.own.iter().copied();
         let commands: Vec<_> = self.expired(now).iter().map(ExpiredNode::command).collect();
         let (last_ms, digest, last_level) = {
             let state = self.shared.state.read();
@@ -228,7 +232,7 @@ impl Member {
                     batches.fill(sequence, &mut proposal);
                     proposal.finish();
                     batches.note_sent(sequence, post, now);
-                } else if let Some(forwarded) = self.forwarded.get(taken) {
+                } else if let Some(forwarded) = self.forwarded[..admitted.forwarded].get(taken) {
                     let substitute = unserved::substitute(&self.shared, forwarded, level);
                     entry.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
                     taken += 1;
@@ -256,6 +260,7 @@ impl Member {
         let proposed = self.replica.propose(built.bytes);
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
+            self.note_logged(&admitted, admitted.own.len() - due.len() + taken, index);
             self.leading.overlapping_entries += u64::from(overlaps);
             self.leading.in_flight.push(Proposed {
                 index,

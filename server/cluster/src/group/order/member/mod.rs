@@ -345,7 +345,7 @@ impl Member {
         self.pace_elections(now);
         self.note_work(now);
         self.tick(now);
-        self.note_leadership();
+        self.note_leadership(now);
         self.leave_if_shut_out();
         self.keep_time(now, clock_ms);
         self.exchange_memory(now);

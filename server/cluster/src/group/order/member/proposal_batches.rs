@@ -31,6 +31,8 @@ pub(super) struct ProposalBatch {
     sent: Option<SentBatch>,
     /// Number of times it was sent.
     pub(super) times_sent: u32,
+    /// True if it is expected to wait for readers.
+    is_announced: bool,
     _noted: Option<NotedBatch>,
 }
 
@@ -94,6 +96,20 @@ impl ProposalBatches {
         self.pending.len()
     }
 
+    /// Number of those that wait for readers, or of the others.
+    pub(super) fn count(&self, are_announced: bool) -> usize {
+        let pending = self.pending.values();
+        pending
+            .filter(|it| it.is_announced == are_announced)
+            .count()
+    }
+
+    pub(super) fn note_announced(&mut self, sequence: u64) {
+        self.pending
+            .entry(sequence)
+            .and_modify(|it| it.is_announced = true);
+    }
+
     /// Total size of the requests in all pending batches, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.pending.values().map(|batch| batch.bytes).sum()
@@ -128,6 +144,7 @@ impl ProposalBatches {
             deadline,
             sent: None,
             times_sent: 0,
+            is_announced: false,
             _noted: noted,
         };
         self.pending.insert(sequence, proposal_batch);

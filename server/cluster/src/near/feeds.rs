@@ -1,0 +1,284 @@
+//! [`Feeds`]: the readers of one group during one leadership, without I/O. It places and replaces them.
+//!
+//! A reader has nothing that would have to be handed over, and the leader is the first to notice its
+//! loss. So this needs neither the planner nor the root group.
+//!
+//! Invariant: a region has at most one stream, and none if it is the leader's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::authority::Coverage;
+use bailiwick_state_machine::state::State;
+use parking_lot::Mutex;
+
+use super::feed::{Feed, FeedLost, HEARTBEAT_NS};
+use super::{FeedClocks, FeedReport, NearMessage, StreamId};
+use crate::group::{LEASE_NS, Leases};
+
+/// A reader that has been silent for this long is replaced.
+const SILENCE_NS: u64 = LEASE_NS + LEASE_NS / 2;
+/// Time for which a node that has declined is not asked again, and the same if it lacks memory.
+const DECLINED_NS: u64 = 200_000_000;
+const NO_MEMORY_NS: u64 = 30_000_000_000;
+/// Interval at which a node is looked for in a region that has no reader.
+const VACANT_NS: u64 = 100_000_000;
+
+/// The nodes of a cluster, as a leader sees them.
+pub trait Regions {
+    /// The leader's region.
+    fn own(&self) -> &str;
+    /// The nodes of a region that can be a reader of the group now, the preferred one first.
+    fn candidates(&self, group: GroupId, region: &str) -> Vec<NodeId>;
+    /// The nodes of a region to which there is a link.
+    fn linked(&self, region: &str) -> Vec<NodeId>;
+}
+
+/// The streams of a group.
+pub struct Feeds {
+    group: GroupId,
+    leadership: u64,
+    /// The changes of the authority and the version of the rules from which `regions` follows.
+    basis: Option<(u64, u64)>,
+    regions: BTreeMap<String, ReaderRegion>,
+    /// Nodes that have failed as readers, and from when they may be tried again. Others come first.
+    failed: BTreeMap<NodeId, u64>,
+    last_stream: u64,
+    messages: Vec<(NodeId, NearMessage)>,
+}
+
+/// A region that is to have a reader.
+struct ReaderRegion {
+    coverage: Arc<Coverage>,
+    feed: Option<Feed>,
+    looks_at_ns: u64,
+}
+
+impl Feeds {
+    /// Begins without streams.
+    #[must_use]
+    pub fn new(group: GroupId, leadership: u64) -> Self {
+        Self {
+            group,
+            leadership,
+            basis: None,
+            regions: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            last_stream: 0,
+            messages: Vec::new(),
+        }
+    }
+
+    /// The leadership that it belongs to.
+    #[must_use]
+    pub fn leadership(&self) -> u64 {
+        self.leadership
+    }
+
+    /// Whether no region is to have a reader.
+    #[must_use]
+    pub fn is_idle(&self) -> bool {
+        self.regions.is_empty()
+    }
+
+    /// Starts and ends streams, and makes the updates that are due. Returns the time of the next turn,
+    /// unless there is an entry, an announcement or a message before.
+    pub fn turn(
+        &mut self,
+        (state, leases): (&State, &Mutex<Leases>),
+        regions: &impl Regions,
+        clocks: FeedClocks,
+    ) -> u64 {
+        let now_ns = clocks.now_ns;
+        self.follow_rules(state, regions.own());
+        let announcement = leases.lock().last_announcement();
+        let mut next_ns = now_ns + HEARTBEAT_NS;
+        let mut all = std::mem::take(&mut self.regions);
+        for (name, region) in &mut all {
+            if let Some(feed) = region.feed.take_if(|it| now_ns > it.heard_ns + SILENCE_NS) {
+                self.failed.insert(feed.node, now_ns);
+                self.stop(&feed);
+            }
+            let Some(feed) = &mut region.feed else {
+                self.place((name, region), state, regions, now_ns);
+                continue;
+            };
+            let due_ns = |feed: &Feed| feed.due_ns(state.applied, announcement);
+            let made = match due_ns(feed) {
+                _ if *feed.export.coverage() != region.coverage => Err(FeedLost),
+                Some(due_ns) if due_ns <= now_ns => feed.update(state, leases, clocks).map(Some),
+                _ => Ok(None),
+            };
+            match made {
+                Ok(update) => self.messages.extend(update.map(|it| (feed.node, it))),
+                Err(FeedLost) => *feed = self.begin(feed.node, state, &region.coverage, now_ns),
+            }
+            next_ns = next_ns.min(due_ns(feed).unwrap_or(u64::MAX));
+        }
+        self.regions = all;
+        next_ns
+    }
+
+    /// Handles a message of a node in `region`, which has arrived by `now_ns`.
+    pub fn receive(
+        &mut self,
+        (from, region): (NodeId, &str),
+        message: &NearMessage,
+        leases: &Mutex<Leases>,
+        now_ns: u64,
+    ) {
+        let own = self.regions.get_mut(region);
+        let is_meant = |feed: &Feed, stream| (feed.node, feed.stream) == (from, stream);
+        match *message {
+            NearMessage::Confirm {
+                stream,
+                sequence,
+                announcement,
+                at_ns,
+                age_ns,
+            } => {
+                let feed = own.and_then(|it| it.feed.as_mut());
+                let mut leases = leases.lock();
+                if let Some(feed) = feed.filter(|it| is_meant(it, stream))
+                    && leases.leadership() == Some(self.leadership)
+                {
+                    feed.confirm(sequence, at_ns, now_ns);
+                    feed.age_ns = age_ns;
+                    leases.confirm(from, announcement);
+                }
+            }
+            NearMessage::Decline {
+                stream,
+                lacks_memory,
+            } => {
+                let feed = own.and_then(|it| it.feed.take_if(|it| is_meant(it, stream)));
+                if feed.is_some() {
+                    let pause_ns = if lacks_memory {
+                        NO_MEMORY_NS
+                    } else {
+                        DECLINED_NS
+                    };
+                    self.failed.insert(from, now_ns + pause_ns);
+                }
+            }
+            // While a region waits for a reader, an earlier one keeps what it has.
+            NearMessage::Locate { group } if self.basis.is_some() => {
+                let reader = own.map(|it| it.feed.as_ref().map(|feed| feed.node));
+                if reader != Some(None) {
+                    let reader = reader.flatten();
+                    (self.messages).push((from, NearMessage::Located { group, reader }));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Notes that messages to a node may have been lost.
+    pub fn link_down(&mut self, node: NodeId) {
+        for region in self.regions.values_mut() {
+            region.feed.take_if(|feed| feed.node == node);
+        }
+    }
+
+    /// Takes the messages to be sent.
+    pub fn take_messages(&mut self) -> Vec<(NodeId, NearMessage)> {
+        std::mem::take(&mut self.messages)
+    }
+
+    /// Frees old versions of large values. That can take long, so the state must not be locked.
+    pub fn release_garbage(&mut self) {
+        let feeds = self.regions.values_mut().flat_map(|it| &mut it.feed);
+        feeds.for_each(|feed| feed.export.release_garbage());
+    }
+
+    /// Describes each region that is to have a reader.
+    pub fn reports(&self, now_ns: u64) -> impl Iterator<Item = FeedReport> {
+        self.regions.iter().map(move |(name, region)| {
+            let feed = region.feed.as_ref();
+            let age_ns = |feed: &Feed| Some(feed.age_ns? + now_ns.saturating_sub(feed.heard_ns));
+            FeedReport {
+                group: self.group,
+                region: name.clone(),
+                prefixes: region.coverage.prefixes().map(<[u8]>::to_vec).collect(),
+                node: feed.map(|it| it.node),
+                age_ms: feed.and_then(age_ns).map(|it| it / 1_000_000),
+            }
+        })
+    }
+
+    fn follow_rules(&mut self, state: &State, own_region: &str) {
+        let policies = state.authority.policies();
+        let basis = Some((state.authority.changes(), policies.version()));
+        if std::mem::replace(&mut self.basis, basis) == basis {
+            return;
+        }
+        let names = policies.all_readers().flat_map(|(_, it)| &it.regions);
+        let mut before = std::mem::take(&mut self.regions);
+        for name in BTreeSet::from_iter(names.filter(|it| *it != own_region)) {
+            let coverage = Arc::new(state.authority.coverage(name));
+            if coverage.is_empty() {
+                continue;
+            }
+            let region = match before.remove(name) {
+                Some(region) if region.coverage == coverage => region,
+                region => ReaderRegion {
+                    coverage,
+                    feed: region.and_then(|it| it.feed),
+                    looks_at_ns: 0,
+                },
+            };
+            self.regions.insert(name.clone(), region);
+        }
+        let feeds = before.into_values().flat_map(|it| it.feed);
+        feeds.for_each(|feed| self.stop(&feed));
+    }
+
+    fn place(
+        &mut self,
+        (name, region): (&str, &mut ReaderRegion),
+        state: &State,
+        regions: &impl Regions,
+        now_ns: u64,
+    ) {
+        if now_ns < region.looks_at_ns {
+            return;
+        }
+        region.looks_at_ns = now_ns + VACANT_NS;
+        let candidates = regions.candidates(self.group, name).into_iter();
+        let candidates = candidates.map(|node| (self.failed.get(&node).copied(), node));
+        let candidates = candidates.filter(|(again_ns, _)| *again_ns <= Some(now_ns));
+        let Some((_, node)) = candidates.min_by_key(|(again_ns, _)| *again_ns) else {
+            return;
+        };
+        region.feed = Some(self.begin(node, state, &region.coverage, now_ns));
+        let (group, reader) = (self.group, Some(node));
+        let told = regions.linked(name).into_iter();
+        (self.messages).extend(told.map(|to| (to, NearMessage::Located { group, reader })));
+    }
+
+    fn begin(
+        &mut self,
+        node: NodeId,
+        state: &State,
+        coverage: &Arc<Coverage>,
+        now_ns: u64,
+    ) -> Feed {
+        // A node that leads alone has the same leadership after a restart.
+        self.last_stream = now_ns.max(self.last_stream + 1);
+        let stream = StreamId {
+            group: self.group,
+            leadership: self.leadership,
+            number: self.last_stream,
+        };
+        let (feed, start) = Feed::begin((stream, node), state, coverage.clone(), now_ns);
+        self.messages.push((node, start));
+        feed
+    }
+
+    fn stop(&mut self, feed: &Feed) {
+        let stream = feed.stream;
+        self.messages
+            .push((feed.node, NearMessage::Stop { stream }));
+    }
+}

@@ -1,0 +1,86 @@
+//! [`KeyTap`]: which keys under some prefixes have changed, in whichever partition they are.
+//!
+//! Invariant: a tap names every such key that was written or removed since it was last emptied, or
+//! says that any may have been. It may name keys that have not changed. Taps are no part of the
+//! state, and end when their owners drop them.
+
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::Keyspace;
+use crate::partition::{Changes, Tracked};
+use crate::slot_range::prefix_of;
+
+/// Collects changed keys for one consumer.
+pub struct KeyTap {
+    prefixes: Vec<Box<[u8]>>,
+    tracked: Mutex<Tracked>,
+}
+
+/// The taps of a keyspace.
+#[derive(Default)]
+pub(super) struct Taps(Mutex<Vec<Weak<KeyTap>>>);
+
+impl Taps {
+    #[inline]
+    pub(super) fn note(&mut self, database: usize, key: &[u8]) {
+        if !self.0.get_mut().is_empty() {
+            self.note_key(database, key);
+        }
+    }
+
+    /// Records that any key of a partition may have changed.
+    pub(super) fn note_partition(&mut self, name: &[u8]) {
+        let prefix = prefix_of(name);
+        self.each(|tap| {
+            let mut tapped = tap.prefixes.iter();
+            if tapped.any(|it| it.starts_with(prefix) || prefix.starts_with(it)) {
+                tap.tracked.lock().note_all();
+            }
+        });
+    }
+
+    /// Records that any key may have changed.
+    pub(super) fn note_all(&mut self) {
+        self.note_partition(b"");
+    }
+
+    #[inline(never)]
+    fn note_key(&mut self, database: usize, key: &[u8]) {
+        self.each(|tap| {
+            if tap.prefixes.iter().any(|it| key.starts_with(it)) {
+                tap.tracked.lock().note(database, key);
+            }
+        });
+    }
+
+    fn each(&mut self, visit: impl Fn(&KeyTap)) {
+        let taps = self.0.get_mut();
+        taps.retain(|tap| tap.upgrade().map(|tap| visit(&tap)).is_some());
+    }
+}
+
+impl Keyspace {
+    /// Collects the keys under these prefixes that change from now on.
+    #[must_use]
+    pub fn tap(&self, prefixes: Vec<Box<[u8]>>) -> Arc<KeyTap> {
+        let tap = Arc::new(KeyTap {
+            prefixes,
+            tracked: Mutex::default(),
+        });
+        let mut taps = self.taps.0.lock();
+        taps.retain(|it| it.strong_count() > 0);
+        taps.push(Arc::downgrade(&tap));
+        tap
+    }
+
+    /// Removes and returns up to `max` of the changed keys. `None` if the tap is that of another
+    /// keyspace, as after a checkpoint has replaced the state.
+    #[must_use]
+    pub fn take_tapped(&self, tap: &Arc<KeyTap>, max: usize) -> Option<Changes> {
+        let taps = self.taps.0.lock();
+        let is_own = taps.iter().any(|it| it.as_ptr() == Arc::as_ptr(tap));
+        is_own.then(|| tap.tracked.lock().take(max))
+    }
+}

@@ -1,0 +1,161 @@
+//! [`CopyExport`]: the keys that a group sends to one reader; first all, then those that change.
+//!
+//! They travel in the chunks of a handoff, so of a large value only the changed pieces are sent again.
+//!
+//! Invariant: after changes that have a [`CopyPoint`], the copy has exactly the covered keys of the
+//! state at that point.
+
+use std::sync::Arc;
+
+use bailiwick_keyspace::KeyTap;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+
+use super::{CopyChanges, CopyHead, CopyPoint};
+use crate::authority::{Coverage, KeySet};
+use crate::state::{Exported, State};
+
+/// A value that takes more memory travels in patches.
+const PATCH_ABOVE_BYTES: usize = 16 << 10;
+/// Number of keys that are scanned, or taken from the tap, in one step.
+const STEP_KEYS: usize = 512;
+/// Maximum number of steps for which the state is held at once.
+const MAX_STEPS: usize = 16;
+
+/// What one reader has been sent.
+pub struct CopyExport {
+    coverage: Arc<Coverage>,
+    tap: Arc<KeyTap>,
+    ledger: Exported,
+    /// The prefixes and databases that the first pass has yet to scan, the next one last.
+    unscanned: Vec<(Box<[u8]>, usize)>,
+    cursor: u64,
+    /// Keys that are to be sent next.
+    taken: Vec<(usize, Box<[u8]>)>,
+    /// Of the scripts that were sent.
+    scripts_digest: u64,
+}
+
+impl CopyExport {
+    /// Begins an export. Its reader starts with the head.
+    #[must_use]
+    pub fn begin(state: &State, coverage: Arc<Coverage>) -> (Self, CopyHead) {
+        let roots = Vec::from_iter(coverage.roots().map(Box::<[u8]>::from));
+        let databases = state.keyspace.databases();
+        let unscanned = roots
+            .iter()
+            .flat_map(|root| (0..databases).map(|database| (root.clone(), database)));
+        let head = CopyHead {
+            databases,
+            seed: state.keyspace.seed(),
+            coverage: coverage.clone(),
+        };
+        let export = Self {
+            coverage,
+            unscanned: unscanned.collect(),
+            tap: state.keyspace.tap(roots),
+            ledger: Exported::of_visible_keys(PATCH_ABOVE_BYTES),
+            cursor: 0,
+            taken: Vec::new(),
+            scripts_digest: 0,
+        };
+        (export, head)
+    }
+
+    /// The keys that it exports.
+    #[must_use]
+    pub fn coverage(&self) -> &Arc<Coverage> {
+        &self.coverage
+    }
+
+    /// Exports about `max_bytes` of what the reader lacks. `now_ms` is the group's time. `None` if
+    /// the changes are not known, so that the export has to begin again.
+    pub fn next(&mut self, state: &State, now_ms: i64, max_bytes: usize) -> Option<CopyChanges> {
+        let (mut chunk, mut is_complete) = (Vec::new(), false);
+        for _ in 0..MAX_STEPS {
+            let room = max_bytes.saturating_sub(chunk.len());
+            if self.taken.is_empty() {
+                self.take_keys(state)?;
+            }
+            is_complete =
+                self.taken.is_empty() && self.unscanned.is_empty() && !self.ledger.has_patches();
+            if is_complete || room == 0 {
+                break;
+            }
+            if self.ledger.has_patches() {
+                chunk.append(&mut state.export_patches(b"", room, &mut self.ledger));
+            } else {
+                let (mut keys, done) = state.export_keys(b"", &self.taken, room, &mut self.ledger);
+                self.taken.drain(..done);
+                chunk.append(&mut keys);
+            }
+        }
+        self.ledger.begin_round();
+        let digest = state.scripts.shared_digest();
+        let has_new_scripts = std::mem::replace(&mut self.scripts_digest, digest) != digest;
+        Some(CopyChanges {
+            chunk: chunk.into(),
+            scripts: has_new_scripts.then(|| state.scripts.shared()),
+            count: self.ledger.count(),
+            digest: self.ledger.digest(),
+            point: is_complete.then(|| self.point(state, now_ms)),
+        })
+    }
+
+    /// Frees old versions of large values. That can take long, so the state must not be locked.
+    pub fn release_garbage(&mut self) {
+        self.ledger.release_garbage();
+    }
+
+    /// Takes changed keys, or else those of the next page of the first pass. None are taken only if
+    /// none are left, or if the page has none.
+    fn take_keys(&mut self, state: &State) -> Option<()> {
+        let coverage = &self.coverage;
+        loop {
+            let changes = state.keyspace.take_tapped(&self.tap, STEP_KEYS);
+            let mut changes = changes.filter(|it| !it.restart)?;
+            changes.keys.retain(|(_, key)| coverage.covers(key));
+            self.taken = changes.keys;
+            if changes.left == 0 || !self.taken.is_empty() {
+                break;
+            }
+        }
+        while self.taken.is_empty()
+            && let Some((root, database)) = self.unscanned.last()
+        {
+            self.cursor = (state.keyspace).scan(*database, self.cursor, STEP_KEYS, root, |entry| {
+                if coverage.covers(entry.key()) {
+                    self.taken.push((*database, entry.key().into()));
+                }
+            });
+            if self.cursor != 0 {
+                break;
+            }
+            self.unscanned.pop();
+        }
+        Some(())
+    }
+
+    fn point(&self, state: &State, now_ms: i64) -> CopyPoint {
+        let (mut locked, mut expected) = (KeySet::default(), KeySet::default());
+        let prepared = state.authority.transactions.prepared();
+        for (_, part) in prepared.filter(|_| !injected_bug::is_on(InjectedBug::LocksNotCopied)) {
+            if part.is_whole_group {
+                locked.insert_all();
+            }
+            let keys = part.keys.iter().filter(|key| self.coverage.covers(key));
+            keys.for_each(|key| locked.insert(key));
+        }
+        // A write to any other key may serve a waiter, which then pushes to these.
+        let destinations = self.coverage.roots();
+        let destinations = destinations.flat_map(|root| state.waiters.destinations_with(root));
+        for key in destinations.filter(|key| self.coverage.covers_fresh(key)) {
+            expected.insert(key);
+        }
+        CopyPoint {
+            index: state.applied,
+            time_ms: now_ms,
+            locked,
+            expected,
+        }
+    }
+}
