@@ -42,6 +42,7 @@ mod memory_types;
 mod meter;
 mod migration;
 mod moving;
+mod near_reads;
 mod node_program;
 mod open;
 mod process;
@@ -135,6 +136,8 @@ enum Command {
     RoundTrips(round_trips::RoundTripsArgs),
     /// How many round trips between regions a transaction across groups takes
     Transactions(transactions::TransactionsArgs),
+    /// How many round trips between regions reads and writes take with readers
+    NearReads(near_reads::NearReadsArgs),
     /// Processor time and log of three nodes with waiting workers, and with many idle groups
     Idle(idle::IdleArgs),
     /// Start time, links, memory and idle processor time of a demo with many nodes
@@ -208,6 +211,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Regions(args) => regions::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
         Command::Transactions(args) => transactions::run(args),
+        Command::NearReads(args) => near_reads::run(args),
         Command::Idle(args) => idle::run(args),
         Command::Ring(args) => ring::run(args),
         Command::Directory(args) => directory::run(args),

@@ -18,6 +18,8 @@
 //! Lua scripts, to find one that ends the process. [`pressure`] checks the bounds of memory and
 //! disk under one trouble after the other.
 //!
+//! [`near_reads`] simulates readers and their leases.
+//!
 //! [`libraries`] installs client libraries and frameworks of other languages. No test measures
 //! speed.
 
@@ -32,6 +34,7 @@ pub mod kill;
 pub mod libraries;
 pub mod linearizability;
 pub mod moving;
+pub mod near_reads;
 pub mod pressure;
 pub mod queueing;
 pub mod ring;

@@ -47,6 +47,9 @@ struct Arguments {
     /// Simulate an open prefix instead of groups
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels", "alone"])]
     open: bool,
+    /// Simulate readers and their leases, around a model of one group
+    #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels", "alone", "open"])]
+    near_reads: bool,
     /// Number of parallel simulations
     #[arg(long, default_value_t = 2)]
     jobs: u64,
@@ -134,7 +137,14 @@ fn main() {
         exit(1);
     }));
     if arguments.open {
-        simulate_open(&arguments);
+        use bailiwick_open_simulator::{Bug, run};
+        let run = |seed, bug| run(seed, bug).map_err(|violation| violation.to_string());
+        simulate_apart(&arguments, &Bug::ALL, run, "requests acknowledged");
+    }
+    if arguments.near_reads {
+        use bailiwick_tests::near_reads::{BUGS, run};
+        let run = |seed, bug| run(seed, bug).map(|it| it.bounded + it.linearizable);
+        simulate_apart(&arguments, &BUGS, run, "reads answered by readers");
     }
     let bug = arguments.bug.as_deref().map(|name| {
         InjectedBug::named(name).unwrap_or_else(|| {
@@ -206,12 +216,17 @@ fn work(shared: &Shared) {
     }
 }
 
-fn simulate_open(arguments: &Arguments) -> ! {
-    use bailiwick_open_simulator::{Bug, run};
+/// Runs a simulator that has bugs of its own, and counts one thing.
+fn simulate_apart<B: Copy + Sync + std::fmt::Debug>(
+    arguments: &Arguments,
+    bugs: &[B],
+    run: impl Fn(u64, Option<B>) -> Result<u64, String> + Sync,
+    counted: &str,
+) -> ! {
     let bug = arguments.bug.as_deref().map(|name| {
-        let bug = Bug::ALL.into_iter().find(|it| format!("{it:?}") == name);
+        let bug = bugs.iter().copied().find(|it| format!("{it:?}") == name);
         bug.filter(|_| cfg!(debug_assertions)).unwrap_or_else(|| {
-            eprintln!("there is no bug {name}; debug builds have {:?}", Bug::ALL);
+            eprintln!("there is no bug {name}; debug builds have {bugs:?}");
             exit(2);
         })
     });
@@ -235,7 +250,7 @@ fn simulate_open(arguments: &Arguments) -> ! {
     let (seeds, violations) = (arguments.seeds, violations.into_inner());
     let per_second = seeds as f64 / start.elapsed().as_secs_f64();
     println!(
-        "{seeds} seeds, {per_second:.1} a second, {violations} violations: {} requests acknowledged",
+        "{seeds} seeds, {per_second:.1} a second, {violations} violations: {} {counted}",
         acknowledged.into_inner()
     );
     exit(i32::from(violations > 0));

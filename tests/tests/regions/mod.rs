@@ -7,7 +7,7 @@
 //! libraries, `locks` tokens of locks that move, `blocking` clients that wait for keys, `pubsub`
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
 //! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
-//! requests of a pipeline share, `open` open prefixes.
+//! requests of a pipeline share, `open` open prefixes, `near` reads from copies.
 
 mod blocking;
 mod caching;
@@ -18,6 +18,7 @@ mod locks;
 mod lost;
 mod membership;
 mod moves;
+mod near;
 mod open;
 mod pipelines;
 mod prefixes;

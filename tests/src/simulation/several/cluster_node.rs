@@ -329,6 +329,7 @@ impl SimClusterNode {
         ProxyMessage::Done {
             request_batch,
             leader,
+            applied: None,
             body: outcomes.into(),
         }
     }

@@ -1,0 +1,96 @@
+//! Near reads in simulation: the real feeds, leases, readers and state machine, around a model of
+//! consensus. Leaders change, and deposed ones go on for a while; links are cut and held, nodes stop and
+//! restart, and each clock has its own origin and speed.
+//!
+//! All keys are counters, and a value counts as visible from the moment at which its entry is decided,
+//! or its transaction is committed in another group. A read must show a value that was the latest at
+//! some moment within its bound. For `FRESH` that moment is during the read, so the history is
+//! linearizable.
+
+mod clients;
+mod group;
+mod network;
+#[cfg(test)]
+mod tests;
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use bailiwick_cluster::near::Readers;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::NodeId;
+use fastrand::Rng;
+
+use clients::ReadingClients;
+use group::ModelGroup;
+use network::Surface;
+
+const MS: u64 = 1_000_000;
+const STEP_NS: u64 = 5 * MS;
+const RUN_NS: u64 = 14_000 * MS;
+/// The permitted difference between the speeds of clocks.
+const DRIFT_PERMILLE: u64 = 200;
+const MEMBERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const READERS: [NodeId; 3] = [NodeId(4), NodeId(5), NodeId(6)];
+
+/// The bugs that a run has to notice.
+pub const BUGS: [InjectedBug; 8] = [
+    InjectedBug::AgeFromArrival,
+    InjectedBug::ReaderDriftIgnored,
+    InjectedBug::FeedNotConfirmed,
+    InjectedBug::PositionIgnored,
+    InjectedBug::AnnouncementNotAwaited,
+    InjectedBug::AnnouncementEndsEarly,
+    InjectedBug::LeasesNotInherited,
+    InjectedBug::LocksNotCopied,
+];
+
+/// Numbers of reads that readers have answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AnsweredReads {
+    pub bounded: u64,
+    pub linearizable: u64,
+}
+
+/// Runs a seed.
+///
+/// # Errors
+/// The seed, and the read that was wrong.
+pub fn run(seed: u64, bug: Option<InjectedBug>) -> Result<AnsweredReads, String> {
+    injected_bug::inject(bug);
+    let outcome = catch_unwind(AssertUnwindSafe(|| simulate(&mut Rng::with_seed(seed))));
+    injected_bug::inject(None);
+    let outcome = outcome.unwrap_or_else(|panic| resume_unwind(panic));
+    outcome.map_err(|violation| format!("seed {seed}: {violation}"))
+}
+
+fn region_of(node: NodeId) -> &'static str {
+    match node.0 {
+        1..=3 => "eu",
+        4 | 5 => "us",
+        _ => "ap",
+    }
+}
+
+fn simulate(random: &mut Rng) -> Result<AnsweredReads, String> {
+    let (mut surface, mut group) = (Surface::new(random), ModelGroup::new(random));
+    let mut readers = READERS.map(|_| Readers::new(DRIFT_PERMILLE));
+    let mut clients = ReadingClients::new(random);
+    while surface.now_ns < RUN_NS {
+        surface.step(random);
+        group.step(&mut surface, random);
+        for (node, readers) in READERS.into_iter().zip(&mut readers) {
+            if random.u32(..4000) == 0 {
+                *readers = Readers::new(DRIFT_PERMILLE);
+            }
+            while let Some((from, message)) = surface.receive(node) {
+                let reply = readers.receive(from, message, u64::MAX, surface.clock(node));
+                reply
+                    .into_iter()
+                    .for_each(|it| surface.send(node, from, &it));
+            }
+            drop(readers.take_garbage());
+        }
+        clients.step(&surface, &group, &readers, random)?;
+    }
+    Ok(clients.answered)
+}
