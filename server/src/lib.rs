@@ -52,6 +52,7 @@ mod random;
 mod redis_client;
 mod reload;
 pub mod replicas;
+mod residency;
 pub mod run;
 mod sentinel_port;
 mod session;

@@ -46,6 +46,7 @@ use crate::memory::MemoryThread;
 use crate::node::{DiagnosticsService, Node, Shutdown, thresholds};
 use crate::open_files::Demand;
 use crate::random::{random_bytes, random_id};
+use crate::residency;
 use crate::status::StatusService;
 use crate::systemd::SystemdReporter;
 use crate::tls::{Tls, TlsError, peers};
@@ -362,6 +363,7 @@ fn start_member(
     now: &Settings,
 ) -> Result<(), StartError> {
     let core = &node.core;
+    residency::region::settle(node, host.data()).map_err(JoinError::Refused)?;
     let is_loaded = core.group().is_some();
     let is_founder = !is_loaded && host.cluster().root().nodes.contains(&host.me().node);
     // Clients are let in once the node has loaded and knows its users, settings and policies and,

@@ -107,6 +107,12 @@ impl Slowlog {
         self.entries.is_empty()
     }
 
+    /// Drops the entries with an argument that begins with these bytes.
+    pub fn forget(&mut self, head: &[u8]) {
+        let head = &head[..head.len().min(ARG_BYTES_MAX)];
+        (self.entries).retain(|entry| !entry.args.iter().any(|arg| arg.starts_with(head)));
+    }
+
     /// Drops all entries.
     pub fn reset(&mut self) {
         self.entries.clear();

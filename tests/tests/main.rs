@@ -29,6 +29,7 @@ mod pubsub;
 mod rdb;
 mod redis_rs;
 mod regions;
+mod residency;
 mod scripts;
 mod spreading;
 mod tls;

@@ -107,6 +107,14 @@ impl Replica {
         self.push(node, Class::Ordered, &Message::Sealed);
     }
 
+    /// Lets a node fetch entries only up to `last`; with zero, it is not answered at all.
+    pub fn limit_fetches(&mut self, node: NodeId, last: Option<LogIndex>) {
+        match last {
+            Some(last) => self.fetch_limits.insert(node, last),
+            None => self.fetch_limits.remove(&node),
+        };
+    }
+
     /// Leaves consensus until this node has caught up with `source`.
     pub(super) fn fall_behind(&mut self, source: NodeId) {
         let (ticks, here) = (self.ticks, LogIndex(self.log.lock().decided()));
@@ -148,6 +156,10 @@ impl Replica {
 
     /// Answers another node's request for entries.
     pub(super) fn serve(&mut self, to: NodeId, behind: LogIndex) {
+        let limit = self.fetch_limits.get(&to).copied();
+        if limit == Some(LogIndex::ZERO) {
+            return;
+        }
         let (mut decided, trimmed) = {
             let log = self.log.lock();
             // This node's own log begins anew.
@@ -156,6 +168,7 @@ impl Replica {
             }
             (LogIndex(log.decided()), log.trimmed())
         };
+        decided = decided.min(limit.unwrap_or(decided));
         if behind.0 < trimmed {
             let index = self.status.checkpoint.max(LogIndex(trimmed));
             self.push(to, Class::Bulk, &Message::CheckpointNeeded { index });

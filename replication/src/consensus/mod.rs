@@ -159,6 +159,8 @@ pub struct Replica {
     catch_up: Option<CatchUp>,
     /// By the node that fetches: the request whose large answer is on its way, and until which tick.
     large_answers: BTreeMap<NodeId, (LogIndex, u64)>,
+    /// The last entry that each of some nodes may fetch; zero if it gets no answer.
+    fetch_limits: BTreeMap<NodeId, LogIndex>,
     /// Set while this member makes up for votes that it has forgotten.
     healing: Option<Healing>,
     contradiction: Option<Contradiction>,
@@ -242,6 +244,7 @@ impl Replica {
             reads: Reads::default(),
             catch_up: None,
             large_answers: BTreeMap::new(),
+            fetch_limits: BTreeMap::new(),
             healing: None,
             contradiction: None,
             votes: Votes::new(),

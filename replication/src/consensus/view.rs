@@ -59,6 +59,11 @@ impl Replica {
         LogIndex(self.log.lock().trimmed())
     }
 
+    /// Whether a node with this data directory is a member.
+    pub fn has_member(&self, member: Member) -> bool {
+        self.log.lock().meta.configuration.members.contains(&member)
+    }
+
     /// Whether it leads and may propose.
     pub fn is_leader(&self) -> bool {
         match self.engine {

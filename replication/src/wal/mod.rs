@@ -25,6 +25,7 @@ mod batch;
 mod files;
 mod group_log;
 mod record;
+mod rewriting;
 mod scan;
 mod space;
 mod sync_times;
@@ -40,7 +41,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use raft_engine::{Config, Engine, ReadableSize, RecoveryMode};
 
 use crate::data_dir::{DataDir, Lock};
@@ -114,6 +115,8 @@ pub struct Wal {
     unneeded: Arc<ObsoleteFiles>,
     /// Held while old entries are moved and their files removed.
     purging: Mutex<()>,
+    /// Shared by writers; taken by whoever removes files without the engine's own care for them.
+    writing: RwLock<()>,
     /// Thread that syncs data before any caller requests it.
     syncer: SyncSender<Arc<LogFile>>,
     space: Space,
@@ -167,6 +170,7 @@ impl Wal {
             current,
             unneeded,
             purging: Mutex::new(()),
+            writing: RwLock::new(()),
             syncer,
             space: Space::new(&path, options.reserve_bytes),
             file_bytes: options.file_bytes,
@@ -449,7 +453,9 @@ impl Wal {
     /// Writes a filled batch. After an error, either nothing of the batch is in the log, or the log
     /// has failed.
     fn write(&self, mut scratch: Scratch, sync: bool) -> Result<(), WalError> {
+        let writing = self.writing.read();
         let result = self.engine.write(&mut scratch.batch, sync);
+        drop(writing);
         self.check_failure()?;
         match result {
             Ok(_) => {

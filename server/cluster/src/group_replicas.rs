@@ -15,6 +15,7 @@ use bailiwick_state_machine::commands::CallRecording;
 use parking_lot::Mutex;
 
 use crate::attention::{Attention, Condition};
+use crate::group::NodeRegions;
 use crate::group::clock::boot_ns;
 use crate::group::wakeups::Wakeups;
 use crate::group::{
@@ -95,6 +96,7 @@ impl GroupReplicas {
                 disk_space: Arc::default(),
                 memory: Arc::default(),
                 cluster_level: Arc::default(),
+                regions: Arc::default(),
                 threads: GroupThreads::default(),
                 observer: Some(observer.clone()),
                 wakeups: Some(wakeups.clone()),
@@ -168,6 +170,12 @@ impl GroupReplicas {
     /// The setting `maxmemory`; 0 for no limit.
     pub(crate) fn max_memory_bytes(&self) -> u64 {
         self.tuning.load().max_memory_bytes
+    }
+
+    /// Where the nodes are, as the groups know it.
+    #[must_use]
+    pub fn regions(&self) -> &NodeRegions {
+        &self.hooks.regions
     }
 
     /// The memory of all the node's data.

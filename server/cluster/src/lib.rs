@@ -40,6 +40,7 @@ pub mod proposal;
 pub mod proxy;
 pub mod remote;
 pub mod reporter;
+pub mod residency;
 pub mod routing;
 pub mod service;
 pub mod text_file;

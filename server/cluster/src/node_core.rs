@@ -12,7 +12,7 @@ use bailiwick_state_machine::policy::Policies;
 use bytes::Bytes;
 
 use crate::attention::Attention;
-use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, TlsAddresses};
+use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, DEFAULT_REGION, TlsAddresses};
 use crate::cluster_node::ClusterNode;
 use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
 use crate::group_replicas::GroupReplicas;
@@ -107,6 +107,15 @@ impl NodeCore {
     #[must_use]
     pub fn place(&self) -> Option<&Place> {
         self.place.get()
+    }
+
+    /// The region of this node.
+    #[must_use]
+    pub fn region(&self) -> &str {
+        let own = self
+            .place()
+            .and_then(|place| place.cluster.node(place.node));
+        own.map_or(DEFAULT_REGION, |own| &own.region)
     }
 
     /// Gives a node that has run alone its place in a cluster.
@@ -210,6 +219,7 @@ impl NodeCore {
         let host = cluster_node.host();
         let (node, incarnation) = (host.me().node.0 as u32, host.incarnation());
         self.group_replicas.set_incarnation(node, incarnation);
+        self.group_replicas.regions().set_listed(host.cluster());
         let is_first = self.cluster_node.set(cluster_node).is_ok();
         assert!(is_first, "a node is part of one cluster");
     }
@@ -224,7 +234,7 @@ impl NodeCore {
         protocol: Protocol,
     ) -> Option<Bytes> {
         let mut nodes = self.cluster_node()?.members_to_ask(group).into_iter();
-        nodes.find_map(|node| self.remote.ask(node, request, protocol).ok())
+        nodes.find_map(|node| self.remote.ask(node, request.clone(), protocol).ok())
     }
 
     /// Submits proposals to their targets. Answered ones are put into their mailboxes; afterwards

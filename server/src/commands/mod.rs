@@ -258,6 +258,8 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::PrefixMove => prefix::relocate(context),
         C::PrefixOwner => prefix::owner(context),
         C::PrefixReclaim => prefix::reclaim::reclaim(context),
+        C::PrefixCheck => prefix::residency::check(context),
+        C::PrefixPurge => prefix::residency::purge(context),
         C::PrefixSet => prefix::set(context),
         C::PrefixPolicies => prefix::policy::list(context),
         C::PrefixStats => prefix::stats(context),

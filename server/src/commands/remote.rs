@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::{Eviction, Host, ROOT_GROUP};
 use bailiwick_cluster::planner::loads;
 use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
@@ -11,6 +12,7 @@ use bailiwick_state_machine::commands::{CommandError, Outcome};
 use super::cluster::plan;
 use super::group::{change, info, recover};
 use crate::node::Node;
+use crate::residency::{holding, purge, survey};
 
 /// Lets the node answer from now on, and returns the service.
 pub fn attach(node: &Arc<Node>, host: &Arc<Host>) -> Arc<RemoteCalls> {
@@ -66,6 +68,10 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 out.bulk(&serde_json::to_vec(&readers).unwrap_or_default());
             }
         }
+        RemoteRequest::Check(_) | RemoteRequest::Purge(_)
+            if node.attention.has(Condition::Loading) => {}
+        RemoteRequest::Check(head) => survey::answer(&Ok(holding::of(node, &head)), out),
+        RemoteRequest::Purge(head) => survey::answer(&purge::here(node, &head), out),
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use bailiwick_cluster::cluster_file::Address;
 use bailiwick_cluster::group::{Change, Survey};
+use bailiwick_cluster::residency::check_replicaof;
 use bailiwick_frame::Args;
 use bailiwick_replication::NodeId;
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
@@ -84,6 +85,9 @@ fn carry_out(node: &Arc<Node>, order: ReplicaOf, consent: Consent, client: &str)
         ReplicaOf::Cluster(seed) => masters_of(seed, &host.settings())
             .map_err(|error| CommandError::composed(format!("ERR {seed}: {error}")))?,
     };
+    if !masters.is_empty() {
+        check_replicaof(&node.core, &node.core.policies())?;
+    }
     if let (ReplicaOf::Server(address) | ReplicaOf::Cluster(address), Some(_)) =
         (&order, node.core.place())
     {

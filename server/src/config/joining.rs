@@ -194,7 +194,7 @@ fn seeds(text: &str) -> Option<Vec<Address>> {
     words.map(|word| word.parse().ok()).collect()
 }
 
-const NAME: Kind = Kind::Optional {
+pub(super) const NAME: Kind = Kind::Optional {
     placeholder: "NAME",
     expected: "1 to 64 letters, digits, '-', '_' or '.'",
     fits: is_name,

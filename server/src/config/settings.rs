@@ -101,6 +101,8 @@ pub struct Settings {
     pub repl_timeout_s: u32,
     /// True if Redis replicas are served although this node lacks some keys.
     pub repl_local_keys: bool,
+    /// Where the Redis replicas of this node are; empty if that is not known.
+    pub repl_region: String,
     /// Point at which a write is acknowledged.
     pub fsync: Fsync,
     /// Number of logical databases.
@@ -272,6 +274,7 @@ impl Settings {
             repl_ping_period_s: 0,
             repl_timeout_s: 0,
             repl_local_keys: false,
+            repl_region: String::new(),
             fsync: Fsync::Always,
             databases: 0,
             checkpoint_log_size_bytes: 0,

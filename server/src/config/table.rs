@@ -115,6 +115,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
             "Seconds of silence after which replication to or from a Redis is disconnected";
         repl_local_keys "repl-local-keys": SWITCH, "no", AtRunTime,
             "Serves SYNC and PSYNC with the keys of this node's groups, even if there are more";
+        repl_region "repl-region": super::joining::NAME, "", AtRunTime,
+            "Where the clients of SYNC and PSYNC keep their copies, for prefixes with a rule WITHIN";
         fsync "fsync": Fsync::WORDS.kind(), "always", AtRunTime,
             "When a write is acknowledged: always (it is on disk), interval (the disk is at most a \
              second behind), never (the system decides)";

@@ -25,6 +25,7 @@ pub use exposition::ExpositionFormat;
 use exposition::{Exposition, Metric};
 
 use crate::node::Node;
+use crate::residency::breaches;
 
 static SPANS: &[Metric<Tracer>] = &[
     (
@@ -38,6 +39,12 @@ static SPANS: &[Metric<Tracer>] = &[
         |tracer| Some(tracer.dropped.load(Ordering::Relaxed) as f64),
     ),
 ];
+
+static RESIDENCY: &[Metric<Node>] = &[(
+    "bailiwick_residency_breaches",
+    "Rules WITHIN that are broken, or hold up a move; see bailiwick status.",
+    |node| (node.core.host()).map(|_| breaches::of(node).len() as f64),
+)];
 
 /// Returns all metrics of a node. Waits for the threads of its replicas, so it must not run on a
 /// thread that serves connections.
@@ -53,6 +60,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     readers::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
+    out.table(RESIDENCY, node);
     out.table(SPANS, node.core.tracer());
     out.finish()
 }

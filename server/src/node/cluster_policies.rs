@@ -51,6 +51,7 @@ impl TableKeeper for ClusterPolicies {
         tracing::info!(version, prefixes, "the rules of prefixes are in force");
         node.core.policies.install(policies);
         node.handoffs.call();
+        node.replicas.review(&node.core, &node.settings.load());
         state.exchange.set_table(table);
     }
 }

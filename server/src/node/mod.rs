@@ -70,6 +70,8 @@ use crate::pubsub::PubSub;
 use crate::replicas::Replicas;
 use crate::slowlog::{Slowlog, across_groups};
 use crate::tls::{Tls, TlsError, peers};
+use bailiwick_cluster::residency::excluding;
+use bailiwick_frame::RequestBuf;
 use key_sizes::KeySizes;
 use rates::Rates;
 use stats::WorkerStats;
@@ -486,6 +488,16 @@ impl Node {
         });
     }
 
+    /// Names a rule `WITHIN` that keeps one of these words off this node, if it is a key.
+    pub(crate) fn rule_against<'w>(
+        &self,
+        mut words: impl Iterator<Item = &'w [u8]>,
+    ) -> Option<String> {
+        let policies = self.core.policies();
+        let rule = |word| Some(excluding(&self.core, &policies, word)?.to_string());
+        (!policies.is_empty()).then(|| words.find_map(rule))?
+    }
+
     /// Returns the id of the new entry, if there is one. `client` returns an address and a name.
     fn record_slow(
         &self,
@@ -501,6 +513,10 @@ impl Node {
         }
         let ((address, name), mut id) = (client(), None);
         let (at_s, max_len) = (now_ms() / 1000, settings.slowlog_max_len);
+        let withheld = self
+            .rule_against(args.iter().skip(1))
+            .map(|rule| RequestBuf::of([args.arg(0), format!("(withheld by {rule})").as_bytes()]));
+        let args = withheld.as_ref().map_or(args, |it| it.get(0));
         redact::with_shown(&command, args, |args| {
             let mut slowlog = self.slowlog.lock();
             id = slowlog.record(args, micros, at_s, &address, &name, max_len);

@@ -11,6 +11,7 @@ use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::routing::listing::ListingVerdict;
 use bailiwick_state_machine::authority::Share;
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::policy::{Policies, Within};
 use bailiwick_state_machine::state::State;
 
 use super::feed::{Shares, verdict};
@@ -68,6 +69,7 @@ impl Replicas {
         new_id: String,
     ) -> Result<SyncStart, CommandError> {
         check_open_keys(core, settings)?;
+        check_residency(core, settings)?;
         let groups = own_groups(core);
         catch_up(core, &groups)?;
         let version = options.field_version.unwrap_or(settings.rdb_field_version);
@@ -79,6 +81,13 @@ impl Replicas {
                 _ if settings.repl_local_keys && !shares.is_empty() => {}
                 ListingVerdict::Ask(missing) => return Err(missing.first().copied()),
                 _ => return Err(Some(ROOT_GROUP).filter(|root| !shares.contains_key(root))),
+            }
+            // The keys may have arrived since the check above.
+            if states
+                .iter()
+                .any(|it| forbidding(&core.policies(), it, settings).is_some())
+            {
+                return Err(None);
             }
             let mut reader = None;
             if !options.snapshot_only {
@@ -128,8 +137,35 @@ pub(super) fn outdated(feed: &Feed, core: &NodeCore, settings: &Settings) -> Opt
     if check_open_keys(core, settings).is_err() {
         return Some("the stream lacks the keys of an open prefix");
     }
+    if check_residency(core, settings).is_err() {
+        return Some("a rule WITHIN does not allow repl-region");
+    }
     let is_enough = feed.has_all_keys() || settings.repl_local_keys && own == fed;
     (!is_enough).then_some("the stream lacks the keys of a group")
+}
+
+/// Refuses replicas that may be outside the regions of keys that this node has.
+fn check_residency(core: &NodeCore, settings: &Settings) -> Result<(), CommandError> {
+    let policies = core.policies().clone();
+    let groups = own_groups(core)
+        .into_iter()
+        .filter(|_| !policies.is_empty());
+    let mut rules = groups.filter_map(|it| forbidding(&policies, &*it.glance()?, settings));
+    rules.next().map_or(Ok(()), |rule| {
+        Err(CommandError::composed(format!(
+            "ERR This node has keys under {rule}. If all its replicas and backups are in one of \
+             those regions, name it in the setting repl-region"
+        )))
+    })
+}
+
+fn forbidding<'p>(
+    policies: &'p Policies,
+    state: &State,
+    settings: &Settings,
+) -> Option<Within<'p>> {
+    let mut rules = Within::all(policies).filter(|rule| !rule.allows(&settings.repl_region));
+    rules.find(|rule| state.authority.has_keys_under(rule.prefix))
 }
 
 fn lacks(group: &str) -> CommandError {

@@ -58,6 +58,15 @@ impl Replicas {
         self.feed().map_or_else(Vec::new, |feed| feed.replicas())
     }
 
+    /// Ends the feed if it no longer has what it promises, or has what it must not.
+    pub fn review(&self, core: &NodeCore, settings: &Settings) {
+        if let Some(feed) = self.feed()
+            && let Some(reason) = attach::outdated(&feed, core, settings)
+        {
+            feed.end(reason);
+        }
+    }
+
     /// Sends pings, applies timeouts, and checks that the feed is still complete. Call it every
     /// second.
     pub fn tick(&self, core: &NodeCore, settings: &Settings) {

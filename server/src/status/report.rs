@@ -17,6 +17,7 @@ use super::spread::{self, RangesReport};
 use super::text::prefix_id;
 use crate::config::EvictionPolicy;
 use crate::node::{Node, system};
+use crate::residency::breaches;
 
 /// Maximum number of prefixes that reports cover.
 pub(crate) const PREFIXES_MAX: usize = 1000;
@@ -44,6 +45,9 @@ pub(crate) struct NodeReport {
     pub(crate) groups: Vec<GroupReport>,
     /// This node's copies of each open prefix.
     pub(crate) open: ByPrefix<CopiesReport>,
+    /// Sentences on rules `WITHIN` that are broken, or hold up a move.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) breaches: Vec<String>,
     /// The rules by the names of their groups; only from members of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rules: Option<BTreeMap<String, String>>,
@@ -178,6 +182,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         traffic: traffic(node, &prefixes),
         groups,
         open: of_open_prefixes(node),
+        breaches: breaches::of(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),
         plan: node.planner.last_plan().map(|plan| PlanReport::of(&plan)),

@@ -3,13 +3,16 @@
 //! Such a request has no effect, but its bytes would stay on the disks of the group's members,
 //! which may be in a region where that data must not be. So the leader logs `_UNSERVED reason` in
 //! place of such an item of a node outside the group. Every replica answers that in the same way,
-//! however often the proposal is sent.
+//! however often the proposal is sent. `_REFUSED error` stands for an item that a rule forbids.
 
 use bailiwick_frame::{Args, Protocol, RequestBuf};
 
 use crate::authority::{Authority, NotServed};
-use crate::commands::{Command, Keys, lookup_logged, misplaced_key};
+use crate::commands::{Command, CommandError, Keys, lookup_logged, misplaced_key};
 use crate::state::{ItemReader, LoggedItem, LoggedStep, ProposalWriter, ProxiedStep, Watched};
+
+/// Returns the error for watched keys, or for a command, that are not to be logged.
+pub type Judge<'j> = dyn Fn(&[Watched], Option<(&Command, Args<'_>)>) -> Option<CommandError> + 'j;
 
 /// The reason why a request with these watched keys and commands is not to be logged: it names a
 /// key that is not served.
@@ -30,23 +33,43 @@ pub fn unserved_keys<'a>(
 /// entries of [`Level::V7`](bailiwick_replication::Level::V7) and above.
 #[must_use]
 pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u8>> {
+    withhold(proposal, &|watched, call| {
+        let not_served = unserved_keys(authority, watched, call)?;
+        Some(CommandError::NotServed(Box::new(not_served)))
+    })
+}
+
+/// Returns the first objection to an item of an encoded proposal.
+#[must_use]
+pub fn first_objection(proposal: &[u8], judge: &Judge<'_>) -> Option<CommandError> {
     let (_, mut reader) = ItemReader::of_proposal(proposal).ok()?;
-    // Most proposals have nothing to withhold, and are not copied.
     loop {
         let item = reader.next_item().ok()??;
-        if unserved_of(authority, &reader, &item).is_some() {
-            break;
+        if let Some(objection) = objection_to(judge, &reader, &item) {
+            return Some(objection);
         }
         reader.forget_args();
     }
+}
+
+/// Like [`withhold_unserved`], for the items to which a judge objects.
+#[must_use]
+pub fn withhold(proposal: &[u8], judge: &Judge<'_>) -> Option<Vec<u8>> {
+    // Most proposals have nothing to withhold, and are not copied.
+    first_objection(proposal, judge)?;
     let ((head, mut reader), mut out) = (ItemReader::of_proposal(proposal).ok()?, Vec::new());
     let mut writer = ProposalWriter::new(&mut out, head.origin, head.sequence, head.floor);
     while let Some(item) = reader.next_item().ok()? {
-        match (unserved_of(authority, &reader, &item), &item) {
-            (Some(not_served), _) => {
+        match (objection_to(judge, &reader, &item), &item) {
+            (Some(CommandError::NotServed(not_served)), _) => {
                 let mut reason = Vec::new();
                 not_served.put(&mut reason);
                 let words = RequestBuf::of([&b"_UNSERVED"[..], &reason]);
+                writer.proxied(Protocol::Resp2, 0, words.get(0));
+            }
+            (Some(error), _) => {
+                let error = error.to_string();
+                let words = RequestBuf::of([b"_REFUSED", error.as_bytes()]);
                 writer.proxied(Protocol::Resp2, 0, words.get(0));
             }
             (None, LoggedItem::Command(call, Some(protocol))) => {
@@ -70,14 +93,14 @@ pub fn withhold_unserved(authority: &Authority, proposal: &[u8]) -> Option<Vec<u
     Some(out)
 }
 
-fn unserved_of(
-    authority: &Authority,
+fn objection_to(
+    judge: &Judge<'_>,
     reader: &ItemReader<'_>,
     item: &LoggedItem<'_>,
-) -> Option<NotServed> {
-    let of_request = |args| unserved_keys(authority, &[], [(&*lookup_logged(args).ok()?, args)]);
+) -> Option<CommandError> {
+    let of_request = |args| judge(&[], Some((&*lookup_logged(args).ok()?, args)));
     let mut requests = item.calls().map(|call| reader.args(call));
-    unserved_keys(authority, item.watched(), []).or_else(|| requests.find_map(of_request))
+    judge(item.watched(), None).or_else(|| requests.find_map(of_request))
 }
 
 #[cfg(test)]

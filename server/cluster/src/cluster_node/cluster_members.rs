@@ -16,12 +16,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use bailiwick_replication::NodeId;
+use bailiwick_replication::consensus::Member as MemberId;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::directory::membership::{
     Bulletins, Gossip, GossipConfig, GossipCounters, MemberStatus, MembersSnapshot, NodeFacts,
 };
+use crate::group::NodeRegions;
 use crate::group::clock;
 
 /// A node's knowledge of all nodes, for any thread.
@@ -63,6 +65,23 @@ impl ClusterMembers {
             true => self.gossip.lock().members(),
             false => self.bulletins.lock().members(clock::boot_ns() / 1_000_000),
         }
+    }
+
+    /// Passes on where the nodes say that they are.
+    pub fn tell_regions(&self, regions: &NodeRegions) {
+        let claims = self
+            .members()
+            .into_iter()
+            .map(|MemberStatus { node, facts, .. }| {
+                (
+                    MemberId {
+                        node,
+                        disk: facts.disk,
+                    },
+                    facts.region,
+                )
+            });
+        regions.set_claimed(claims);
     }
 
     /// The nodes that are on the ring, as far as this one has heard.

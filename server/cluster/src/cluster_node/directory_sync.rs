@@ -295,6 +295,16 @@ impl SyncWorker<'_> {
         if now >= self.checks_runs_at {
             self.checks_runs_at = now + SURVEY_NS;
             earlier_runs::check(&sync.host, &sync.cluster_members, self.group_replicas);
+            let regions = self.group_replicas.regions();
+            regions.set_listed(sync.host.cluster());
+            if self
+                .group_replicas
+                .all()
+                .values()
+                .any(|it| it.has_policies())
+            {
+                sync.cluster_members.tell_regions(regions);
+            }
         }
         let facts = self.facts(now);
         let is_mesh = self.directory_sync.host.links().is_mesh();

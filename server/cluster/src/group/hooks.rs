@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::wakeups::Wakeups;
 use super::{ClusterLevel, DiskSpace, NodeMemory, Observer, ProposalForwarder};
+use crate::group::NodeRegions;
 use crate::threads::ThreadPool;
 use crate::trace::Tracer;
 
@@ -31,6 +32,8 @@ pub struct GroupHooks {
     pub memory: Arc<NodeMemory>,
     /// The highest level that the node's groups may use.
     pub cluster_level: Arc<ClusterLevel>,
+    /// Where the nodes are.
+    pub regions: Arc<NodeRegions>,
     pub threads: GroupThreads,
 }
 

@@ -34,6 +34,7 @@ mod observer;
 mod order;
 pub mod profiler;
 pub mod proxy_message;
+mod regions;
 pub(crate) mod script;
 mod shared;
 pub mod standby;
@@ -53,6 +54,7 @@ use parking_lot::RwLockReadGuard;
 
 pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
 pub use checkpoint::offline::read_states;
+pub use checkpoint::purging::purge_files;
 pub use checkpoint::recovery::{LoadProgress, RecoverError};
 pub use checkpoint::reload::ReloadError;
 pub use checkpoint::restart::keep_start_directory;
@@ -75,6 +77,7 @@ pub use order::member::{
 pub use order::replica::handle::{Founding, GroupConfig, GroupReplica};
 use order::replica::inbox::Event;
 pub use order::replica::inbox_quota::{Admitted, InboxQuota};
+pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
 pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
@@ -285,6 +288,12 @@ impl Group {
     #[must_use]
     pub fn serves_all(&self) -> bool {
         self.shared.serves_all()
+    }
+
+    /// Whether the group has logged any rule of a prefix.
+    #[must_use]
+    pub fn has_policies(&self) -> bool {
+        self.shared.has_policies()
     }
 
     /// This node's group replica in a group that may have several members; `None` for a node that

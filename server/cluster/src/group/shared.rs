@@ -64,6 +64,8 @@ pub struct Shared {
     pub(super) retired: RwLock<Option<(Configuration, GroupShape)>>,
     /// True if the group serves every possible key, as far as this node has applied its log.
     serves_all: AtomicBool,
+    /// True if it has logged any rule of a prefix.
+    has_policies: AtomicBool,
     pub(super) hooks: GroupHooks,
     pub(super) standby: Arc<Standby>,
     pub(super) readers: ReaderPort,
@@ -79,6 +81,7 @@ impl Shared {
         Self {
             readers,
             serves_all: AtomicBool::new(state.authority.serves_all()),
+            has_policies: AtomicBool::new(!state.authority.policies().is_empty()),
             copies: state.copies.clone(),
             memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
             state: StateLock::new(state),
@@ -106,11 +109,18 @@ impl Shared {
         self.serves_all.load(Ordering::Relaxed)
     }
 
+    /// Whether the group has logged any rule of a prefix.
+    pub(super) fn has_policies(&self) -> bool {
+        self.has_policies.load(Ordering::Relaxed)
+    }
+
     /// Updates what the group serves. Call it while holding the lock of the state, so that no
     /// thread sees the new state together with the old value.
     pub(super) fn note_served(&self, state: &State) {
         let serves_all = state.authority.serves_all();
         self.serves_all.store(serves_all, Ordering::Relaxed);
+        let has_policies = !state.authority.policies().is_empty();
+        self.has_policies.store(has_policies, Ordering::Relaxed);
     }
 
     /// Reports that the authority has changed.

@@ -12,6 +12,7 @@ use super::step::End;
 use crate::cluster_file::Cluster;
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
+use crate::residency;
 
 /// Whether this still has to be done by the leader of this group.
 #[must_use]
@@ -118,6 +119,16 @@ fn spread(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Comman
             .spreads
             .contains_key(prefix);
         if let Some(rule) = entry.spread.clone().filter(|_| !has_rule) {
+            // Ranges begin where the prefix is, so under `WITHIN` it has to arrive first.
+            let home = order::cluster_node(node)?
+                .directory
+                .view()
+                .home(prefix)
+                .1
+                .group;
+            if home != order::group_named(node, entry.group.as_bytes())? {
+                residency::check_group(node, &node.policies(), prefix, home)?;
+            }
             ranges::spread_by(node, prefix, rule)?;
         }
     }

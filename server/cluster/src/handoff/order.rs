@@ -20,6 +20,7 @@ use crate::cluster_node::ClusterNode;
 use crate::directory::View;
 use crate::group::ROOT_GROUP;
 use crate::node_core::NodeCore;
+use crate::residency;
 use crate::routing::internal_request::{self, Failure, Reply};
 use crate::thresholds;
 
@@ -73,6 +74,10 @@ pub(crate) fn check_reachable(
         Decision::Create(to) | Decision::Move(to) => Some(to),
         Decision::Drop => None,
     };
+    let policies = node.policies().clone();
+    destination.map_or(Ok(()), |to| {
+        residency::check_group(node, &policies, prefix, to)
+    })?;
     let command = Order::new("_OWNS", prefix).into_command();
     let concerned = source.into_iter().chain(destination);
     // The holders of ranges take part when a prefix comes or goes below theirs, or theirs goes.

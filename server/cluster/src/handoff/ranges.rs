@@ -16,6 +16,7 @@ use super::step::Order;
 use crate::cluster_file::SpreadRule;
 use crate::directory::{ROOT_GROUP, View};
 use crate::node_core::NodeCore;
+use crate::residency;
 use crate::routing::internal_request::{self, Failure, Reply};
 
 /// Interval between two looks at what is waited for.
@@ -94,18 +95,30 @@ impl RangeReport {
 /// # Errors
 /// A group does not exist, the prefix cannot be spread, or a group cannot be asked.
 pub fn spread_by(node: &NodeCore, prefix: &[u8], rule: SpreadRule<String>) -> Outcome {
-    let rule = match rule {
-        SpreadRule::Region(region) => SpreadRule::Region(region),
-        SpreadRule::Groups(names) => {
-            let number = |name: &String| order::group_named(node, name.as_bytes()).map(|id| id.0);
-            SpreadRule::Groups(names.iter().map(number).collect::<Result<_, _>>()?)
-        }
-    };
+    let rule = numbered(node, rule)?;
+    residency::check_spread(node, &node.policies(), prefix, &rule.clone().map(GroupId))?;
     spread(node, prefix)?;
     let rule = rule.to_string();
     let logged =
         internal_request::run(node, ROOT_GROUP, &[b"_SPREADRULE", prefix, rule.as_bytes()]);
     logged.map(drop).map_err(|failure| explain(node, &failure))
+}
+
+/// Replaces the names of groups by their numbers.
+///
+/// # Errors
+/// A group does not exist.
+pub fn numbered(
+    node: &NodeCore,
+    rule: SpreadRule<String>,
+) -> Result<SpreadRule<u32>, CommandError> {
+    Ok(match rule {
+        SpreadRule::Region(region) => SpreadRule::Region(region),
+        SpreadRule::Groups(names) => {
+            let number = |name: &String| order::group_named(node, name.as_bytes()).map(|id| id.0);
+            SpreadRule::Groups(names.iter().map(number).collect::<Result<_, _>>()?)
+        }
+    })
 }
 
 /// Divides a prefix into ranges, which stay where its keys are. It is created if it does not exist.

@@ -35,6 +35,8 @@ pub(super) struct JournalWriter<'a> {
     synced_at: Instant,
     /// Where the running snapshot continues.
     cursor: Option<usize>,
+    /// The number of requests for a snapshot when the running one began.
+    requests: u64,
     rests_until: Instant,
     /// Free space above the reserve, and when to look at it again.
     spare: (u64, Instant),
@@ -51,6 +53,7 @@ impl<'a> JournalWriter<'a> {
             must_sync: false,
             synced_at: now,
             cursor: None,
+            requests: 0,
             rests_until: now,
             spare: (0, now),
         };
@@ -60,6 +63,8 @@ impl<'a> JournalWriter<'a> {
             } else if let Err(error) = writer.advance_snapshot() {
                 tracing::error!(%error, "the snapshot of an open prefix failed; its journal has everything");
                 writer.journal.abandon_snapshot();
+                let mut state = replica.state.lock();
+                state.snapshots_wanted = state.snapshots_done;
                 (writer.cursor, writer.rests_until) = (None, Instant::now() + SNAPSHOT_REST);
             }
         }
@@ -130,6 +135,8 @@ impl<'a> JournalWriter<'a> {
                 state.tuning.checkpoint_log_bytes,
                 state.engine.memory_bytes(),
             );
+            self.requests = state.snapshots_wanted;
+            let is_wanted = self.requests > state.snapshots_done;
             drop(state);
             let now = Instant::now();
             if now >= self.spare.1 {
@@ -141,7 +148,7 @@ impl<'a> JournalWriter<'a> {
             let is_due = self.journal.is_long(limit_bytes)
                 || self.journal.bytes_on_disk()
                     > 2 * data_bytes + limit_bytes.max(MIN_JOURNAL_BYTES);
-            if is_due && now >= self.rests_until {
+            if is_wanted || is_due && now >= self.rests_until {
                 self.commit(true)?;
                 self.journal.begin_snapshot()?;
                 self.cursor = Some(0);
@@ -159,6 +166,7 @@ impl<'a> JournalWriter<'a> {
         if self.cursor.is_none() {
             self.commit(true)?;
             self.journal.finish_snapshot()?;
+            self.replica.state.lock().snapshots_done = self.requests;
         }
         Ok(())
     }

@@ -8,8 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_state_machine::authority::Refusal;
 use bailiwick_state_machine::authority::{AfterClosing, OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::policy::Policies;
 
 use super::settings::{OpenOptions, OpenSettings};
 use crate::group::{ChangeRefusal, ROOT_GROUP};
@@ -17,6 +19,7 @@ use crate::handoff::order::{self, Decision, cluster_node, deadline, explain};
 use crate::handoff::ranges;
 use crate::node_core::NodeCore;
 use crate::open_replicas::OpenService;
+use crate::residency;
 use crate::routing::internal_request::Reply;
 
 /// Maximum wait for the locks of a prefix to end, and the interval between tries.
@@ -40,7 +43,7 @@ pub fn is_open(node: &NodeCore, prefix: &[u8]) -> bool {
 
 /// Creates an open prefix, with the keys that its parent has of it.
 pub fn create(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
-    let settings = first_settings(node, options)?;
+    let settings = first_settings(node, prefix, options)?;
     let view = cluster_node(node)?.directory.snapshot();
     if view.owner_of_prefix(prefix).is_some() || is_open(node, prefix) {
         let known = view
@@ -106,7 +109,7 @@ pub fn open(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
     begin_opening(
         node,
         prefix,
-        &first_settings(node, options)?,
+        &first_settings(node, prefix, options)?,
         AfterClosing::Stay,
     )
 }
@@ -116,7 +119,8 @@ pub fn set(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
     let (home, record) = find(node, prefix, OpenStage::Open)?;
     let mut settings = OpenSettings::of(&record).unwrap_or_default();
     let mut next = record.next(OpenStage::Open);
-    settings.change(options, &regions(node)?, next.version)?;
+    let options = confined(node, &node.policies(), prefix, options, false)?;
+    settings.change(&options, &regions(node)?, next.version)?;
     settings.spans_regions &= knows_rules(node);
     next.settings = settings.encode();
     log(node, home, &next)
@@ -139,10 +143,41 @@ pub fn rearrange(
     let mut settings = OpenSettings::of(&record).unwrap_or_default();
     let (mut next, spans_regions) = (record.next(OpenStage::Open), settings.spans_regions);
     let options = OpenOptions::of_nodes(weights.clone(), forgotten);
+    let options = confined(node, &node.policies(), prefix, &options, false)?;
     settings.change(&options, &regions(node)?, next.version)?;
     settings.spans_regions = spans_regions;
     next.settings = settings.encode();
     log(node, home, &next)
+}
+
+/// Returns options that keep a prefix within its rule. A new one gets the regions of that, unless the
+/// options name nodes or regions.
+///
+/// # Errors
+/// They name any outside it.
+pub fn confined(
+    node: &NodeCore,
+    policies: &Policies,
+    prefix: &[u8],
+    options: &OpenOptions,
+    is_new: bool,
+) -> Result<OpenOptions, CommandError> {
+    let (mut options, cluster) = (options.clone(), regions(node)?);
+    let Some((_, allowed)) = policies.within(prefix) else {
+        return Ok(options);
+    };
+    if is_new {
+        options.default_to(
+            allowed
+                .iter()
+                .filter(|it| cluster.values().any(|known| known == *it)),
+        );
+    }
+    let named = cluster
+        .iter()
+        .filter(|(id, region)| options.names(**id, region));
+    residency::check_nodes(node, policies, prefix, named.map(|(id, _)| *id))?;
+    Ok(options)
 }
 
 /// Whether all nodes can read [`OpenSettings::spans_regions`], and none can go back.
@@ -153,6 +188,9 @@ fn knows_rules(node: &NodeCore) -> bool {
 /// Makes an open prefix strong.
 pub fn close(node: &NodeCore, prefix: &[u8], after: AfterClosing, keeps_newest: bool) -> Outcome {
     let (home, record) = find(node, prefix, OpenStage::Open)?;
+    if after == AfterClosing::Drop {
+        Refusal::check_drop(&node.policies(), prefix)?;
+    }
     check_linked(node, &OpenSettings::of(&record).unwrap_or_default())?;
     let after = if after == AfterClosing::Move(home) {
         AfterClosing::Stay
@@ -197,7 +235,11 @@ fn begin_opening(
     await_outcome(node, home, prefix)
 }
 
-fn first_settings(node: &NodeCore, options: &OpenOptions) -> Result<OpenSettings, CommandError> {
+fn first_settings(
+    node: &NodeCore,
+    prefix: &[u8],
+    options: &OpenOptions,
+) -> Result<OpenSettings, CommandError> {
     let cluster_node = cluster_node(node)?;
     if cluster_node.host().lowest_level() < Level::V6 {
         return Err(CommandError::text(
@@ -222,7 +264,8 @@ fn first_settings(node: &NodeCore, options: &OpenOptions) -> Result<OpenSettings
         hash_seed,
         ..OpenSettings::default()
     };
-    settings.change(options, &regions(node)?, 0)?;
+    let options = confined(node, &node.policies(), prefix, options, true)?;
+    settings.change(&options, &regions(node)?, 0)?;
     settings.spans_regions &= knows_rules(node);
     check_linked(node, &settings).map(|()| settings)
 }

@@ -80,6 +80,18 @@ impl OpenOptions {
         }
     }
 
+    /// Names these regions, unless the options name nodes or regions already.
+    pub(super) fn default_to<'r>(&mut self, regions: impl Iterator<Item = &'r String>) {
+        if self.weights.is_empty() && self.regions.is_empty() {
+            self.regions.extend(regions.cloned());
+        }
+    }
+
+    /// Whether they name a node, or its region.
+    pub(super) fn names(&self, node: NodeId, region: &String) -> bool {
+        self.weights.contains_key(&node) || self.regions.contains(region)
+    }
+
     /// Parses options such as `NODES 1 2:3 COPIES 2`.
     pub fn parse(words: &[&[u8]]) -> Result<Self, CommandError> {
         let words: Vec<_> = words

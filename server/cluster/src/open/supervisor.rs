@@ -23,6 +23,7 @@ use crate::cluster_node::ClusterNode;
 use crate::node_core::NodeCore;
 use crate::open_replicas::{OpenReplica, OpenService, now};
 use crate::proposal::OpenPrefixId;
+use crate::residency;
 use crate::service::Service;
 use crate::threads;
 
@@ -165,6 +166,13 @@ impl OpenSupervisor {
             .as_ref()
             .and_then(|settings| settings.node(host.me().node));
         let copies = own.map(|own| directory.join(format!("{}-{}", record.instance, own.since)));
+        // An order has crossed a new rule. Without its replica, this node counts as one that is down.
+        let policies = self.node.policies();
+        if copies.as_ref().is_some_and(|it| !it.exists())
+            && residency::excluding(&self.node, &policies, &record.prefix).is_some()
+        {
+            return Ok(());
+        }
         if let Some(running) = self.running.get_mut(&route) {
             if running.copies == copies
                 && settings

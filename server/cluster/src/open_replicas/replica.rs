@@ -130,6 +130,26 @@ impl OpenReplica {
         reports
     }
 
+    /// Has a snapshot written, and waits for it; false if it has failed.
+    pub(crate) fn purge(&self) -> bool {
+        let mut state = self.state.lock();
+        let mut members = state.engine.config().members.iter();
+        if !members.any(|member| member.id == self.host.me().node.0) {
+            return true;
+        }
+        state.snapshots_wanted += 1;
+        let wanted = state.snapshots_wanted;
+        self.changed.notify_one();
+        // A snapshot that fails takes the requests back.
+        while (state.snapshots_done + 1..=state.snapshots_wanted).contains(&wanted)
+            && !state.is_closed
+            && self.host.has_room()
+        {
+            MutexGuard::unlocked(&mut state, || thread::sleep(REPORT_POLL));
+        }
+        state.snapshots_done >= wanted
+    }
+
     /// Queues an event, without waiting for the engine.
     pub(crate) fn push(&self, event: OpenEvent) {
         let (events, bytes) = &mut *self.inbox.lock();

@@ -39,6 +39,9 @@ pub(crate) struct OpenState {
     /// True if the engine is about to be replaced, and only finishes what it has begun.
     pub(crate) is_retiring: bool,
     pub(crate) is_closed: bool,
+    /// The number of requests for a snapshot, and of those that a later snapshot has met.
+    pub(crate) snapshots_wanted: u64,
+    pub(crate) snapshots_done: u64,
     /// The latest report of each other node, with the number of the question that it answers.
     pub(crate) reports: BTreeMap<NodeId, (u64, OpenReport)>,
     /// Time when messages were last sent, in nanoseconds.
@@ -64,6 +67,8 @@ impl OpenState {
             is_writable: true,
             is_retiring: false,
             is_closed: false,
+            snapshots_wanted: 0,
+            snapshots_done: 0,
             reports: BTreeMap::new(),
             sent_ns: 0,
             waiters: Vec::new(),

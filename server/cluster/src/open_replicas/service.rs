@@ -71,6 +71,11 @@ impl OpenService {
             .unwrap_or_default()
     }
 
+    /// Replaces this node's journals of a prefix by a snapshot. Blocks; false if that has failed.
+    pub fn purge(&self, prefix: &[u8]) -> bool {
+        self.replica(prefix).is_none_or(|replica| replica.purge())
+    }
+
     /// Returns the nodes on which the copies of a key belong.
     pub fn owners(&self, prefix: &[u8], key: &[u8]) -> Vec<NodeId> {
         let owners = self

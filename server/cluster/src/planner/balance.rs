@@ -111,6 +111,7 @@ fn across_nodes(
         };
         suits_homes
             && !group.has(new)
+            && layout.state.excluding(group.id, region).is_none()
             && layout.zone_mates(group, new, Some(old)) <= layout.zone_mates(group, old, None)
             && layout.memory.failure(layout.state, group.id, new).is_none()
     };

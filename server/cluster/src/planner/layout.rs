@@ -179,7 +179,10 @@ impl<'a> Layout<'a> {
                 && !group.has(*id)
                 && self.memory.failure(self.state, group.id, *id).is_none()
         };
-        self.nodes_in(region).filter(may_join).collect()
+        let is_allowed = self.state.excluding(group.id, region).is_none();
+        self.nodes_in(region)
+            .filter(|id| is_allowed && may_join(id))
+            .collect()
     }
 
     /// The best node of a region to join a group, in place of `leaving`.

@@ -105,6 +105,7 @@ pub fn state(node: &ClusterNode, placement: &Placement, replace_after_ms: u64) -
         nodes,
         groups,
         open_prefixes,
+        ..ClusterState::default()
     }
 }
 

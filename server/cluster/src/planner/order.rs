@@ -17,6 +17,7 @@ use crate::handoff::order::{self, cluster_node, explain};
 use crate::handoff::ranges;
 use crate::node_core::NodeCore;
 use crate::remote::RemoteRequest;
+use crate::residency;
 use crate::routing::internal_request::{self, Reply};
 
 /// Maximum wait for nodes that have just started to be heard of, and the interval between looks.
@@ -66,6 +67,9 @@ pub fn create_group(node: &NodeCore, name: &str, rule: &GroupRule) -> Outcome {
 /// A region does not exist, or the root group cannot be asked.
 pub fn set_rule(node: &NodeCore, group: GroupId, rule: Option<&GroupRule>) -> Outcome {
     rule.map_or(Ok(()), |rule| check_regions(node, rule))?;
+    rule.map_or(Ok(()), |rule| {
+        residency::check_group_rule(node, group, rule)
+    })?;
     let rule = rule.map_or_else(String::new, ToString::to_string);
     log(node, &["_RULE", &group.0.to_string(), &rule])
 }
@@ -104,6 +108,7 @@ pub fn steer(
     to: GroupId,
 ) -> Outcome {
     let moved = Vec::from_iter((first.0..=last.0).map(SlotRange));
+    residency::check_group(node, &node.policies(), prefix, to)?;
     ranges::check_room(node, prefix, &moved, to)?;
     let numbers = [first.0, last.0].map(|it| it.to_string());
     log_bytes(

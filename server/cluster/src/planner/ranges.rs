@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::policy::Within;
 
 use super::layout::Layout;
 use super::plan::{PlannerStep, Subject};
@@ -53,6 +54,7 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
             continue;
         };
         let groups = Vec::from_iter(groups.iter().copied().filter(|id| group(*id).is_some()));
+        let groups = keep_within(layout, spread, groups);
         if groups.is_empty() {
             layout.note_unmet(
                 &subject,
@@ -97,6 +99,30 @@ pub(super) fn propose(layout: &mut Layout<'_>, of_regions: &BTreeMap<String, Vec
             .map(|id| format!("group {} has no leader", name(id)))
             .or(full);
     }
+}
+
+/// Leaves out the groups that have a member outside the rule `WITHIN` of a prefix.
+fn keep_within(
+    layout: &mut Layout<'_>,
+    spread: &SpreadState,
+    mut groups: Vec<GroupId>,
+) -> Vec<GroupId> {
+    let state = layout.state;
+    let Some(rule) = Within::of(&state.policies, &spread.prefix) else {
+        return groups;
+    };
+    for group in &state.groups {
+        let outside = group.nodes().find(|id| !rule.allows(layout.region_of(*id)));
+        if let Some(node) = outside.filter(|_| groups.contains(&group.id)) {
+            groups.retain(|id| *id != group.id);
+            let reason = format!(
+                "group {} gets no slots: node {node} is outside {rule}",
+                group.name
+            );
+            layout.note_unmet(&subject_of(&spread.prefix), reason);
+        }
+    }
+    groups
 }
 
 fn subject_of(prefix: &[u8]) -> String {

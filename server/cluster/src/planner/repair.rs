@@ -138,6 +138,10 @@ fn next(layout: &Layout<'_>, group: &GroupState, rule: &GroupRule) -> Option<(Ch
     let emptied = group.members.iter().find(|member| {
         layout.health(member) == MemberHealth::Emptied
             && !layout.node(member.node).is_draining
+            && layout
+                .state
+                .excluding(group.id, layout.region_of(member.node))
+                .is_none()
             && !is_surplus(member)
     });
     if let Some(DirectoryMember { node, .. }) = emptied {
@@ -217,6 +221,12 @@ fn missing_for(layout: &Layout<'_>, group: &GroupState, change: Change) -> Optio
 fn obstacles(layout: &Layout<'_>, group: &GroupState, rule: &GroupRule) -> Vec<String> {
     let mut reasons = Vec::new();
     for (region, missing) in lacking(layout, group, rule) {
+        if let Some(within) = layout.state.excluding(group.id, region) {
+            reasons.push(format!(
+                "its rule asks for members in '{region}', which is outside {within}; see GROUP SET"
+            ));
+            continue;
+        }
         let members = group.members.iter();
         let members = members.filter(|it| layout.region_of(it.node) == region);
         let causes = members.filter_map(|member| Some(must_leave(layout, member)? + "; "));

@@ -19,6 +19,7 @@ use super::{
 use crate::directory::ROOT_GROUP;
 use crate::group::{ChangeRefusal, Group, clock};
 use crate::node_core::NodeCore;
+use crate::residency;
 use crate::threads;
 
 /// Time between two turns while there are steps, and while there are none.
@@ -177,6 +178,9 @@ impl PlannerService {
         let replace_after_ms = self.replace_after_ms.load(Ordering::Relaxed);
         let mut state = observe::state(cluster_node, &placement, replace_after_ms);
         self.add_loads(node, &mut state);
+        state.policies = node.policies().clone();
+        state.bound_groups =
+            residency::bound_groups(&cluster_node.directory.snapshot(), &state.policies);
         let was_halted = planner.plan().state == PlanState::Halted;
         for (step, shown) in planner.turn(&state) {
             *under_way += 1;

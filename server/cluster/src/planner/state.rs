@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_state_machine::policy::{Policies, Within};
 
 use crate::cluster_file::{GroupRule, SpreadRule};
 use crate::directory::range_traffic::RangeSamples;
@@ -33,6 +34,18 @@ pub struct ClusterState {
     pub without_cluster_port: BTreeSet<NodeId>,
     /// Those of the planner's own groups that have neither a prefix nor a range.
     pub unused_groups: BTreeSet<GroupId>,
+    pub policies: Arc<Policies>,
+    /// The groups that have keys under rules `WITHIN`, with the prefixes of these.
+    pub bound_groups: BTreeMap<GroupId, Vec<Vec<u8>>>,
+}
+
+impl ClusterState {
+    /// The rule that keeps a group's keys out of a region.
+    pub(super) fn excluding(&self, group: GroupId, region: &str) -> Option<Within<'_>> {
+        let prefixes = self.bound_groups.get(&group)?.iter();
+        let mut rules = prefixes.filter_map(|prefix| Within::of(&self.policies, prefix));
+        rules.find(|rule| !rule.allows(region))
+    }
 }
 
 /// A spread prefix that has a rule, and all its ranges.

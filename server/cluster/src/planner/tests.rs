@@ -1,6 +1,7 @@
 //! The planner against a model in which every step succeeds at once. The simulator runs it against
 //! real members under faults.
 
+mod residency;
 mod spreading;
 
 use std::collections::BTreeMap;

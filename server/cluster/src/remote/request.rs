@@ -4,13 +4,13 @@
 //! request = kind u8 | fields, as numbers in LEB128
 //! ```
 
-use bailiwick_keyspace::codec::{DecodeError, Reader, put_varint};
+use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
 
 use crate::group::{Change, ChangeGuard};
 
 /// A request for another node. Its reply is in Redis's protocol.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RemoteRequest {
     /// `GROUP INFO`, for a member.
     GroupInfo(GroupId),
@@ -32,16 +32,23 @@ pub enum RemoteRequest {
     RangeLoads,
     /// The readers of a group, for its leader.
     Readers(GroupId),
+    /// What a node has of a prefix.
+    Check(Vec<u8>),
+    /// The same, after it has purged its files.
+    Purge(Vec<u8>),
 }
 
 impl RemoteRequest {
     /// Whether the answer takes as long as the work, which may be to copy a group.
-    pub(super) fn is_long(self) -> bool {
-        matches!(self, Self::Change(..) | Self::Recover { .. })
+    pub(super) fn is_long(&self) -> bool {
+        matches!(
+            self,
+            Self::Change(..) | Self::Recover { .. } | Self::Purge(_)
+        )
     }
 
-    pub(super) fn put(self, out: &mut Vec<u8>) {
-        let (kind, numbers) = match self {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
+        let (kind, numbers) = match *self {
             Self::GroupInfo(group) => (1, vec![group.0.into()]),
             Self::Change(group, ..) => (2, vec![group.0.into()]),
             Self::Recover { group, is_forced } => (3, vec![group.0.into(), is_forced.into()]),
@@ -53,13 +60,17 @@ impl RemoteRequest {
             } => (6, vec![memory_bytes, disk_bytes]),
             Self::RangeLoads => (7, Vec::new()),
             Self::Readers(group) => (20, vec![group.0.into()]),
+            Self::Check(_) => (16, Vec::new()),
+            Self::Purge(_) => (17, Vec::new()),
         };
         out.push(kind);
         numbers
             .into_iter()
             .for_each(|number| put_varint(out, number));
-        if let Self::Change(_, change, guard) = self {
-            change.put(guard, out);
+        match self {
+            Self::Change(_, change, guard) => change.put(*guard, out),
+            Self::Check(prefix) | Self::Purge(prefix) => put_bytes(out, prefix),
+            _ => {}
         }
     }
 
@@ -87,6 +98,8 @@ impl RemoteRequest {
             },
             [7] => Self::RangeLoads,
             [20] => Self::Readers(group(reader)?),
+            [16] => Self::Check(reader.string()?.to_vec()),
+            [17] => Self::Purge(reader.string()?.to_vec()),
             _ => return Err(DecodeError::Malformed(0)),
         })
     }

@@ -213,7 +213,14 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 self.priority = Some(groups.line_up(&request.keys()).await);
             }
             let plan =
-                TransactionPlan::new(groups, request, &self.findings).map_err(Ending::Failed)?;
+                TransactionPlan::new(groups, request, &self.findings, self.snapshots_left == 0);
+            let plan = plan.map_err(Ending::Failed)?;
+            // A rule may keep a group with large values from deciding.
+            self.tried.extend(
+                self.findings
+                    .decider
+                    .filter(|it| *it != plan.decider.group && plan.policies > 0),
+            );
             outcome.involved = plan.groups();
             self.effort.attempts += 1;
             self.effort.is_snapshot = self.snapshots_left > 0;
@@ -224,6 +231,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 patience_ms: (PATIENCE_MS << self.doublings) + (bytes / BYTES_PER_MS) as u64,
                 database: request.database(),
                 loan_bytes: self.loan_bytes,
+                policies: plan.policies,
                 ..TransactionPart::default()
             };
             let attempt = TransactionAttempt {

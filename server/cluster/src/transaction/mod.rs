@@ -17,14 +17,17 @@ mod coordinator;
 mod plan;
 mod reply;
 mod request;
+mod residency;
 mod snapshot;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::policy::Policies;
 use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 pub use attempt::{reservation, withdrawal};
@@ -59,6 +62,11 @@ pub trait GroupAccess {
 
     /// A snapshot of the directory; `None` if the root group seems to have all keys.
     fn routes(&self) -> Option<Routes>;
+
+    /// The rules of prefixes, if there are any.
+    fn policies(&self) -> Option<Arc<Policies>> {
+        None
+    }
 
     /// How far a group is.
     fn distance(&self, group: GroupId) -> Distance;

@@ -25,6 +25,7 @@ use bailiwick_state_machine::commands::{
 };
 
 use super::request::{RequestStep, TransactionRequest};
+use super::residency;
 use super::{Distance, GroupAccess};
 use crate::group::ROOT_GROUP;
 use crate::routing::fan_out::divide;
@@ -77,6 +78,8 @@ pub(super) struct TransactionPlan<'a> {
     pub(super) participants: Vec<Assignment<'a>>,
     /// True if the steps are pieces of one write that may fail.
     pub(super) is_one_command: bool,
+    /// The version of the policies, if they have limited the choice of the decider; otherwise 0.
+    pub(super) policies: u64,
 }
 
 type Homes<'a> = BTreeMap<&'a [u8], GroupId>;
@@ -179,11 +182,12 @@ impl<'a> Assignment<'a> {
 
 impl<'a> TransactionPlan<'a> {
     /// # Errors
-    /// A key belongs to an open prefix.
+    /// A key belongs to an open prefix, or the attempt `is_logged` and no group may log it.
     pub(super) fn new(
         groups: &impl GroupAccess,
         request: &TransactionRequest<'a>,
         findings: &'a Findings,
+        is_logged: bool,
     ) -> Result<Self, CommandError> {
         let homes = locate(groups, request, findings)?;
         let census = &findings.census;
@@ -195,19 +199,30 @@ impl<'a> TransactionPlan<'a> {
         for (key, group) in &homes {
             *all.entry(*group).or_default() += usize::from(central.contains(key));
         }
+        if !central.is_empty() {
+            widen(request, &mut steps, &mut central);
+        }
+        let policies = groups.policies().filter(|_| is_logged);
+        let allowed = policies
+            .as_ref()
+            .map(|it| residency::deciders(it, &homes, &central));
+        let allowed = allowed.transpose()?.flatten();
+        let may_decide = |group: &GroupId| allowed.as_ref().is_none_or(|it| it.contains(group));
         // Only the groups of a census have just answered. A silent decider would leave them all locked.
         let candidates = all.iter().map(|(group, central)| (*group, *central));
-        let candidates = candidates.filter(|it| census.is_empty() || census.contains_key(&it.0));
+        let candidates = candidates.filter(|it| match &allowed {
+            Some(allowed) => allowed.contains(&it.0),
+            None => census.is_empty() || census.contains_key(&it.0),
+        });
         let forced = findings.decider.filter(|it| all.contains_key(it));
         let is_one_command = !request.only_reads()
             && request.is_command
             && steps.iter().any(|it| it.sources.is_some());
-        let forced = forced.or_else(|| Some(homes[last_list_key(request)?]));
+        let forced = forced
+            .or_else(|| Some(homes[last_list_key(request)?]))
+            .filter(may_decide);
         let decider =
             forced.unwrap_or_else(|| choose_decider(groups, candidates, request.only_reads()));
-        if !central.is_empty() {
-            widen(request, &mut steps, &mut central);
-        }
         let mut all: BTreeMap<_, _> = (all.into_keys().chain([decider]))
             .map(|it| (it, Assignment::new(it, census)))
             .collect();
@@ -225,6 +240,7 @@ impl<'a> TransactionPlan<'a> {
         Ok(Self {
             decider: all.remove(&decider).expect("it was added"),
             participants: all.into_values().collect(),
+            policies: allowed.and(policies).map_or(0, |it| it.version()),
             is_one_command,
         })
     }

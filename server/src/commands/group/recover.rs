@@ -56,7 +56,11 @@ fn elsewhere(node: &Node, named: &NamedGroup, is_forced: bool, out: &mut Encoder
     };
     let mut refusal = None;
     for member in cluster_node.members_to_ask(named.id) {
-        match node.core.remote.ask(member, request, out.protocol()) {
+        match node
+            .core
+            .remote
+            .ask(member, request.clone(), out.protocol())
+        {
             Ok(reply) if reply.starts_with(b"-") => refusal = refusal.or(Some(reply)),
             Ok(reply) => {
                 out.raw(&reply);

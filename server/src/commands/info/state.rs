@@ -22,6 +22,7 @@ use crate::commands::memory::committed_bytes;
 use crate::config::EvictionPolicy;
 use crate::config::Storage;
 use crate::node::{Node, system};
+use crate::residency::breaches;
 use crate::{clock, open_files};
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
@@ -450,6 +451,7 @@ pub(crate) fn cluster(node: &Node, port: Port, lines: &mut Lines) {
     }
     handoffs(node, lines);
     planner(node, lines);
+    lines.field("residency_breaches", breaches::of(node).len());
     crate::commands::prefix::open_info::fields(node, lines);
 }
 

@@ -10,6 +10,7 @@ pub(super) mod policy;
 mod readers;
 pub(super) mod reclaim;
 mod report;
+pub(super) mod residency;
 pub(super) mod spread;
 
 use std::fmt;
@@ -30,6 +31,7 @@ use bailiwick_state_machine::policy::is_rule_name;
 use super::group::node_id;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
+use bailiwick_cluster::residency::{check_group, check_nodes};
 use policy::FirstRules;
 use report::Report;
 
@@ -84,13 +86,16 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     tell(context, &target.to_string());
     let node = context.node.clone();
     context.blocking(move |out| {
+        let policies = rules.policies(&node, &prefix)?;
         let to = match target {
             NewOwner::Group(name) => order::group_named(&node.core, &name)?,
             NewOwner::Nodes(nodes, name) => {
+                check_nodes(&node.core, &policies, &prefix, nodes.iter().copied())?;
                 let name = name.unwrap_or_else(|| order::name_after(&prefix));
                 order::create_group(&node.core, &name, &nodes, None)?
             }
         };
+        check_group(&node.core, &policies, &prefix, to)?;
         order::decide(&node.core, &prefix, Decision::Create(to))?;
         rules.set(&node, &prefix, Some(to))?;
         match shared_slot(&node, &prefix, to) {
@@ -131,6 +136,17 @@ fn order_open(
     );
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
     context.blocking(move |out| {
+        rules.check_in_place(&node, &prefix)?;
+        let options = match rules.confines() {
+            true => open::order::confined(
+                &node.core,
+                &*rules.policies(&node, &prefix)?,
+                &prefix,
+                &options,
+                true,
+            )?,
+            false => options,
+        };
         order(&node.core, &prefix, &options)?;
         open::order::await_nodes(&node.core, &node.core.open_prefixes, &prefix);
         rules.set(&node, &prefix, None)?;

@@ -1,10 +1,12 @@
 //! The options of PREFIX that set rules, and `PREFIX POLICIES`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::handoff::order;
 use bailiwick_cluster::planner;
+use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::GroupId;
@@ -16,6 +18,7 @@ use super::readers::ReaderList;
 use super::{is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
+use crate::residency::rule;
 
 /// Interval for looking whether a new prefix has arrived.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -64,8 +67,48 @@ impl FirstRules {
         Ok(Self(Some(change)))
     }
 
+    /// Returns the policies that the cluster will have with them.
+    pub(super) fn policies(
+        &self,
+        node: &Node,
+        prefix: &[u8],
+    ) -> Result<Arc<Policies>, CommandError> {
+        let present = node.core.policies().clone();
+        match &self.0 {
+            Some(change) => present.with(prefix, change).map(Arc::new).map_err(refused),
+            None => Ok(present),
+        }
+    }
+
+    /// Whether `WITHIN` is among them.
+    pub(super) fn confines(&self) -> bool {
+        self.0
+            .as_ref()
+            .is_some_and(|it| matches!(it.within, Some(Some(_))))
+    }
+
+    /// Refuses them for a prefix that is to stay in the group that has its keys now.
+    pub(super) fn check_in_place(&self, node: &Node, prefix: &[u8]) -> Outcome {
+        if !self.confines() {
+            return Ok(());
+        }
+        let home = order::cluster_node(&node.core)?
+            .directory
+            .view()
+            .home(prefix)
+            .1
+            .group;
+        residency::check_group(&node.core, &*self.policies(node, prefix)?, prefix, home).map_err(
+            |error| {
+                CommandError::composed(format!(
+                    "{error} for PREFIX CREATE with GROUP, and open or spread the prefix afterwards"
+                ))
+            },
+        )
+    }
+
     /// Sets them on the new prefix, once it is in this group if one is given. Blocks.
-    pub(super) fn set(&self, node: &Node, prefix: &[u8], home: Option<GroupId>) -> Outcome {
+    pub(super) fn set(&self, node: &Arc<Node>, prefix: &[u8], home: Option<GroupId>) -> Outcome {
         let Some(change) = &self.0 else {
             return Ok(());
         };
@@ -135,11 +178,38 @@ fn parse(node: &Node, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
     Ok(change)
 }
 
+/// Like [`store`], but takes the change back if keys have left the regions of `WITHIN` meanwhile.
+fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
+    let before = node
+        .core
+        .policies()
+        .own(prefix)
+        .cloned()
+        .unwrap_or_default();
+    store(node, prefix, change, check_feasible)?;
+    if !matches!(change.within, Some(Some(_))) {
+        return Ok(());
+    }
+    let policies = node.core.policies().clone();
+    rule::confirm(node, &policies, prefix).or_else(|error| {
+        let back = PolicyChange {
+            within: Some(before.within),
+            ..PolicyChange::default()
+        };
+        store(node, prefix, &back, |_, _, _, _| Ok(())).and(Err(error))
+    })
+}
+
 /// Changes the policies, and has the groups with keys of the prefix log them. Blocks.
-fn apply(node: &Node, prefix: &[u8], change: &PolicyChange) -> Outcome {
+fn store(
+    node: &Arc<Node>,
+    prefix: &[u8],
+    change: &PolicyChange,
+    check: fn(&Arc<Node>, &[u8], &PolicyChange, &Policies) -> Outcome,
+) -> Outcome {
     node.change_policies(|present| {
         let next = present.with(prefix, change).map_err(refused)?;
-        check_feasible(node, prefix, change, &next).map(|()| next)
+        check(node, prefix, change, &next).map(|()| next)
     })?;
     let (core, policies) = (&node.core, node.core.policies().clone());
     let view = order::cluster_node(core)?.directory.snapshot();
@@ -162,10 +232,10 @@ fn apply(node: &Node, prefix: &[u8], change: &PolicyChange) -> Outcome {
 
 /// Refuses rules that the cluster cannot keep as it is now.
 fn check_feasible(
-    _node: &Node,
-    _prefix: &[u8],
+    node: &Arc<Node>,
+    prefix: &[u8],
     change: &PolicyChange,
-    _next: &Policies,
+    next: &Policies,
 ) -> Outcome {
     let unavailable = |rule| {
         Err(CommandError::composed(format!(
@@ -173,11 +243,11 @@ fn check_feasible(
         )))
     };
     if let Some(Some(_)) = change.within {
-        return unavailable("WITHIN");
+        rule::check(node, next, prefix)?;
     }
 
     if let Some(Some(_)) = change.readers {
-        super::readers::check_feasible(_node, _prefix)?;
+        super::readers::check_feasible(node, prefix)?;
     }
 
     if let Some(Some(_)) = change.delimiter {

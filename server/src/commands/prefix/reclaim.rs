@@ -13,10 +13,12 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::directory::record::Record;
 use bailiwick_cluster::directory::{Directory, OwnerClaim, View};
 use bailiwick_cluster::handoff::{Keys, Reclaim, ReclaimPlan, Takeover, order};
+use bailiwick_cluster::residency::outsider_of;
 use bailiwick_cluster::routing::internal_request::Failure;
 use bailiwick_keyspace::slot_range::{SlotRange, prefix_of, quoted, runs, slots_of};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::policy::Within;
 
 use super::in_doubt::{LostDeciders, is_bare};
 use crate::clock::now_ms;
@@ -185,6 +187,15 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan, in_doubt: Vec<String
     }];
     for (shown, takeover) in in_runs(&plan.takeovers) {
         let heir = node.core.group_name(takeover.heir);
+        let policies = node.core.policies();
+        if let Some(rule) = Within::of(&policies, &takeover.prefix)
+            && let Some(outsider) = outsider_of(&node.core, rule, takeover.heir)
+        {
+            lines.push(format!(
+                "Prefix {shown} would take no writes until PREFIX MOVE, since {outsider} of group \
+                 '{heir}' is outside {rule}"
+            ));
+        }
         lines.push(match takeover.keys {
             Keys::Lost => {
                 let copies: BTreeSet<GroupId> = takeover.copies.keys().copied().collect();

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_cluster::cluster_file::SpreadRule;
 use bailiwick_cluster::handoff::order;
+use bailiwick_cluster::handoff::ranges;
 use bailiwick_cluster::handoff::ranges::RangeReport;
 use bailiwick_cluster::planner;
+use bailiwick_cluster::residency::check_spread;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::hash_slot::SLOTS;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange, runs};
@@ -44,6 +46,16 @@ pub(super) fn set(
         let view = order::cluster_node(&node.core)?.directory.snapshot();
         if rule.is_none() && view.owner_of_prefix(&prefix).is_none() {
             return Err(super::report::no_prefix(&prefix));
+        }
+        if let Some(rule) = rule.as_ref().filter(|_| rules.confines()) {
+            rules.check_in_place(&node, &prefix)?;
+            let over = ranges::numbered(&node.core, rule.clone())?.map(GroupId);
+            check_spread(
+                &node.core,
+                &*rules.policies(&node, &prefix)?,
+                &prefix,
+                &over,
+            )?;
         }
         planner::order::set_spread(&node.core, &prefix, rule)?;
         rules.set(&node, &prefix, None)?;

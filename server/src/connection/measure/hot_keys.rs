@@ -24,6 +24,12 @@ impl Connection {
         let hotkeys = &self.guard.worker.node.hotkeys;
         if hotkeys.is_on()
             && let Some((command, args)) = as_sent(command, args)
+            && self
+                .guard
+                .worker
+                .node
+                .rule_against(args.iter().skip(1))
+                .is_none()
         {
             hotkeys.count(command, args, Usage::of(args, nanos, reply_bytes), read_in);
         }

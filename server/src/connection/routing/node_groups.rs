@@ -16,6 +16,7 @@ use bailiwick_cluster::transaction::{Distance, GroupAccess};
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::{Handler, lookup_logged};
+use bailiwick_state_machine::policy::Policies;
 use bailiwick_state_machine::transactions::{Priority, TransactionId};
 
 use super::ask::prepared;
@@ -109,6 +110,11 @@ impl GroupAccess for NodeGroups {
 
     fn routes(&self) -> Option<Routes> {
         self.worker.node.core.routes()
+    }
+
+    fn policies(&self) -> Option<Arc<Policies>> {
+        let policies = self.worker.node.core.policies();
+        (!policies.is_empty()).then(|| policies.clone())
     }
 
     fn distance(&self, group: GroupId) -> Distance {

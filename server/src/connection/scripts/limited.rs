@@ -93,6 +93,10 @@ impl Connection {
         command: CommandRef,
     ) {
         let now_ms = clock::now_ms();
+        let node = &self.guard.worker.node;
+        let rule =
+            node.rule_against(std::iter::once(&object[..]).filter(|_| reason == Reason::Key));
+        let object = rule.map_or(object, |rule| format!("(withheld by {rule})").into_bytes());
         let entry = AclLogEntry {
             reason,
             context,
@@ -101,7 +105,7 @@ impl Connection {
             client: client_line(&self.guard.client, now_ms, Some(&command.full_name())),
             time_ms: now_ms,
         };
-        self.guard.worker.node.users.log.lock().add(entry);
+        node.users.log.lock().add(entry);
     }
 
     /// Records the denials that a proposal's scripts caused.

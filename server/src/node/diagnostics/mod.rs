@@ -36,7 +36,7 @@ impl Node {
             nanos,
             ..
         } = timed;
-        if self.hotkeys.is_on() {
+        if self.hotkeys.is_on() && self.rule_against(args.iter().skip(1)).is_none() {
             let usage = Usage::of(args, nanos, timed.reply_bytes);
             self.hotkeys
                 .count(command, args, usage, batch.reads.then_some(batch.group));

@@ -72,6 +72,12 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         if let Some(report) = &node.report {
             found.extend(of_memory(node.id, report));
             found.extend(of_disk(node.id, report));
+            found.extend(
+                report
+                    .breaches
+                    .iter()
+                    .map(|it| Severity::Warning.says(it.clone())),
+            );
         }
     }
     found.extend(readers::problems(status));

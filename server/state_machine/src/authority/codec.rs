@@ -6,6 +6,7 @@
 //!             | [PLACEMENT u8 | placement], since level 7
 //!             | (CORDON u8 | group | stamp)*, since level 7
 //!             | (HOLES u8 | prefix | holes)* | (RESHAPE u8 | prefix | reshape)*, since level 7
+//!             | (RESIDUE u8 | prefix | stamp)*, since level 7
 //! domain      = prefix | parts u8 | [owned] | [arriving] | [delegated]
 //! owned       = epoch | phase u8 | [to] | [attempt]
 //! arriving    = epoch | from | attempt | staged u8 | [next chunk | count | digest u64]
@@ -47,6 +48,8 @@ const HOLES: u8 = 0xfc;
 const RESHAPE: u8 = 0xfb;
 /// Precedes the policies.
 const POLICIES: u8 = 0xf0;
+/// First byte of the record of a residue.
+const RESIDUE: u8 = 0xe0;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -169,6 +172,11 @@ impl Authority {
             out.push(POLICIES);
             self.policies.table().put(out);
         }
+        for (prefix, stamp) in self.residues() {
+            out.push(RESIDUE);
+            put_bytes(out, prefix);
+            put_varint(out, stamp);
+        }
     }
 
     /// Reads the output of [`Authority::put_all`].
@@ -232,6 +240,11 @@ impl Authority {
         if reader.bytes().get(reader.at()) == Some(&POLICIES) {
             reader.range(1)?;
             authority.set_policies(Policies::decode(ClusterTable::take(reader)?)?);
+        }
+        while reader.bytes().get(reader.at()) == Some(&RESIDUE) {
+            reader.range(1)?;
+            let prefix = take_prefix(reader)?;
+            authority.set_residue(prefix, Some(reader.varint()?));
         }
         Ok(authority)
     }

@@ -42,10 +42,12 @@ mod open;
 mod owner;
 mod place;
 mod placement;
+mod presence;
 mod reclaim;
 mod records;
 mod refusal;
 mod reshape;
+mod residues;
 mod share;
 mod source;
 mod spread;
@@ -117,6 +119,8 @@ pub struct Authority {
     placement: Placement,
     /// The newest policies of the cluster that this group has logged.
     policies: Arc<Policies>,
+    /// The prefixes of rules `WITHIN` whose keys may be in old entries, and when that was last noted.
+    residues: BTreeMap<Box<[u8]>, u64>,
     /// Stamps of the cordons around groups that are being dropped, or were to be.
     cordons: BTreeMap<GroupId, u64>,
     /// Sum of the hashes of all records, for comparing replicas.
@@ -367,6 +371,7 @@ impl Authority {
             groups: BTreeMap::new(),
             placement: Placement::default(),
             policies: Arc::default(),
+            residues: BTreeMap::new(),
             cordons: BTreeMap::new(),
             digest: 0,
             frozen: BTreeSet::new(),

@@ -94,6 +94,7 @@ impl Authority {
             return Ok(Effect::None);
         }
         let delegated = self.changeable_delegation(prefix)?;
+        Refusal::check_drop(&self.policies, prefix)?;
         if delegated.moving.is_none() && delegated.group == self.group {
             return Ok(self.end(prefix, delegated.epoch));
         }

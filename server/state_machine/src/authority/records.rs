@@ -144,6 +144,18 @@ impl Authority {
         });
     }
 
+    /// Replaces the stamp of a residue.
+    pub(super) fn set_residue(&mut self, prefix: &[u8], stamp: Option<u64>) {
+        let before = match stamp {
+            Some(stamp) => self.residues.insert(prefix.into(), stamp),
+            None => self.residues.remove(prefix),
+        };
+        self.rehash(prefix, before, stamp, |out, &stamp| {
+            out.push(RESIDUE);
+            put_varint(out, stamp);
+        });
+    }
+
     /// Replaces the policies.
     pub fn set_policies(&mut self, policies: Policies) {
         let version = |it: &Policies| Some(it.version()).filter(|it| *it > 0);
@@ -202,3 +214,4 @@ const CORDON: u8 = 0x17;
 const OPENED: u8 = 0x18;
 const PLACEMENT: u8 = 0x1e;
 const POLICIES: u8 = 0x1f;
+const RESIDUE: u8 = 0x2a;

@@ -4,6 +4,7 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 
 use super::NotServed;
+use crate::policy::{Policies, Within};
 
 /// A refusal; its display form is an error reply without the leading `-`. The error code tells a
 /// driver how to go on.
@@ -62,7 +63,19 @@ pub enum Refusal {
     /// Transactions across groups have locked keys of the prefix.
     #[error("LOCKED Prefix {} has keys that transactions have locked", quoted(.0))]
     Locked(Vec<u8>),
+    /// The prefix has this rule, and so has to stay a prefix.
+    #[error("ERR the rule {0} needs its prefix; remove it first with PREFIX SET and WITHIN NO")]
+    Confined(String),
     /// The arguments are invalid.
     #[error("ERR {0}")]
     Invalid(&'static str),
+}
+
+impl Refusal {
+    /// Refuses to drop a prefix that has a rule `WITHIN`. As a part of its parent, its keys would
+    /// travel under a name that does not show the rule.
+    pub fn check_drop(policies: &Policies, prefix: &[u8]) -> Result<(), Self> {
+        let own = Within::of(policies, prefix).filter(|rule| rule.prefix == prefix);
+        own.map_or(Ok(()), |rule| Err(Self::Confined(rule.to_string())))
+    }
 }

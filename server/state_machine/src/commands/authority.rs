@@ -326,6 +326,9 @@ pub(super) fn carry_out(
         // From now on another group may write these keys without this one knowing.
         ctx.note(0, args.arg(1), ChangeKind::HandedOut);
     }
+    if matches!(effect, Effect::Release | Effect::Unstage) {
+        ctx.authority.note_residue(args.arg(1), ctx.now_ms);
+    }
     let (keyspace, prefix) = (&mut *ctx.keyspace, args.arg(1));
     let is_gentle = ctx.level >= Level::V7;
     // Keys that are absent here may have existed in another group.

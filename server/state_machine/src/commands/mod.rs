@@ -83,6 +83,7 @@ mod range;
 mod recorded;
 mod registry;
 mod rename;
+mod residency;
 mod scan;
 mod script;
 mod server;

@@ -115,6 +115,8 @@ pub enum NodeCommand {
     PrefixMove,
     PrefixOwner,
     PrefixReclaim,
+    PrefixCheck,
+    PrefixPurge,
     PrefixSet,
     PrefixPolicies,
     PrefixStats,

@@ -29,6 +29,17 @@ const SUB: Command = Command {
 
 static SUBCOMMANDS: &[Command] = &[
     Command {
+        name: "check",
+        arity: 3,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        complexity: "O(N) where N is the number of nodes",
+        summary: "Lists the nodes that hold keys of a prefix, or may still have them in old files.",
+        syntax: "prefix",
+        handler: Handler::Node(NodeCommand::PrefixCheck),
+        tips: &["nondeterministic_output"],
+        ..SUB
+    },
+    Command {
         name: "create",
         arity: -4,
         flags: CHANGES_GROUP,
@@ -110,6 +121,16 @@ static SUBCOMMANDS: &[Command] = &[
         syntax: "[under]",
         handler: Handler::Node(NodeCommand::PrefixPolicies),
         tips: &["nondeterministic_output"],
+        ..SUB
+    },
+    Command {
+        name: "purge",
+        arity: 3,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        complexity: "O(N) where N is the number of keys in the cluster",
+        summary: "Removes what old files of all nodes still have of moved or deleted keys.",
+        syntax: "prefix",
+        handler: Handler::Node(NodeCommand::PrefixPurge),
         ..SUB
     },
     Command {

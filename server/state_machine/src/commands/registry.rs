@@ -85,6 +85,7 @@ static TABLES: &[&[Command]] = &[
     super::authority::COMMANDS,
     super::authority_reads::COMMANDS,
     super::dropping::COMMANDS,
+    super::residency::COMMANDS,
     super::thresholds::COMMANDS,
     super::nodes::COMMANDS,
     super::placement::COMMANDS,

@@ -14,6 +14,7 @@ mod codec;
 mod combination;
 #[cfg(test)]
 mod tests;
+mod within;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,6 +25,7 @@ use bailiwick_keyspace::codec::DecodeError;
 use crate::cluster_table::ClusterTable;
 pub use change::{PolicyChange, is_rule_name};
 pub use combination::PolicyError;
+pub use within::Within;
 
 /// The rules of one prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -59,7 +59,7 @@ pub use handoff::{ExportPosition, Exported};
 pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};
-pub use removals::is_removal;
+pub use removals::{is_removal, removes};
 
 use crate::authority::{Authority, NotServed};
 use crate::cluster_table::ClusterTable;

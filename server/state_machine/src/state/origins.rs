@@ -98,6 +98,11 @@ impl Origins {
         }
     }
 
+    /// Drops all replies, so that no checkpoint has the values in them. A retry then goes unanswered.
+    pub fn forget_replies(&mut self) {
+        self.windows.values_mut().for_each(|it| it.replies.clear());
+    }
+
     /// Drops long replies, the longest first, until those that remain and a new one of `bytes` have
     /// at most `max_bytes`.
     pub(super) fn make_room(&mut self, bytes: usize, max_bytes: usize) {

@@ -1,11 +1,17 @@
 //! The commands that only remove data. They are logged even below the disk's reserve, so that a
 //! full disk can be emptied.
 
-use crate::commands::CommandRef;
+use crate::commands::{Command, CommandRef};
 
 /// Whether a command can do nothing but remove keys or elements, or is a step in handing keys over.
 #[must_use]
 pub fn is_removal(command: CommandRef) -> bool {
+    removes(&command)
+}
+
+/// Like [`is_removal`], for a row of the table.
+#[must_use]
+pub fn removes(command: &Command) -> bool {
     matches!(
         command.name,
         "del"
@@ -57,7 +63,7 @@ pub fn is_removal(command: CommandRef) -> bool {
 /// The small entries that take keys to another group, with the orders that lead to them. `_ARRIVE`
 /// and `_IMPORT` bring data, and are left out. But a destination that has become full has to end its
 /// attempt, or the prefix would stay frozen.
-fn is_handoff_step(command: CommandRef) -> bool {
+fn is_handoff_step(command: &Command) -> bool {
     matches!(
         command.name,
         "_delegate"

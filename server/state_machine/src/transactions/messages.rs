@@ -12,6 +12,8 @@ pub const MAX_LOAN_BYTES: usize = 16 << 20;
 
 /// Size up to which the verdicts for the other participants go along with one.
 const MAX_SHARED_BYTES: usize = 256 << 10;
+/// First byte of a commit whose keys have a rule `WITHIN`.
+const PRIVATE_COMMIT: u8 = 3;
 
 /// The encoded verdicts for the other participants.
 type SharedVerdicts<'a> = Vec<(GroupId, &'a [u8])>;
@@ -43,6 +45,8 @@ pub struct TransactionPart<'a> {
     pub is_one_command: bool,
     /// For a part about all keys of the group: the encoded share that the group must still have.
     pub whole_group: Option<&'a [u8]>,
+    /// The version of the policies by which the decider was chosen; 0 if no rule had a say.
+    pub policies: u64,
 }
 
 /// A participant, and the keys that it has lent.
@@ -151,6 +155,7 @@ impl<'a> TransactionPart<'a> {
         out.push(self.lacks_memory.into());
         out.push(self.is_one_command.into());
         put_bytes(out, self.whole_group.unwrap_or_default());
+        put_varint(out, self.policies);
         bytes
     }
 
@@ -178,6 +183,7 @@ impl<'a> TransactionPart<'a> {
                 lacks_memory: reader.array()? == [1],
                 is_one_command: reader.array()? == [1],
                 whole_group: Some(reader.string()?).filter(|it| !it.is_empty()),
+                policies: reader.varint()?,
             })
         })
     }
@@ -258,11 +264,18 @@ impl<'a> Verdict<'a> {
         out
     }
 
+    /// Encodes a commit that no other participant is to be given.
+    pub(crate) fn encode_private(changes: &[u8]) -> Vec<u8> {
+        let mut out = vec![PRIVATE_COMMIT];
+        put_bytes(&mut out, changes);
+        out
+    }
+
     /// Decodes a verdict, or a [`delivery`].
     pub(crate) fn decode(bytes: &'a [u8]) -> Option<(Self, SharedVerdicts<'a>)> {
         decode(bytes, |reader| {
             let verdict = match reader.array()? {
-                [0] => Self::Commit(reader.string()?),
+                [0 | PRIVATE_COMMIT] => Self::Commit(reader.string()?),
                 [1] => Self::Retry {
                     is_firm: reader.array()? == [1],
                 },
@@ -286,7 +299,10 @@ pub fn delivery<'v>(
     all: impl Iterator<Item = (GroupId, &'v [u8])> + Clone,
 ) -> Vec<u8> {
     let (mut out, others) = (verdict.to_vec(), all.filter(|it| it.0 != to));
-    if others.clone().map(|it| it.1.len()).sum::<usize>() <= MAX_SHARED_BYTES {
+    let is_private = others
+        .clone()
+        .any(|it| it.1.first() == Some(&PRIVATE_COMMIT));
+    if !is_private && others.clone().map(|it| it.1.len()).sum::<usize>() <= MAX_SHARED_BYTES {
         for (group, verdict) in others {
             put_varint(&mut out, group.0.into());
             put_bytes(&mut out, verdict);

@@ -3,6 +3,7 @@
 pub(crate) mod checkpointer;
 pub(crate) mod files;
 pub(crate) mod offline;
+pub(crate) mod purging;
 pub(crate) mod recovery;
 pub(crate) mod reload;
 pub(crate) mod replay_record;

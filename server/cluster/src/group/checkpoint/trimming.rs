@@ -5,8 +5,8 @@
 //! group that trims its part makes such groups take a checkpoint, too. When space is short,
 //! `disk::space` directs all groups.
 //!
-//! Invariant: the log reaches back to the newest checkpoint, and unless space is short, to the one
-//! before.
+//! Invariant: the log reaches back to the newest checkpoint, and unless space is short or it was
+//! purged, to the one before.
 
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;

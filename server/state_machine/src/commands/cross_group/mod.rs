@@ -16,6 +16,7 @@ mod discovery;
 mod install;
 pub(super) mod lost;
 mod part;
+mod residency;
 mod scope;
 mod scratch;
 mod whole_group;
@@ -246,6 +247,7 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
         return Err(MALFORMED);
     }
+    residency::check_loan(ctx.authority, &part)?;
     if !ctx.authority.transactions.may_commit(part.head.id) {
         return report_only(&PartReport::Aborted, start, out);
     }
@@ -297,6 +299,7 @@ fn unshared_bytes(set: &WriteSet, keyspace: &Keyspace, args: Args<'_>) -> usize 
 
 fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
+    residency::note_loans(ctx.authority, &part, ctx.now_ms);
     if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
         return report_only(&PartReport::Aborted, start, out);
     }
@@ -324,8 +327,16 @@ fn commit(
     let Some((own, lent)) = run_decisive(ctx, part, out)? else {
         return Ok(false);
     };
-    let verdict = |set: &WriteSet| Some(Verdict::Commit(&set.encode(MAX_LOAN_BYTES)?).encode());
-    let Some(verdicts) = lent.iter().map(verdict).collect::<Option<Vec<_>>>() else {
+    let verdict = |(set, loan): (&WriteSet, _)| {
+        let changes = set.encode(MAX_LOAN_BYTES)?;
+        Some(residency::commit_for(ctx.authority, part, loan, &changes))
+    };
+    let Some(verdicts) = lent
+        .iter()
+        .zip(&head.loans)
+        .map(verdict)
+        .collect::<Option<Vec<_>>>()
+    else {
         return report_only(&PartReport::TooLarge, start, out).map(|()| false);
     };
     out.bulk(&PartReport::Committed(verdicts.iter().map(Vec::as_slice).collect()).encode());

@@ -325,6 +325,9 @@ impl Member {
                      upgrade it first"
                 ));
             }
+            if !self.may_copy_to(node)? {
+                return Ok(());
+            }
             if !self.is_close(node, now) {
                 self.replica.invite(node);
                 return Ok(());

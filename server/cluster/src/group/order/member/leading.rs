@@ -190,7 +190,8 @@ impl Member {
         let own = self.replica.member().node;
         let post = self.post(own, ballot);
         let level = self.next_level();
-        let due = self.due(post, level, now);
+        let mut due = self.due(post, level, now);
+        self.refuse_forbidden(&mut due);
         let admitted = self.admit(due, now);
         let has_requests = admitted.forwarded > 0 || !admitted.own.is_empty();
         let mut due = admitted.own.iter().copied();
@@ -233,7 +234,8 @@ impl Member {
                     proposal.finish();
                     batches.note_sent(sequence, post, now);
                 } else if let Some(forwarded) = self.forwarded[..admitted.forwarded].get(taken) {
-                    let substitute = unserved::substitute(&self.shared, forwarded, level);
+                    let substitute =
+                        unserved::substitute(&self.shared, &self.replica, forwarded, level);
                     entry.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
                     taken += 1;
                 } else {

@@ -53,6 +53,7 @@ mod proposal_batches;
 mod proxied;
 mod quiet;
 mod reads;
+mod residency;
 mod retiring;
 mod room;
 mod shipping;
@@ -323,6 +324,7 @@ impl Member {
         payload: &Bytes,
         now: u64,
     ) -> Result<(), String> {
+        self.limit_fetches(from);
         self.replica
             .receive(from, configuration, payload, now)
             .map_err(|error| error.to_string())?;
@@ -510,7 +512,8 @@ impl Member {
             }
             // A node that is no member may have a build that cannot read the checkpoint.
             Message::PieceWanted { .. }
-                if self.replica.level_of(from) < self.shared.state().level => {}
+                if self.replica.level_of(from) < self.shared.state().level
+                    || self.may_copy_to(from) != Ok(true) => {}
             Message::PieceWanted { index, offset } => {
                 self.shipping.send_checkpoint_piece(from, index, offset)
             }

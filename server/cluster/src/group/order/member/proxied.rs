@@ -84,6 +84,11 @@ impl Member {
         Ok(())
     }
 
+    /// Drops the replies that are kept for retries. All of them have been sent once.
+    pub(crate) fn forget_replies(&mut self) {
+        self.shared.state.write().origins.forget_replies();
+    }
+
     /// Takes the messages for nodes that asked.
     pub fn take_proxied(&mut self) -> Vec<(NodeId, proxy_message::ProxyMessage)> {
         std::mem::take(&mut self.proxied.messages)

@@ -233,6 +233,16 @@ impl GroupReplica {
         self.call(move |member, now| member.order(change, mpsc::channel().0, now));
     }
 
+    /// See [`Member::forget_replies`]; false if that was not done in time. Blocks.
+    pub(crate) fn forget_replies(&self) -> bool {
+        let (answer, done) = mpsc::channel();
+        self.call(move |member, _| {
+            member.forget_replies();
+            let _ = answer.send(());
+        });
+        done.recv_timeout(TIMEOUT).is_ok()
+    }
+
     /// See [`Member::hurry_copies`].
     pub fn hurry_copies(&self) {
         self.call(|member, _| member.hurry_copies());

@@ -1,0 +1,44 @@
+//! Which groups may decide a transaction whose keys have a rule `WITHIN`.
+//!
+//! The decider logs the central steps with their arguments, and the values of their keys. No node
+//! knows the members of another group for certain. But a group that serves a key is within that
+//! key's rule, so *the decider has to serve a key whose rule implies those of all central keys.*
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::policy::{Policies, Within};
+
+/// Returns the groups that may decide; `None` if any may.
+///
+/// # Errors
+/// None may.
+pub(super) fn deciders(
+    policies: &Policies,
+    homes: &BTreeMap<&[u8], GroupId>,
+    central: &BTreeSet<&[u8]>,
+) -> Result<Option<BTreeSet<GroupId>>, CommandError> {
+    let rules = central.iter().filter_map(|key| Within::of(policies, key));
+    let rules = BTreeMap::from_iter(rules.map(|rule| (rule.regions, rule)));
+    if rules.is_empty() {
+        return Ok(None);
+    }
+    let is_strict = |own: Within<'_>| rules.values().all(|rule| own.implies(*rule));
+    let fit = homes
+        .iter()
+        .filter(|(key, _)| Within::of(policies, key).is_some_and(is_strict));
+    let fit = BTreeSet::from_iter(fit.map(|(_, group)| *group));
+    if !fit.is_empty() {
+        return Ok(Some(fit));
+    }
+    let named = Vec::from_iter(rules.values().take(NAMED_MAX).map(Within::to_string));
+    Err(CommandError::composed(format!(
+        "CROSSSLOT The keys would have to be brought together in one group, which would break {}; \
+         use commands that take one of them each. Nothing was done",
+        named.join(" or ")
+    )))
+}
+
+/// Maximum number of rules that the error names.
+const NAMED_MAX: usize = 4;

@@ -1,0 +1,34 @@
+//! The file `REGION`, by which a node notices that its data directory is started in another region.
+
+use bailiwick_replication::DataDir;
+use bailiwick_state_machine::policy::Within;
+
+use crate::node::Node;
+
+const FILE: &str = "REGION";
+
+/// Notes the region of a starting node.
+///
+/// # Errors
+/// The node has left the regions of a rule, and may have keys of it.
+pub(crate) fn settle(node: &Node, data: &DataDir) -> Result<(), String> {
+    let (path, region) = (data.path().join(FILE), node.core.region());
+    let noted = std::fs::read_to_string(&path).unwrap_or_default();
+    let (before, policies) = (noted.trim(), node.core.policies());
+    if before == region {
+        return Ok(());
+    }
+    if let Some(rule) = Within::all(&policies).find(|it| it.allows(before) && !it.allows(region)) {
+        return Err(format!(
+            "this data directory was in region '{before}', and '{region}' is outside {rule}; start \
+             the node in '{before}' again, or in '{region}' with an empty directory. If only the \
+             region's name has changed, add the new one to the rule, and remove {}",
+            path.display()
+        ));
+    }
+    // A node on a full disk has to start, too.
+    if let Err(error) = data.replace(FILE, format!("{region}\n").as_bytes()) {
+        tracing::warn!(%error, "a start in another region would go unnoticed");
+    }
+    Ok(())
+}
