@@ -51,6 +51,7 @@ impl Drop for Stop<'_> {
 fn no_marked_value_is_outside_after_faults_restarts_and_moves() {
     let _core = cores::take();
     let layout = two_regions(3)
+        .with("--election-period", "500")
         .with("--mesh-nodes", "2")
         .with("--directory", "partial");
     let mut layout = layout.with("--request-timeout", "3000");
@@ -106,11 +107,9 @@ fn a_rule_that_crosses_a_move_or_a_new_member_holds_if_it_was_accepted() {
     let world = World::start(&two_regions(1)).unwrap();
     for round in 0..8 {
         let (prefix, value) = (format!("p{round}:"), format!("marked-{round}"));
-        order(
-            &world,
-            1,
-            &[&format!("PREFIX CREATE {prefix} NODES 1 AS g{round}")],
-        );
+        order(&world, 1, &[&format!("GROUP CREATE g{round} NODES 1")]);
+        let line = format!("PREFIX CREATE {prefix} GROUP g{round}");
+        wait_until(&line, || world.cluster.lines(1).call(&line) == "+OK").unwrap();
         world.wait_for_owner(&prefix, &format!("g{round}")).unwrap();
         let (mut setter, mut rival) = (world.cluster.lines(1), world.cluster.lines(2));
         setter.send(&format!("PREFIX SET {prefix} WITHIN eu"));

@@ -99,6 +99,7 @@ fn a_rule_of_the_cluster_file_holds_in_all_ranges_of_a_spread_prefix() {
     options.regions = [(1, "eu"), (2, "eu"), (3, "us")]
         .map(|(id, it)| (id, it.to_owned()))
         .into();
+    options.group = vec![1, 2, 3];
     for (name, node) in [("a", 1), ("b", 2), ("us", 3)] {
         options.tables += &format!("\n[[group]]\nname = \"{name}\"\nnodes = [{node}]\n");
     }
