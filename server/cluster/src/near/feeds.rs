@@ -91,7 +91,7 @@ impl Feeds {
         clocks: FeedClocks,
     ) -> u64 {
         let now_ns = clocks.now_ns;
-        self.follow_rules(state, regions.own());
+        self.adopt_rules(state, regions.own());
         let announcement = leases.lock().last_announcement();
         let mut next_ns = now_ns + HEARTBEAT_NS;
         let mut all = std::mem::take(&mut self.regions);
@@ -207,7 +207,7 @@ impl Feeds {
         })
     }
 
-    fn follow_rules(&mut self, state: &State, own_region: &str) {
+    fn adopt_rules(&mut self, state: &State, own_region: &str) {
         let policies = state.authority.policies();
         let basis = Some((state.authority.changes(), policies.version()));
         if std::mem::replace(&mut self.basis, basis) == basis {

@@ -1,12 +1,12 @@
 //! Near reads: copies of some prefixes in other regions, and the reads that they answer.
 //!
 //! The leader of a group picks one node in each region that a `READERS` rule names, and streams the
-//! keys of these rules to it ([`Feeds`]). That node keeps them in memory ([`Reader`]), and answers the
+//! keys of these rules to it ([`Feeds`]). That node keeps them in memory ([`GroupReader`]), and answers the
 //! reads of its whole region. Whatever it cannot answer within the connection's bound goes to the
 //! group, as if there were no reader. `docs/internals/near-reads.md` has the protocol and its
 //! invariants.
 //!
-//! [`Feeds`], [`Reader`] and [`Leases`](crate::group::Leases) have no I/O and no clock, so the
+//! [`Feeds`], [`GroupReader`] and [`Leases`](crate::group::Leases) have no I/O and no clock, so the
 //! simulator runs them. [`NearReads`] joins them with links and two threads: `feeder` sends, `server`
 //! receives and answers; `asking` is the side of the client's node.
 //!
@@ -28,6 +28,6 @@ pub use feed::FeedClocks;
 pub use feeds::{Feeds, Regions};
 pub use message::{NearMessage, StreamId};
 pub use positions::Positions;
-pub use reader::{ReadOutcome, Reader, Readers};
+pub use reader::{GroupReader, ReadOutcome, Readers};
 pub use report::{CopyReport, FeedReport, NearCounts};
 pub use service::NearReads;

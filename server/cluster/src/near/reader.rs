@@ -1,4 +1,4 @@
-//! [`Reader`]: the receiving end of a stream, and the decision whether its copy may answer a read; and
+//! [`GroupReader`]: the receiving end of a stream, and the decision whether its copy may answer a read; and
 //! [`Readers`]: those of a node. Neither has I/O.
 //!
 //! Invariants: the copy has every write that was acknowledged before `as_of_ns`. Until a lease after
@@ -39,7 +39,7 @@ pub enum ReadOutcome {
 }
 
 /// A copy, with what is known about its age. Times are those of this node's monotonic clock.
-pub struct Reader {
+pub struct GroupReader {
     source: NodeId,
     stream: StreamId,
     sequence: u64,
@@ -55,13 +55,13 @@ pub struct Reader {
 
 /// The copies of a node.
 pub struct Readers {
-    by_group: BTreeMap<GroupId, Reader>,
+    by_group: BTreeMap<GroupId, GroupReader>,
     drift_permille: u64,
     garbage: Vec<Garbage>,
-    ended: Vec<Reader>,
+    ended: Vec<GroupReader>,
 }
 
-impl Reader {
+impl GroupReader {
     /// An upper bound of the copy's age; `None` until it has all keys.
     #[must_use]
     pub fn age_ns(&self, now_ns: u64) -> Option<u64> {
@@ -188,12 +188,12 @@ impl Readers {
 
     /// The reader of a group.
     #[must_use]
-    pub fn get(&self, group: GroupId) -> Option<&Reader> {
+    pub fn get(&self, group: GroupId) -> Option<&GroupReader> {
         self.by_group.get(&group)
     }
 
     /// All readers.
-    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &Reader)> {
+    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &GroupReader)> {
         self.by_group.iter().map(|(group, reader)| (*group, reader))
     }
 
@@ -211,12 +211,12 @@ impl Readers {
         };
         match message {
             NearMessage::Start { stream, head } => {
-                let is_later = |it: &Reader| it.stream.leadership > stream.leadership;
+                let is_later = |it: &GroupReader| it.stream.leadership > stream.leadership;
                 let present = self.get(stream.group);
                 if present.is_some_and(|it| is_later(it) && !it.is_silent(now_ns)) {
                     return Some(decline(stream, false));
                 }
-                let reader = Reader {
+                let reader = GroupReader {
                     source: from,
                     stream,
                     sequence: 0,
@@ -275,14 +275,14 @@ impl Readers {
     }
 
     /// Takes what may take long to free.
-    pub fn take_garbage(&mut self) -> (Vec<Garbage>, Vec<Reader>) {
+    pub fn take_garbage(&mut self) -> (Vec<Garbage>, Vec<GroupReader>) {
         (
             std::mem::take(&mut self.garbage),
             std::mem::take(&mut self.ended),
         )
     }
 
-    fn of_stream(&mut self, from: NodeId, stream: StreamId) -> Option<&mut Reader> {
+    fn of_stream(&mut self, from: NodeId, stream: StreamId) -> Option<&mut GroupReader> {
         let reader = self.by_group.get_mut(&stream.group);
         reader.filter(|it| (it.source, it.stream) == (from, stream))
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
 use bytes::Bytes;
@@ -171,7 +171,8 @@ impl NearServer {
 
     fn read_as_member(&self, read: &WaitingRead) -> Option<ReadOutcome> {
         let group = self.around.group_replicas.get(read.group)?;
-        let state = group.readable(true)?;
+        // Members of an earlier build name no positions.
+        let state = group.readable(true).filter(|it| it.level >= Level::V7)?;
         let (now_ns, position) = (boot_ns(), read.bound.position);
         if state.applied.0 < position {
             let may_wait = position != UNKNOWN_POSITION && now_ns < read.asked_ns + MEMBER_WAIT_NS;

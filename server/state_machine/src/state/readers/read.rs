@@ -28,7 +28,7 @@ pub struct CopyView<'a> {
 }
 
 /// Why a request is not answered.
-enum Refusal {
+enum Unanswered {
     /// It may be, after the next changes.
     ForNow,
     ForGood,
@@ -108,13 +108,13 @@ impl<'a> CopyView<'a> {
                             Ok(())
                         }
                     });
-                    ran.and_then(|()| (!out.is_cut()).then_some(()).ok_or(Refusal::ForGood))
+                    ran.and_then(|()| (!out.is_cut()).then_some(()).ok_or(Unanswered::ForGood))
                 }
-                _ => Err(Refusal::ForGood),
+                _ => Err(Unanswered::ForGood),
             };
             match answered {
                 Ok(()) => ProxiedReply::of_reply(&reply).put(&mut outcomes),
-                Err(refusal) => return (outcomes, matches!(refusal, Refusal::ForNow)),
+                Err(refusal) => return (outcomes, matches!(refusal, Unanswered::ForNow)),
             }
             reader.forget_args();
         }
@@ -126,29 +126,31 @@ impl<'a> CopyView<'a> {
         context: &ReadContext<'_>,
         args: Args<'_>,
         out: &mut Encoder<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Unanswered> {
         let is_valid = !args.is_empty() && context.database < self.state.keyspace.databases();
         let command = is_valid
             .then(|| commands::lookup_logged(args).ok())
             .flatten();
         let command = command.filter(|it| Self::may_answer(it));
         let Some((command, Handler::Read(handler))) = command.map(|it| (it, it.handler)) else {
-            return Err(Refusal::ForGood);
+            return Err(Unanswered::ForGood);
         };
         if let Some(not_served) = not_served_of(self.authority, &command, args) {
-            return Err(Refusal::of(&CommandError::NotServed(Box::new(not_served))));
+            return Err(Unanswered::of(&CommandError::NotServed(Box::new(
+                not_served,
+            ))));
         }
         if self.may_have_expired(&command, context.database, args) {
-            return Err(Refusal::ForGood);
+            return Err(Unanswered::ForGood);
         }
         let start = out.position();
         match handler(context, args, out) {
             _ if out.is_cut() || !context.counters.published.borrow().is_empty() => {
-                Err(Refusal::ForGood)
+                Err(Unanswered::ForGood)
             }
-            Err(error @ CommandError::NotServed(_)) => Err(Refusal::of(&error)),
+            Err(error @ CommandError::NotServed(_)) => Err(Unanswered::of(&error)),
             // The group may know more scripts, and has more time for them.
-            Err(_) if command.runs_script() => Err(Refusal::ForGood),
+            Err(_) if command.runs_script() => Err(Unanswered::ForGood),
             outcome => {
                 let _ = end_reply(&command, outcome, out, start);
                 Ok(())
@@ -177,7 +179,7 @@ impl<'a> CopyView<'a> {
     }
 }
 
-impl Refusal {
+impl Unanswered {
     fn of(error: &CommandError) -> Self {
         use crate::authority::NotServed::{Held, Locked};
         match error {
