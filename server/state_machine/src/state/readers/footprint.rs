@@ -43,6 +43,7 @@ static HARMLESS: &[&str] = &[
     "_nodeforget",
     "_nodejoin",
     "_planpause",
+    "_purged",
     "_release",
     "_resolve",
     "_rule",
