@@ -32,6 +32,7 @@ mod findings;
 mod floor;
 mod grow;
 mod guard;
+mod homes;
 mod idle;
 mod interrupt;
 mod lineup;
@@ -138,6 +139,8 @@ enum Command {
     Transactions(transactions::TransactionsArgs),
     /// How many round trips between regions reads and writes take with readers
     NearReads(near_reads::NearReadsArgs),
+    /// What the children of a prefix with EACH cost: first writes, moves, FOLLOW, a million of them
+    Homes(homes::HomesArgs),
     /// Processor time and log of three nodes with waiting workers, and with many idle groups
     Idle(idle::IdleArgs),
     /// Start time, links, memory and idle processor time of a demo with many nodes
@@ -210,6 +213,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Scale(command) => scale::run(command),
         Command::Regions(args) => regions::run(args),
         Command::RoundTrips(args) => round_trips::run(args),
+        Command::Homes(args) => homes::run(args),
         Command::Transactions(args) => transactions::run(args),
         Command::NearReads(args) => near_reads::run(args),
         Command::Idle(args) => idle::run(args),

@@ -81,6 +81,30 @@ fn prefixes_that_are_spread_and_gathered_under_faults_break_no_promise() {
 }
 
 #[test]
+fn children_that_come_move_and_go_under_faults_break_no_promise() {
+    let total = run(Scenario::Children(GROUPS), seeds(16, 600));
+    let steps = [
+        total.adoptions,
+        total.small_moves,
+        total.vacated,
+        total.floors,
+    ];
+    assert!(
+        !steps.contains(&0) && total.complete_listings > 0,
+        "{total}"
+    );
+}
+
+#[test]
+fn the_checkers_find_bugs_of_children() {
+    find(
+        Scenario::Children(GROUPS),
+        &InjectedBug::OF_CHILDREN,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_checkers_find_bugs_of_spreading() {
     find(
         Scenario::Spread(GROUPS),

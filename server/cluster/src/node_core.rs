@@ -50,6 +50,8 @@ pub struct NodeCore {
     pub remote: Arc<RemoteCalls>,
     /// The level of the cluster, and what other nodes say about its upgrade.
     pub upgrade: Arc<UpgradeNotices>,
+    /// Counts of this node's requests, for advice about homes.
+    pub surveys: crate::directory::Surveys,
     /// The rules of prefixes.
     pub policies: Arc<NodePolicies>,
     place: OnceLock<Place>,
@@ -98,6 +100,7 @@ impl NodeCore {
             near: Arc::default(),
             remote: Arc::default(),
             policies: Arc::default(),
+            surveys: crate::directory::Surveys::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,
         }

@@ -40,6 +40,12 @@ pub enum InjectedBug {
     HoleNotCut,
     /// A range arrives without knowing the prefixes below its own.
     HolesNotCopied,
+    /// A child begins in another group although its parent has keys of it.
+    ChildFoundedOverKeys,
+    /// A group forgets the children that have left, and keeps no floor in their place.
+    FloorNotKept,
+    /// A listing is accepted after one round, although children may have moved during it.
+    ChildMovesNotCompared,
     /// A listing is accepted although the shares do not match.
     SharesNotCompared,
     /// A client that was served gets a time-out instead of its reply.

@@ -15,6 +15,9 @@ use super::Table;
 /// start again.
 const MAX_TRACKED_KEYS: usize = 1 << 20;
 
+/// The time of expiry of a partition in which nothing expires.
+pub(super) const NEVER: i64 = i64::MAX;
+
 /// Visibility of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
@@ -31,6 +34,9 @@ pub enum Visibility {
 ///
 /// Invariant: a database beyond `tables` has no key.
 pub(super) struct Partition {
+    pub(super) name: Box<[u8]>,
+    /// The time by which it is listed for expiry.
+    pub(super) due_ms: i64,
     pub(super) visibility: Visibility,
     pub(super) tables: Vec<Table>,
     /// The write counter when its keys last came from elsewhere, for WATCH; 0 if they never did.
@@ -61,8 +67,10 @@ pub struct Changes {
 }
 
 impl Partition {
-    pub(super) fn new(visibility: Visibility) -> Self {
+    pub(super) fn new(name: &[u8], visibility: Visibility) -> Self {
         Self {
+            name: name.into(),
+            due_ms: NEVER,
             visibility,
             tables: Vec::new(),
             arrival: 0,

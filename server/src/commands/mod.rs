@@ -251,6 +251,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::GroupSet => group::rule::set(context),
         C::GroupDrop => group::drop::drop_group(context),
         C::GroupRecover => group::recover::recover(context),
+        C::PrefixAdvise => prefix::children::advise(context),
         C::PrefixCreate => prefix::create(context),
         C::PrefixDrop => prefix::drop(context),
         C::PrefixInfo => prefix::info(context),

@@ -72,6 +72,10 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             if node.attention.has(Condition::Loading) => {}
         RemoteRequest::Check(head) => survey::answer(&Ok(holding::of(node, &head)), out),
         RemoteRequest::Purge(head) => survey::answer(&purge::here(node, &head), out),
+        RemoteRequest::Survey(order) => out.bulk(&node.core.surveys.report(
+            order,
+            bailiwick_cluster::group::clock::boot_ns() / 1_000_000,
+        )),
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -88,6 +88,11 @@ fn carry_out(node: &Arc<Node>, order: ReplicaOf, consent: Consent, client: &str)
     if !masters.is_empty() {
         check_replicaof(&node.core, &node.core.policies())?;
     }
+    if !masters.is_empty() && node.core.policies().iter().any(|it| it.1.each.is_some()) {
+        return Err(CommandError::text(
+            "ERR a cluster with a rule EACH cannot follow a Redis master; set EACH after the switch",
+        ));
+    }
     if let (ReplicaOf::Server(address) | ReplicaOf::Cluster(address), Some(_)) =
         (&order, node.core.place())
     {

@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
+use super::prefix::{Row, children};
+use crate::node::Node;
 use bailiwick_cluster::cluster_file::DEFAULT_GROUP;
+use bailiwick_cluster::cluster_file::Port;
 use bailiwick_cluster::routing::slots::slot_of;
 use bailiwick_frame::Encoder;
 use bailiwick_keyspace::SlotRange;
@@ -37,7 +40,23 @@ struct Explained {
 
 /// `ROUTE EXPLAIN key`: a map. Where the ring is in use, it ends with the path of a look-up.
 pub(super) fn explain(context: &mut NodeContext<'_>) -> NodeOutcome {
-    let explained = look(context, context.args.arg(2));
+    let (node, port, key) = (
+        context.node.clone(),
+        context.session.port,
+        context.args.arg(2),
+    );
+    if let Some(child) = children::child_named(&node, key).map(<[u8]>::to_vec) {
+        let key = key.to_vec();
+        return context.blocking(move |out| {
+            write(
+                look(&node, port, &key, children::home(&node, &child)?),
+                0,
+                out,
+            );
+            Ok(())
+        });
+    }
+    let explained = look(&node, port, key, None);
     let cluster_node = context.node.core.cluster_node();
     let on_ring = cluster_node.filter(|it| it.overlay.is_partial() || !it.host().links().is_mesh());
     let Some(overlay) = on_ring.map(|it| it.overlay.clone()) else {
@@ -100,15 +119,22 @@ fn write(explained: Explained, more: usize, out: &mut Encoder<'_>) {
     }
 }
 
-fn look(context: &NodeContext<'_>, key: &[u8]) -> Explained {
-    let (node, port) = (context.node, context.session.port);
+/// `child` is that of the key, if it has a home.
+fn look(node: &Node, port: Port, key: &[u8], child: Option<Row>) -> Explained {
     let slot = slot_of(key);
     let (Some(topology), Some(cluster_node)) = (node.topology(), node.core.cluster_node()) else {
         let address = node.addresses(port).first().map(ToString::to_string);
         return alone(slot, address);
     };
     let view = cluster_node.directory.view();
-    let (prefix, range, owner) = view.locate(key);
+    let (mut prefix, range, mut owner) = view.locate(key);
+    if let Some(child) = &child {
+        (prefix, owner.group, owner.epoch) = (
+            &child.prefix,
+            child.group,
+            super::prefix::shown_epoch(child.epoch) as u64,
+        );
+    }
     if let Some((prefix, _)) = view.open().route(key) {
         let members = node.core.open_prefixes.owners(prefix, key);
         return Explained {

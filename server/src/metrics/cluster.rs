@@ -50,6 +50,18 @@ static PREFIXES: &[Metric<Node>] = &[
         |node| Some(node.core.cluster_node()?.directory.view().prefix_count() as f64),
     ),
     (
+        "bailiwick_children_served",
+        "Children of prefixes with EACH in the groups that this node leads.",
+        |node| {
+            let groups = node.core.group_replicas.all();
+            let led = groups.values().filter(|it| it.standing().leads());
+            Some(
+                led.filter_map(|it| Some(it.glance()?.authority.served_children()))
+                    .sum::<u64>() as f64,
+            )
+        },
+    ),
+    (
         "bailiwick_handoffs_running",
         "Prefixes that are leaving groups which this node leads.",
         |node| Some(node.handoffs.running().len() as f64),

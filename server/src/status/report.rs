@@ -287,7 +287,10 @@ fn known_to<'p>(group: &Group, prefixes: &'p [(Vec<u8>, GroupId)]) -> Vec<&'p [u
     let (Some(state), Some((last, _))) = (group.glance(), prefixes.last()) else {
         return Vec::new();
     };
-    let known = state.authority.domains().map(|(prefix, _)| prefix);
+    let known = state
+        .authority
+        .published_domains()
+        .map(|(prefix, _)| prefix);
     known
         .take_while(|prefix| *prefix <= last.as_slice())
         .filter_map(|prefix| {

@@ -38,6 +38,9 @@ struct Arguments {
     /// Spread prefixes, move their ranges, and gather them again; with two groups at least
     #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner"])]
     spread: bool,
+    /// Give prefixes children by first use, and move those; with two groups at least
+    #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner", "spread"])]
+    children: bool,
     /// Let clients make transactions across groups: a bank, and lists; with three groups at least
     #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner", "spread"])]
     transactions: bool,
@@ -81,6 +84,7 @@ impl Arguments {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
             Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
+            Self { children: true, .. } => Scenario::Children(self.groups.max(2)),
             Self { spread: true, .. } => Scenario::Spread(self.groups.max(2)),
             Self {
                 transactions: true, ..

@@ -101,6 +101,19 @@ impl InjectedBug {
         ("holes-not-copied", Self::Server(Rule::HolesNotCopied)),
     ];
 
+    /// Bugs that clusters with children show soon, with their names.
+    pub const OF_CHILDREN: [(&str, Self); 3] = [
+        (
+            "child-founded-over-keys",
+            Self::Server(Rule::ChildFoundedOverKeys),
+        ),
+        ("floor-not-kept", Self::Server(Rule::FloorNotKept)),
+        (
+            "child-moves-not-compared",
+            Self::Server(Rule::ChildMovesNotCompared),
+        ),
+    ];
+
     /// Bugs that transactions across groups show soon, with their names.
     pub const OF_TRANSACTIONS: [(&str, Self); 7] = [
         (
@@ -156,6 +169,7 @@ impl InjectedBug {
             .chain(Self::OF_NODE_ALONE)
             .chain(Self::OF_PLANNER)
             .chain(Self::OF_SPREADING)
+            .chain(Self::OF_CHILDREN)
             .chain(Self::OF_TRANSACTIONS)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);

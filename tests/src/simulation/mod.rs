@@ -110,6 +110,8 @@ pub enum Scenario {
     Planned(u32),
     /// A cluster of several groups, over which prefixes are spread.
     Spread(u32),
+    /// A cluster of several groups, in which children get their homes by first use.
+    Children(u32),
     /// A cluster of several groups, whose clients make transactions across them.
     Transactions(u32),
 }
@@ -134,6 +136,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         }
         Scenario::Planned(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_planned(rng, groups))
+        }
+        Scenario::Children(groups) => {
+            Simulation::<Several>::run(seed, |rng| several::plan::draw_children(rng, groups))
         }
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))

@@ -23,6 +23,8 @@ pub(super) struct Plan {
     pub(super) regions: u64,
     /// True if operators also spread prefixes, and move their ranges.
     pub(super) spreads: bool,
+    /// True if operators give prefixes children instead of nesting them.
+    pub(super) has_children: bool,
     pub(super) clients: u64,
     /// Number of additional clients that only push elements and wait for them.
     pub(super) waiting_clients: u64,

@@ -59,7 +59,11 @@ summary! {
     /// Clients that disconnected while they waited.
     walked_away: "clients gone",
     /// Requests for keys of several homes, which are split.
-    fan_outs: "spread requests",
+    adoptions: "children adopted",
+small_moves: "convoys of small children",
+vacated: "children vacated",
+floors: "floors raised",
+fan_outs: "spread requests",
     /// Parts of these requests.
     parts: "parts",
     /// Fan-out requests without a failed part.

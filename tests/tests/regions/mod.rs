@@ -7,10 +7,12 @@
 //! libraries, `locks` tokens of locks that move, `blocking` clients that wait for keys, `pubsub`
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
 //! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
-//! requests of a pipeline share, `open` open prefixes, `near` reads from copies.
+//! requests of a pipeline share, `open` open prefixes, `near` reads from copies, `children`
+//! homes by first use.
 
 mod blocking;
 mod caching;
+mod children;
 mod clients;
 mod cut;
 mod listings;

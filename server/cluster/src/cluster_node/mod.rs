@@ -348,7 +348,7 @@ impl Groups for KnownGroups {
         let name = view.group(group).map_or("?", |group| &group.name);
         match key {
             Some(key) => {
-                let (prefix, _) = view.owner(key);
+                let prefix = view.children().child_of(key).unwrap_or(view.owner(key).0);
                 let prefix = prefix.escape_ascii();
                 format!("Group '{name}', which owns prefix '{prefix}',")
             }

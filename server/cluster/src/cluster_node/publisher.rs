@@ -149,7 +149,8 @@ impl RecordPublisher {
         if before.is_some_and(is_same) || state.keyspace.databases() == 0 {
             return Vec::new();
         }
-        for (prefix, owned) in state.authority.owned() {
+        let published = state.authority.published_domains();
+        for (prefix, owned) in published.filter_map(|(prefix, it)| Some((prefix, it.owned?))) {
             self.directory
                 .learn_prefix(prefix, owned.epoch, Some(group));
         }
@@ -270,7 +271,8 @@ impl RecordPublisher {
     fn unpublished(&self, id: GroupId, state: &State) -> Vec<Record> {
         let authority = &state.authority;
         let delegated = authority
-            .delegated()
+            .published_domains()
+            .filter_map(|(prefix, domain)| Some((prefix, domain.delegated?)))
             .map(|(prefix, delegated)| PrefixRecord {
                 prefix: prefix.to_vec(),
                 epoch: delegated.epoch,

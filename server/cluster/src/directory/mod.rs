@@ -16,7 +16,8 @@
 //!
 //! Nothing here uses a clock, a random source or I/O.
 
-pub mod digest;
+pub mod child_homes;
+mod digest;
 pub mod flood;
 pub mod keys;
 pub mod membership;
@@ -25,6 +26,7 @@ mod pending_records;
 pub mod range_traffic;
 pub mod record;
 mod store;
+mod surveys;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
@@ -44,12 +46,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::node_key::{NodeKey, PublicKey};
+pub use child_homes::{ChildHomes, ChildRule, choose_home};
 use keys::{Introduced, KeyPins};
 pub use open_prefixes::OpenPrefixes;
 use pending_records::{PendingRecords, Waiting};
 use record::{DirectoryMember, GroupRecord, Record, RecordError, SignedRecord};
 use store::Verdict;
 pub use store::{Holdings, OwnerClaim, RECORDS_MAX, Refusal, Scope, Store};
+pub use surveys::{SurveyOrder, Surveys, survey_level};
 pub use view::{Owner, ROOT_EPOCH, ROOT_GROUP, View};
 
 /// The outcome of offering a record.

@@ -35,6 +35,8 @@ pub struct View {
     ranges: RangeMap<Owner>,
     /// The same in all views of a node.
     traffic: Arc<RangeTraffic>,
+    /// The same in all views, too.
+    children: Arc<super::ChildHomes>,
     /// Groups by the big-endian bytes of their number.
     groups: PrefixMap<Arc<GroupRecord>>,
     names: PrefixMap<GroupId>,
@@ -50,6 +52,7 @@ impl View {
             owners: PrefixMap::new(),
             ranges: RangeMap::default(),
             traffic: Arc::default(),
+            children: Arc::default(),
             groups: PrefixMap::new(),
             names: PrefixMap::new(),
             dropped: PrefixMap::new(),
@@ -139,6 +142,12 @@ impl View {
         &self.traffic
     }
 
+    /// Where this node looks for the children of prefixes with `EACH`.
+    #[inline]
+    pub fn children(&self) -> &super::ChildHomes {
+        &self.children
+    }
+
     /// The next shorter prefix and its owner; `None` for the empty prefix.
     pub fn parent_of<'k>(&self, prefix: &'k [u8]) -> Option<(&'k [u8], Owner)> {
         if let Some((spread, _)) = SlotRange::parse(prefix) {
@@ -154,6 +163,19 @@ impl View {
         self.owners
             .under(prefix)
             .map(|(prefix, owner)| (prefix, *owner))
+    }
+
+    /// Like [`View::under`], from `first` on.
+    pub fn under_from<'a>(
+        &'a self,
+        prefix: &'a [u8],
+        first: &[u8],
+    ) -> impl Iterator<Item = (&'a [u8], Owner)> + use<'a> {
+        let from = self
+            .owners
+            .iter_from(first.max(prefix))
+            .map(|(it, owner)| (it, *owner));
+        from.take_while(move |it| it.0.starts_with(prefix))
     }
 
     /// The prefixes directly below this one, in byte order.

@@ -3,9 +3,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
+use super::{Convoy, tend_family, upkeep};
 use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
@@ -57,9 +59,98 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
             &group,
             Reshaper::sorter(key.group, SORT_STEP_KEYS),
         ),
+        (JobKind::Children(task), Some(group)) => tend_children(handoffs, node, &group, task, key),
+        (JobKind::Families, Some(group)) => upkeep::align_families(node, &group),
+        (JobKind::Follow(_), Some(group)) => {
+            upkeep::track_users(handoffs, node, &group, &key.prefix)
+        }
+        (JobKind::Sweep(_), Some(group)) => upkeep::sweep(handoffs, node, &group),
         (JobKind::Settle(other), Some(group)) => settle(node, &group, other),
         (JobKind::Yield, Some(group)) => let_go(handoffs, node, &group, &key.prefix),
     }
+}
+
+/// Takes the steps for many children together, or for their family.
+fn tend_children(
+    handoffs: &Handoffs,
+    node: &NodeCore,
+    group: &Group,
+    task: LeaderTask,
+    key: &Key,
+) -> End {
+    let Some(host) = node.host() else {
+        return End::Done;
+    };
+    let mut convoy = match task {
+        LeaderTask::Departures(to) => {
+            if let Err(failure) = check_destination(handoffs, node, group, (key, to)) {
+                return End::Failed(failure.to_string());
+            }
+            // They travel ahead of the keys; waiting for them would cost a round trip.
+            let logged = group.state().authority.policies().clone();
+            drop(policies::send(node, &logged, to));
+            Some(Convoy::departures(&group.state(), host.me().node, to))
+        }
+        LeaderTask::Changes(from, to) => Some(Convoy::changes(&group.state(), (from, to))),
+        _ => None,
+    };
+    let mut answer = None;
+    let end = loop {
+        if !may_go_on(handoffs, group) {
+            break End::Later;
+        }
+        let step = match &mut convoy {
+            Some(convoy) => convoy.next(&group.state(), answer.take()),
+            None => tend_family(
+                &group.state().authority,
+                &key.prefix,
+                SORT_STEP_KEYS,
+                answer.take(),
+            ),
+        };
+        match step {
+            Step::Ask { group, command } => answer = Some(ask(node, group, &command)),
+            Step::Send { .. } | Step::Await => unreachable!("only a source sends"),
+            Step::End(end) => break end,
+        }
+    };
+    if let (LeaderTask::Departures(_), Some(convoy)) = (task, convoy) {
+        handoffs.jobs.lock().totals.done += convoy.done;
+    }
+    if let End::Failed(reason) = &end {
+        tracing::warn!(
+            group = group.name(),
+            ?task,
+            reason,
+            "children of a prefix with EACH have not changed hands; trying again"
+        );
+    }
+    end
+}
+
+/// Small children are frozen before their destination is asked anything. So it has to be in reach,
+/// and after a failure it has to answer, and to have room. Those that are frozen need it anyway.
+fn check_destination(
+    handoffs: &Handoffs,
+    node: &NodeCore,
+    group: &Group,
+    (key, to): (&Key, GroupId),
+) -> Result<(), Failure> {
+    let has_failed = (handoffs.jobs.lock().resting.get(key)).is_some_and(|it| it.failures > 0);
+    let state = group.state();
+    let mut phases = state
+        .authority
+        .unsettled()
+        .filter_map(|it| Some(it.1.owned?.phase));
+    let is_frozen = phases.any(|it| matches!(it, Phase::Frozen { to: other, .. } if other == to));
+    drop(phases);
+    drop(state);
+    if is_frozen || !has_failed && !node.seems_lost(to) {
+        return Ok(());
+    }
+    internal_request::run(node, to, &[b"_STATUS", b""])?;
+    let bytes = [(group.id(), super::source::SMALL_CHILD_BYTES as u64)];
+    room::check(node, &bytes, to, RoomScope::Disks).map_err(|it| Failure::Refused(it.to_string()))
 }
 
 /// Settles overdue transactions with another group, many in one round trip.

@@ -23,9 +23,13 @@
 //! tried again after a growing pause. A job on a node that no longer leads ends at its next step
 //! and changes nothing more.
 
+mod advice;
 pub mod bootstrap;
+mod convoy;
 pub(crate) mod copy;
+mod demand;
 mod dropping;
+mod families;
 mod in_doubt;
 mod job;
 pub mod order;
@@ -42,6 +46,7 @@ mod supplies;
 #[cfg(test)]
 mod tests;
 mod turns;
+mod upkeep;
 mod yielding;
 
 use std::collections::BTreeMap;
@@ -50,11 +55,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::FamilyStage;
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
 use parking_lot::{Condvar, Mutex};
+use std::collections::BTreeSet;
 
+pub use advice::{Advice, advise};
+pub use convoy::Convoy;
 pub use dropping::{AskGroups, DropError, drop_group};
+pub use families::tend_family;
 pub use in_doubt::{Survivors, attempt_list};
 pub use parent::Parent;
 pub use progress::{Progress, Sample};
@@ -134,6 +144,14 @@ enum JobKind {
     Reshape,
     /// Brings keys into new partitions.
     Sort,
+    /// Takes steps for children, or for their family.
+    Children(LeaderTask),
+    /// Begins or ends families, as the policies say.
+    Families,
+    /// Lets the children of the prefix with this hash follow their users. These jobs take no turns.
+    Follow(u64),
+    /// Lets the empty children of this group disappear.
+    Sweep(GroupId),
     /// Releases a prefix that was reclaimed while the group was away.
     Yield,
     /// Gives a group the function libraries of the root group.
@@ -215,7 +233,9 @@ impl Handoffs {
     /// Waits until it is time to look for work; false if the node is closing.
     fn wait(&self) -> bool {
         let mut jobs = self.jobs.lock();
-        let is_busy = !jobs.running.is_empty() || !jobs.resting.is_empty() || jobs.awaits_group;
+        let is_brief = |key: &Key| !matches!(key.kind, JobKind::Follow(_) | JobKind::Sweep(_));
+        let is_busy =
+            jobs.running.keys().any(is_brief) || !jobs.resting.is_empty() || jobs.awaits_group;
         let until = Instant::now() + if is_busy { BUSY } else { IDLE };
         while !jobs.is_called && !jobs.is_closed {
             if self.changed.wait_until(&mut jobs, until).timed_out() {
@@ -298,6 +318,7 @@ impl Handoffs {
 
 /// Starts the jobs that are needed and not running.
 fn look(handoffs: &Arc<Handoffs>, node: &Arc<NodeCore>) {
+    node.refresh_child_rules();
     for (key, lane) in handoffs.line_up(wanted(handoffs, node)) {
         let Some(progress) = handoffs.take_on(&key, lane) else {
             continue;
@@ -343,12 +364,28 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
                 Lane::within(other),
             );
         }
+        let follows = state
+            .authority
+            .families()
+            .map(|it| it.0)
+            .filter(|it| upkeep::tracking_period(&state.authority, it).is_some());
+        let upkeep = follows
+            .map(|it| Key::new(JobKind::Follow(xxhash_rust::xxh3::xxh3_64(it)), id, it))
+            .chain(
+                (!upkeep::family_orders(&state.authority).is_empty())
+                    .then(|| Key::new(JobKind::Families, id, b"")),
+            )
+            .chain(upkeep::needs_sweep(&state).then(|| Key::new(JobKind::Sweep(id), id, b"")));
+        wanted.extend(upkeep.map(|key| (key, Lane::within(id))));
         for (duty, prefix) in duties(&state) {
             let kind = match duty {
                 LeaderTask::Source => JobKind::Source,
                 LeaderTask::Parent => JobKind::Parent,
                 LeaderTask::Reshape => JobKind::Reshape,
                 LeaderTask::Sort => JobKind::Sort,
+                LeaderTask::Family | LeaderTask::Departures(_) | LeaderTask::Changes(..) => {
+                    JobKind::Children(duty)
+                }
             };
             // Earlier decisions about it are void.
             if !lost.iter().any(|lost| prefix.starts_with(lost)) {
@@ -397,6 +434,12 @@ pub enum LeaderTask {
     Reshape,
     /// Sort keys into new partitions, as a [`Reshaper`]; the prefix is empty.
     Sort,
+    /// Divide its keys among children, or gather these ([`tend_family`]).
+    Family,
+    /// Hand small children over to this group, as a [`Convoy`]; the prefix is empty.
+    Departures(GroupId),
+    /// See to the changes of children from one group to another, in the same way.
+    Changes(GroupId, GroupId),
 }
 
 /// All tasks for the leader of the group with this state.
@@ -409,16 +452,28 @@ pub fn duties(state: &State) -> Vec<(LeaderTask, Vec<u8>)> {
             .reshapes()
             .map(|(it, _)| (LeaderTask::Reshape, it.to_vec())),
     );
+    let families = authority
+        .families()
+        .filter(|it| it.1.stage != FamilyStage::Founding);
+    duties.extend(families.map(|(it, _)| (LeaderTask::Family, it.to_vec())));
+    let mut convoys = BTreeSet::new();
     for (prefix, domain) in authority.unsettled() {
         let owned = domain.owned.map(|owned| owned.phase);
-        if owned.is_some_and(|phase| phase != Phase::Serving) {
+        if let Some(to) = convoy::small_departure(state, prefix, domain) {
+            convoys.insert(LeaderTask::Departures(to));
+        } else if owned.is_some_and(|phase| phase != Phase::Serving) {
             duties.push((LeaderTask::Source, prefix.to_vec()));
         }
         let delegated = domain.delegated;
-        if delegated.is_some_and(|delegated| delegated.moving.is_some()) {
+        if let Some((from, (_, moving))) =
+            delegated.and_then(|it| Some((it.group, it.child_change()?)))
+        {
+            convoys.insert(LeaderTask::Changes(from, moving.to));
+        } else if delegated.is_some_and(|delegated| delegated.moving.is_some()) {
             duties.push((LeaderTask::Parent, prefix.to_vec()));
         }
     }
+    duties.extend(convoys.into_iter().map(|it| (it, Vec::new())));
     duties
 }
 

@@ -25,8 +25,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::routing::locator::LOCATED_MAX;
+use crate::routing::steps::{pack, unpack};
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::is_child_epoch;
 use bailiwick_state_machine::authority::{
     Delegated, Delegations, Holdings, LEAP, Moving, Owned, Phase, is_reclaimed,
 };
@@ -77,6 +80,14 @@ pub struct Takeover {
     epoch: u64,
     /// Delegations below the prefix, as far as the remaining groups know.
     below: Delegations,
+}
+
+impl Takeover {
+    /// Whether it is that of a child of a prefix with `EACH`.
+    #[must_use]
+    pub fn is_of_child(&self) -> bool {
+        is_child_epoch(self.epoch)
+    }
 }
 
 /// The remaining keys of a prefix.
@@ -145,6 +156,14 @@ impl<'a> Reclaim<'a> {
                 concerned.extend(word.group.into_iter().chain(word.destination()));
             }
         }
+        // Children are too many to be reclaimed one by one.
+        let below = living
+            .values()
+            .flat_map(|it| it.domains.values())
+            .filter_map(|it| it.delegated);
+        let below = below.filter(|it| is_child_epoch(it.epoch));
+        concerned
+            .extend(below.flat_map(|it| it.moving.map(|it| it.to).into_iter().chain([it.group])));
         let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
         let silent = self.silent.difference(&lost).copied().collect();
         let is_due = !lost.is_empty() || own.iter().any(|(_, word)| word.is_half_reclaimed());
@@ -191,7 +210,10 @@ impl<'a> Reclaim<'a> {
     pub fn carry_out(&mut self, plan: &ReclaimPlan) -> Result<(), Failure> {
         // A token above all those that the lost group may have issued.
         let fence = self.now_ms * TOKENS_PER_MS;
-        for takeover in &plan.takeovers {
+        let is_simple = |it: &&Takeover| {
+            is_child_epoch(it.epoch) && it.heir == it.decider && it.copies.is_empty()
+        };
+        for takeover in plan.takeovers.iter().filter(|it| !is_simple(it)) {
             let Takeover {
                 prefix,
                 heir,
@@ -214,6 +236,23 @@ impl<'a> Reclaim<'a> {
                 let order = Order::new("_SETTLE", prefix).number(*epoch);
                 self.order(order.group(*heir), *decider)?;
             }
+        }
+        let children = Vec::from_iter(plan.takeovers.iter().filter(is_simple));
+        for some in children
+            .chunk_by(|a, b| a.heir == b.heir)
+            .flat_map(|it| it.chunks(LOCATED_MAX))
+        {
+            let steps = some.iter().map(|it| {
+                let order = Order::new("_RECLAIM", &it.prefix)
+                    .number(it.epoch)
+                    .group(it.heir)
+                    .group(it.heir);
+                order.number(fence).bytes(it.below.encode()).into_command()
+            });
+            let answer = (self.ask)(some[0].heir, &pack(steps.collect()));
+            unpack(answer, some.len())
+                .into_iter()
+                .try_for_each(|it| it.map(drop))?;
         }
         Ok(())
     }

@@ -32,6 +32,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::{ExportPosition, Exported};
 
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
 use super::step::{Answer, End, Order, Step, code, failed};
@@ -44,6 +45,8 @@ pub(super) const LOCKED: &str = "LOCKED";
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
 const MAX_PENDING: usize = 4;
 
+/// A child with up to so many bytes moves in one message. Its clients wait for that.
+pub(super) const SMALL_CHILD_BYTES: usize = 64 << 10;
 /// Number of low bits of an attempt's number that identify the node.
 const NODE_BITS: u32 = 20;
 
@@ -53,6 +56,8 @@ pub struct Source {
     node: NodeId,
     prefix: Vec<u8>,
     chunk_bytes: usize,
+    /// True if the prefix is frozen first, and then sent whole.
+    is_one_message: bool,
     /// The destination and its epoch; set at the first look.
     target: Option<HandoffTarget>,
     attempt: u64,
@@ -127,6 +132,7 @@ impl Source {
             node,
             prefix: prefix.to_vec(),
             chunk_bytes: CHUNK_BYTES,
+            is_one_message: false,
             target: None,
             attempt: 0,
             stage: Stage::Looking,
@@ -143,6 +149,13 @@ impl Source {
     #[must_use]
     pub fn with_chunks_of(mut self, bytes: usize) -> Self {
         self.chunk_bytes = bytes;
+        self
+    }
+
+    /// Has a small child frozen first, and sent in one message.
+    #[must_use]
+    pub fn in_one_message(mut self) -> Self {
+        self.is_one_message = true;
         self
     }
 
@@ -218,6 +231,12 @@ impl Source {
             {
                 failed(answer)
             }
+            Stage::Freezing if self.is_one_message && code(answer) == LOCKED => {
+                Step::End(End::Later)
+            }
+            Stage::Freezing if self.is_one_message && answer.is_ok() => {
+                self.send_whole(state, phase)
+            }
             // The refusal keeps new locks away, so the present ones soon are the last.
             Stage::Freezing if code(answer) == LOCKED && !is_in_doubt(state, &self.prefix) => {
                 self.stage = Stage::Copying;
@@ -226,7 +245,10 @@ impl Source {
             _ if answer.is_err() => self.abort(stage, answer),
             Stage::Marking => {
                 self.attempt = attempt_number(state.applied.0, self.node);
-                self.arrive(state)
+                match self.is_one_message {
+                    true => self.freeze(),
+                    false => self.arrive(state),
+                }
             }
             Stage::Arriving => {
                 self.stage = Stage::Copying;
@@ -287,14 +309,38 @@ impl Source {
                 self.is_drained = true;
                 Step::Await
             }
-            CopyPiece::Settled => {
-                self.stage = Stage::Freezing;
-                let order = Order::new("_FREEZE", &self.prefix);
-                let order = order.number(self.target().epoch).number(self.attempt);
-                order.ask(self.own)
-            }
+            CopyPiece::Settled => self.freeze(),
             CopyPiece::Lost(why) => self.give_up(why),
         }
+    }
+
+    fn freeze(&mut self) -> Step {
+        self.stage = Stage::Freezing;
+        let order = Order::new("_FREEZE", &self.prefix);
+        let order = order.number(self.target().epoch).number(self.attempt);
+        order.ask(self.own)
+    }
+
+    /// Asks the destination to take all keys, and to commit.
+    fn send_whole(&mut self, state: &State, phase: Phase) -> Step {
+        if !matches!(phase, Phase::Frozen { attempt, .. } if attempt == self.attempt) {
+            return self.give_up("another attempt has frozen it");
+        }
+        if state.keyspace.partition_bytes(&self.prefix) > 2 * SMALL_CHILD_BYTES {
+            return self.give_up("it has grown too large for one message");
+        }
+        let (first, mut sent) = (ExportPosition::default(), Exported::default());
+        let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
+        self.stage = Stage::Committing;
+        let order = Order::new("_RECEIVE", &self.prefix)
+            .number(self.target().epoch)
+            .group(self.own);
+        let order = order
+            .number(self.attempt)
+            .bytes(payload)
+            .number(sent.count())
+            .number(sent.digest());
+        order.number(state.keyspace.fence()).ask(self.target().to)
     }
 
     /// Sends the keys written before the freeze, then asks the destination to commit.

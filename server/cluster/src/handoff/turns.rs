@@ -41,7 +41,7 @@ impl Lane {
                 Phase::Serving => None,
             },
             LeaderTask::Parent => Some((domain.delegated?.group, domain.delegated?.moving?.to)),
-            LeaderTask::Reshape | LeaderTask::Sort => None,
+            _ => None,
         });
         groups.map_or(Self::within(own), |(from, to)| Self { from, to })
     }

@@ -40,18 +40,20 @@ pub fn reclaimed(
     claim: impl Fn(&[u8]) -> Option<OwnerClaim>,
     owner: impl Fn(&[u8]) -> GroupId,
 ) -> Vec<Reclaimed> {
-    let found = authority.domains().filter_map(|(prefix, domain)| {
-        let present = epoch_of(domain)?;
-        let (epoch, group) = claim(prefix)?;
-        if !is_reclaimed(present, epoch) || group == Some(authority.group()) {
-            return None;
-        }
-        Some(Reclaimed {
-            prefix: prefix.to_vec(),
-            epoch,
-            group: group.unwrap_or_else(|| owner(prefix)),
-        })
-    });
+    let found = authority
+        .published_domains()
+        .filter_map(|(prefix, domain)| {
+            let present = epoch_of(domain)?;
+            let (epoch, group) = claim(prefix)?;
+            if !is_reclaimed(present, epoch) || group == Some(authority.group()) {
+                return None;
+            }
+            Some(Reclaimed {
+                prefix: prefix.to_vec(),
+                epoch,
+                group: group.unwrap_or_else(|| owner(prefix)),
+            })
+        });
     found.collect()
 }
 

@@ -4,6 +4,7 @@
 //! request = kind u8 | fields, as numbers in LEB128
 //! ```
 
+use crate::directory::SurveyOrder;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
 
@@ -36,6 +37,8 @@ pub enum RemoteRequest {
     Check(Vec<u8>),
     /// The same, after it has purged its files.
     Purge(Vec<u8>),
+    /// The counts of a node's requests.
+    Survey(SurveyOrder),
 }
 
 impl RemoteRequest {
@@ -62,6 +65,7 @@ impl RemoteRequest {
             Self::Readers(group) => (20, vec![group.0.into()]),
             Self::Check(_) => (16, Vec::new()),
             Self::Purge(_) => (17, Vec::new()),
+            Self::Survey(it) => (40, vec![it.id, it.parent, it.salt, it.keep_ms]),
         };
         out.push(kind);
         numbers
@@ -100,6 +104,12 @@ impl RemoteRequest {
             [20] => Self::Readers(group(reader)?),
             [16] => Self::Check(reader.string()?.to_vec()),
             [17] => Self::Purge(reader.string()?.to_vec()),
+            [40] => Self::Survey(SurveyOrder {
+                id: reader.varint()?,
+                parent: reader.varint()?,
+                salt: reader.varint()?,
+                keep_ms: reader.varint()?,
+            }),
             _ => return Err(DecodeError::Malformed(0)),
         })
     }

@@ -156,6 +156,23 @@ pub fn judge<'s>(
     }
 }
 
+/// Whether a complete round of shares has every child once. Children are in no sums, so that takes an
+/// earlier complete round, which `earlier` keeps: if no group has gained or lost a child with its
+/// keys in between, each was in one place all that time.
+pub fn has_all_children<'s>(
+    shares: impl Iterator<Item = (Target, &'s Share)>,
+    earlier: &mut Option<ChildMoves>,
+) -> bool {
+    let moves =
+        ChildMoves::from_iter(shares.filter_map(|(of, share)| Some((of, share.child_moves?))));
+    let is_same = moves.is_empty() || earlier.as_ref() == Some(&moves);
+    *earlier = Some(moves);
+    is_same || injected_bug::is_on(InjectedBug::ChildMovesNotCompared)
+}
+
+/// The numbers of children that have come or gone, by group.
+pub type ChildMoves = BTreeMap<Target, u64>;
+
 /// Merges pages that several groups listed from the same position, up to the position that all of
 /// them have reached.
 #[must_use]

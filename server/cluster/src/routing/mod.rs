@@ -10,14 +10,17 @@
 
 pub mod abandoned_waiter;
 pub mod blocked_request;
+mod child_rules;
 pub mod fan_out;
 pub mod internal_request;
 pub mod libraries;
 pub mod listing;
+pub mod locator;
 pub mod policies;
 pub mod redirect;
 pub mod retry_policy;
 pub mod slots;
+pub mod steps;
 pub mod topology;
 
 use std::collections::BTreeSet;
@@ -83,12 +86,30 @@ impl Routes {
     /// The group that owns a key. For an open prefix, that is its home group.
     #[must_use]
     pub fn group_of(&self, key: &[u8]) -> GroupId {
-        self.view.owner(key).1.group
+        self.home_of_child(key, false)
+            .unwrap_or_else(|| self.view.owner(key).1.group)
+    }
+
+    #[inline]
+    fn home_of_child(&self, key: &[u8], only_reads: bool) -> Option<GroupId> {
+        let children = self.view.children();
+        let home = children
+            .has_rules()
+            .then(|| children.guess(key, only_reads))??;
+        (!self.view.is_dropped(home)).then_some(home)
     }
 
     /// Who serves a key.
     #[must_use]
     pub fn target_of(&self, key: &[u8]) -> Target {
+        self.target_for(key, false)
+    }
+
+    #[inline]
+    fn target_for(&self, key: &[u8], only_reads: bool) -> Target {
+        if let Some(home) = self.home_of_child(key, only_reads) {
+            return Target::Group(home);
+        }
         match self.view.open().route(key).filter(|_| !self.groups_only) {
             Some((_, id)) => Target::Open(id),
             None => {
@@ -123,7 +144,7 @@ impl Routes {
     #[must_use]
     pub fn of(&self, command: &Command, args: Args<'_>) -> Route {
         let keys = command.keys.indexes(args);
-        match self.of_keys(keys.map(|index| args.arg(index))) {
+        match self.route(keys.map(|index| args.arg(index)), !command.is_write()) {
             Route::Keyless if command.fan_out == FanOut::Anywhere => Route::To(self.target_of(b"")),
             // Its keys cannot be located, so the command is malformed, and any group will report
             // the error.
@@ -143,7 +164,12 @@ impl Routes {
 
     /// Where a request with these keys runs.
     pub fn of_keys<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>) -> Route {
-        let mut groups = keys.into_iter().map(|key| self.target_of(key));
+        self.route(keys, false)
+    }
+
+    #[inline]
+    fn route<'k>(&self, keys: impl IntoIterator<Item = &'k [u8]>, only_reads: bool) -> Route {
+        let mut groups = keys.into_iter().map(|key| self.target_for(key, only_reads));
         let Some(first) = groups.next() else {
             return Route::Keyless;
         };

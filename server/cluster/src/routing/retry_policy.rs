@@ -12,9 +12,15 @@
 
 use std::time::Duration;
 
+use super::locator::Locator;
+use crate::proposal::ProposalRequest;
+use bailiwick_frame::Args;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::authority::is_child_epoch;
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::CommandRef;
+use std::collections::BTreeSet;
 
 use super::{Route, Routes, keyless_in_transaction};
 use crate::group::ROOT_GROUP;
@@ -26,6 +32,9 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(20);
 /// Number of groups that are asked on each other's hints before there is a pause.
 const MAX_HOPS: u32 = 3;
 
+/// Number of children of a pipeline that are found by following hints.
+const FEW_COMPANIONS: usize = 2;
+
 pub(crate) const SCRIPT_IN_OPEN: CommandError =
     CommandError::text("ERR a script cannot use the keys of an open prefix. Nothing was done");
 
@@ -36,6 +45,10 @@ pub struct RetryPolicy {
     hops: u32,
     /// The group that issued the versions of the transaction's watched keys.
     watched_in: Option<Target>,
+    /// Number of times that the owner of a parent was asked about children.
+    searches: u32,
+    /// Children that later requests will need.
+    companions: BTreeSet<Vec<u8>>,
 }
 
 /// The next thing to do.
@@ -45,6 +58,12 @@ pub enum Next {
     Ask {
         target: Target,
         /// Pause before the group is asked.
+        pause: Duration,
+    },
+    /// Find the homes of children, and go on with [`RetryPolicy::located`].
+    Locate {
+        locator: Box<Locator>,
+        /// Pause before the search.
         pause: Duration,
     },
     /// The transaction does not run, as if a watched key had changed.
@@ -68,7 +87,108 @@ impl RetryPolicy {
             pause: FIRST_PAUSE,
             hops: 0,
             watched_in: watches.then_some(proposal.request.target),
+            searches: 0,
+            companions: BTreeSet::new(),
         }
+    }
+
+    /// Has a search for homes include the children of later requests of the pipeline.
+    #[must_use]
+    pub fn with_companions(self, companions: BTreeSet<Vec<u8>>) -> Self {
+        Self { companions, ..self }
+    }
+
+    /// Decides what to do after a search for the homes of the request's children.
+    pub fn located(&mut self, routes: &Routes, proposal: &Proposal, locator: &Locator) -> Next {
+        let keys = keys_of(&proposal.request, &proposal.request.items[0]);
+        let children = routes.view().children();
+        let found = |key| Some(Target::Group(*locator.homes.get(children.child_of(key)?)?));
+        let mut targets = BTreeSet::from_iter(keys.iter().map(|key| {
+            found(*key)
+                .unwrap_or_else(|| routes.target_for(key, !needs_homes(&proposal.request.items[0])))
+        }));
+        if let Some(error) = locator.error().filter(|_| locator.homes.is_empty()) {
+            return Next::Refused(CommandError::composed(error));
+        }
+        // A script that names no key has met the child.
+        let met = locator.homes.values().next().map(|it| Target::Group(*it));
+        let target = targets
+            .pop_first()
+            .or(met)
+            .unwrap_or(proposal.request.target);
+        match targets.is_empty() {
+            true if self.watched_in.is_some_and(|it| it != target) => Next::Changed,
+            true => Next::Ask {
+                target,
+                pause: Duration::ZERO,
+            },
+            false => Next::FanOut,
+        }
+    }
+
+    /// Decides about a request with keys of children, unless the group has named the home of one.
+    fn search(
+        &mut self,
+        routes: &Routes,
+        proposal: &Proposal,
+        not_served: &NotServed,
+    ) -> Option<Next> {
+        let (view, item) = (routes.view(), &proposal.request.items[0]);
+        let NotServed::Gone {
+            prefix,
+            group,
+            epoch,
+        } = not_served
+        else {
+            return None;
+        };
+        if !view.children().has_rules() {
+            return None;
+        }
+        if let Some(home) = group
+            .filter(|it| is_child_epoch(*epoch) && !view.is_dropped(*it) && self.hops < MAX_HOPS)
+        {
+            view.children().learn(prefix, Some(home));
+            // If many have moved, one search is quicker than a detour for each.
+            if self.companions.len() <= FEW_COMPANIONS {
+                return None;
+            }
+        }
+        let keys = keys_of(&proposal.request, item);
+        let is_bystander =
+            prefix.is_empty() && group.map(Target::Group) == Some(proposal.request.target);
+        let mut children = BTreeSet::from_iter(
+            keys.iter()
+                .chain([&&prefix[..]])
+                .filter_map(|key| view.children().child_of(key)),
+        );
+        if children.is_empty() || is_bystander && self.hops < MAX_HOPS {
+            return None;
+        }
+        let companions = std::mem::take(&mut self.companions);
+        children.extend(companions.iter().map(Vec::as_slice));
+        let creates = needs_homes(item);
+        (self.hops, self.searches) = (0, self.searches + 1);
+        if let (&[key], 1, 1, false) = (&keys[..], children.len(), self.searches, creates) {
+            // The owner of the parent answers this read itself, or names the home.
+            let target = view.home(key).1.group.into();
+            view.children()
+                .child_of(key)
+                .into_iter()
+                .for_each(|it| view.children().learn(it, None));
+            return Some(Next::Ask {
+                target,
+                pause: Duration::ZERO,
+            });
+        }
+        let pause = if self.searches == 1 {
+            Duration::ZERO
+        } else {
+            self.pause
+        };
+        self.pause = (pause * 2).clamp(self.pause, LONGEST_PAUSE);
+        let locator = Box::new(Locator::new(view, children, creates));
+        Some(Next::Locate { locator, pause })
     }
 
     /// Decides what to do after the last group has said that it does not serve the request. Without
@@ -109,6 +229,9 @@ impl RetryPolicy {
         if *not_served == NotServed::Postponed {
             let (target, pause) = (proposal.request.target, Duration::ZERO);
             return Next::Ask { target, pause };
+        }
+        if let Some(next) = routes.and_then(|routes| self.search(routes, proposal, not_served)) {
+            return next;
         }
         let route = match routes.map(|routes| (route_of(routes, proposal), routes)) {
             Some((Ok(Route::To(target)), routes)) => {
@@ -156,6 +279,34 @@ impl RetryPolicy {
         }
         Next::Ask { target, pause }
     }
+}
+
+/// The keys that an item names or watches.
+#[must_use]
+pub fn keys_of<'a>(request: &'a ProposalRequest, item: &'a Item) -> Vec<&'a [u8]> {
+    let named = |command: CommandRef, args: Args<'a>| {
+        command.keys.indexes(args).map(move |at| args.arg(at))
+    };
+    match item {
+        Item::Command {
+            request: at,
+            command,
+            ..
+        } => named(*command, request.args(*at)).collect(),
+        Item::Transaction(it) => {
+            let keys = it
+                .commands()
+                .flat_map(|(command, _, args)| named(command, args));
+            keys.chain(it.watched.iter().map(|it| &*it.key)).collect()
+        }
+        Item::Expire(_) => Vec::new(),
+    }
+}
+
+/// Whether the children of an item have to have homes before it runs.
+#[must_use]
+pub fn needs_homes(item: &Item) -> bool {
+    item.is_write() || matches!(item, Item::Command { command, .. } if command.name == "_watch")
 }
 
 /// The group that serves the key, according to the group that was asked.

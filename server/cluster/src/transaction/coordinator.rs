@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use crate::routing::{internal_request, locator::Locator};
 use bailiwick_frame::Encoder;
+use bailiwick_frame::RequestBuf;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::NotServed;
 use bailiwick_state_machine::commands::CommandError;
@@ -298,7 +300,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
                 Setback::NotServed(not_served, keys) => {
                     self.effort.detours = before.detours + 1;
                     reason = CommandError::composed(not_served.to_string());
-                    waits |= !self.relocate(keys, &not_served)?;
+                    waits |= !self.relocate(keys, &not_served).await?;
                 }
                 Setback::Outdated => {
                     self.effort.detours = before.detours + 1;
@@ -336,7 +338,7 @@ impl<G: GroupAccess> Coordinator<'_, G> {
     }
 
     /// Looks for keys elsewhere. False if it is better to wait first.
-    fn relocate(
+    async fn relocate(
         &mut self,
         keys: BTreeSet<Box<[u8]>>,
         not_served: &NotServed,
@@ -350,8 +352,73 @@ impl<G: GroupAccess> Coordinator<'_, G> {
         if self.effort.detours.is_multiple_of(MAX_HOPS) {
             self.findings.hints.clear();
         }
-        Ok(self.findings.relocate(self.groups, keys, not_served)
-            && self.effort.detours <= QUICK_HOPS)
+        let children = self.children_among(&keys, not_served);
+        let mut is_known = self.findings.relocate(self.groups, keys, not_served);
+        if let Some(locator) = children {
+            is_known |= self.locate(locator).await?;
+        }
+        Ok(is_known && self.effort.detours <= QUICK_HOPS)
+    }
+
+    /// The search for all children of the request, if one of them was not where it was expected.
+    fn children_among(
+        &self,
+        gone: &BTreeSet<Box<[u8]>>,
+        not_served: &NotServed,
+    ) -> Option<Locator> {
+        let routes = self.groups.routes()?;
+        let child_of = |key| routes.view().children().child_of(key);
+        gone.iter()
+            .map(|it| &**it)
+            .chain([not_served.prefix()])
+            .find_map(child_of)?;
+        let keys = self
+            .request
+            .keys()
+            .into_iter()
+            .chain(self.findings.keys.iter().map(|it| &**it));
+        let children = keys
+            .chain([not_served.prefix()])
+            .filter_map(child_of)
+            .collect();
+        matches!(not_served, NotServed::Gone { .. })
+            .then(|| Locator::new(routes.view(), children, !self.effort.is_snapshot))
+    }
+
+    /// Finds the homes of children; false if there was no news.
+    async fn locate(&mut self, mut locator: Locator) -> Result<bool, Ending> {
+        let groups = self.groups;
+        while let Some((group, command)) = groups.routes().and_then(|it| locator.request(it.view()))
+        {
+            let sent = groups.send(group, &RequestBuf::of(command.iter().map(Vec::as_slice)));
+            let answer = internal_request::parse(&sent.await.replies);
+            groups
+                .routes()
+                .into_iter()
+                .for_each(|it| locator.answered(it.view(), answer.clone()));
+        }
+        if let Some(error) = locator.error() {
+            return Err(Ending::Failed(CommandError::composed(error)));
+        }
+        let Some(routes) = groups.routes() else {
+            return Ok(false);
+        };
+        for key in self
+            .request
+            .keys()
+            .into_iter()
+            .chain(self.findings.keys.iter().map(|it| &**it))
+        {
+            let home = routes
+                .view()
+                .children()
+                .child_of(key)
+                .and_then(|it| locator.homes.get(it));
+            self.findings
+                .hints
+                .extend(home.map(|home| (key.into(), *home)));
+        }
+        Ok(!locator.homes.is_empty())
     }
 
     /// Lets a group with large values decide, or else lend them.

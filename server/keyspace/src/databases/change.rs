@@ -3,6 +3,7 @@
 //! to be released later.
 
 use super::Keyspace;
+use crate::partition::NEVER;
 use crate::{Garbage, Table};
 
 /// Numbers of keys in a database.
@@ -112,9 +113,16 @@ impl Keyspace {
             totals.len = totals.len - before.0 + table.len();
             totals.expiring = totals.expiring - before.1 + table.expiring_len();
         }
+        let needs_listing = partition.due_ms != NEVER
+            || table.expiring_len() > 0
+            || table.next_field_expiry_ms().is_some()
+            || table.is_empty() != (before.0 == 0);
         if table.has_discarded() {
             let discarded = table.take_discarded().into_iter();
             self.garbage.extend(discarded.map(Garbage::Entry));
+        }
+        if needs_listing {
+            self.list(slot);
         }
         result
     }
@@ -122,6 +130,8 @@ impl Keyspace {
     /// Creates the tables of a partition up to that of `database`.
     pub(super) fn add_tables(&mut self, slot: usize, database: usize) {
         let tables = &mut self.partitions[slot].tables;
+        // Most partitions have one table, and there may be a million.
+        tables.reserve_exact((database + 1).saturating_sub(tables.len()));
         while tables.len() <= database {
             let table = Table::new(self.seed);
             self.memory_bytes += table.memory_bytes();

@@ -19,7 +19,8 @@ impl Keyspace {
     #[must_use]
     pub fn with_expired_fields(&self, now_ms: i64, limit: usize) -> Vec<(usize, Box<[u8]>)> {
         let tables = self
-            .served_slots()
+            .due_slots(now_ms)
+            .into_iter()
             .flat_map(|slot| self.partitions[slot].tables.iter().enumerate());
         let keys = tables.flat_map(|(database, table)| {
             table

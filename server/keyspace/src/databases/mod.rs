@@ -19,6 +19,7 @@ mod read_log;
 mod sorting;
 mod taps;
 mod undo;
+mod upkeep;
 mod watch;
 
 use std::collections::BTreeMap;
@@ -53,6 +54,7 @@ pub struct Keyspace {
     range_names: BTreeMap<Box<[u8]>, u32>,
     pub(super) ranges: RangeMap<u32>,
     sorting: Sorting,
+    upkeep: upkeep::Upkeep,
     /// Slots of the staged partitions. They are kept apart, because an arriving partition may not
     /// fit the visible ones before it has arrived as a whole.
     pub(super) staged: BTreeMap<Box<[u8]>, u32>,
@@ -110,6 +112,7 @@ impl Keyspace {
             range_names: BTreeMap::new(),
             ranges: RangeMap::default(),
             sorting: Sorting::default(),
+            upkeep: upkeep::Upkeep::default(),
             staged: BTreeMap::new(),
             partitions: Vec::new(),
             vacant: Vec::new(),
@@ -262,7 +265,7 @@ impl Keyspace {
         limit: usize,
         mut gone: impl FnMut(usize, &[u8]),
     ) -> usize {
-        let slots: Vec<usize> = self.served_slots().collect();
+        let slots = self.due_slots(now_ms);
         let is_due = |table: &Table| table.next_expiry_ms().is_some_and(|at| at < now_ms);
         let mut removed = 0;
         for database in 0..self.databases() {
@@ -289,15 +292,6 @@ impl Keyspace {
             }
         }
         removed
-    }
-
-    /// Returns when the next key or field expires, considering only those that can be removed then.
-    #[must_use]
-    pub fn next_expiry_ms(&self) -> Option<i64> {
-        let partitions = self.served_slots().map(|slot| &self.partitions[slot]);
-        let tables = partitions.flat_map(|partition| &partition.tables);
-        let times = tables.flat_map(|table| [table.next_expiry_ms(), table.next_field_expiry_ms()]);
-        times.flatten().min()
     }
 
     /// Whether anything in the table of `key` has expired. Mostly not, and this is cheaper to check
@@ -427,6 +421,7 @@ impl Keyspace {
                 }
             }
         }
+        self.check_lists();
         assert_eq!(self.totals, totals);
         assert_eq!(self.memory_bytes, memory_bytes);
     }

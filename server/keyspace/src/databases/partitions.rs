@@ -16,7 +16,7 @@ impl Keyspace {
     pub fn add_partition(&mut self, prefix: &[u8], visibility: Visibility) {
         let shown = prefix.escape_ascii();
         assert!(!self.has_partition(prefix), "a second partition '{shown}'");
-        let partition = Partition::new(visibility);
+        let partition = Partition::new(prefix, visibility);
         let slot = match self.vacant.pop() {
             Some(slot) => {
                 self.partitions[slot as usize] = partition;
@@ -28,6 +28,7 @@ impl Keyspace {
             }
         };
         self.name(prefix, slot, visibility);
+        self.list(slot as usize);
     }
 
     /// Moves the keys with this prefix into a partition of their own, in one step, as logs below
@@ -254,7 +255,7 @@ impl Keyspace {
     fn take_partition(&mut self, prefix: &[u8]) -> Partition {
         self.finish_sorting_of(prefix);
         let slot = self.slot_of(prefix);
-        let empty = Partition::new(Visibility::Staged);
+        let empty = Partition::new(b"", Visibility::Staged);
         let partition = self.update(slot, |partition| std::mem::replace(partition, empty));
         self.unname(prefix);
         self.vacant.push(slot as u32);
@@ -264,8 +265,10 @@ impl Keyspace {
     /// Changes a partition as a whole, and updates the totals.
     fn update<R>(&mut self, slot: usize, change: impl FnOnce(&mut Partition) -> R) -> R {
         self.discount(slot);
+        self.unlist(slot);
         let result = change(&mut self.partitions[slot]);
         self.count(slot);
+        self.list(slot);
         result
     }
 

@@ -103,6 +103,32 @@ impl Keyspace {
         slot.is_some_and(|slot| self.sorting.involves(slot as u32))
     }
 
+    /// Whether some keys of a partition are still in the one that it was split from.
+    #[must_use]
+    pub fn lacks_keys_of(&self, prefix: &[u8]) -> bool {
+        self.find_partition(prefix)
+            .is_some_and(|slot| self.is_unsorted(slot))
+    }
+
+    /// Visits about `keys` keys of a partition from a position on: the same ones on every replica, in
+    /// any order. Returns the next position, unless that is the end.
+    pub fn visit_partition(
+        &self,
+        prefix: &[u8],
+        from: u64,
+        keys: usize,
+        mut visit: impl FnMut(&[u8]),
+    ) -> Option<u64> {
+        let left = u128::from(POSITION_END.checked_sub(from).filter(|it| *it > 0)?);
+        let width =
+            u128::from(POSITION_END) * keys as u128 / self.partition_len(prefix).max(1) as u128;
+        let until = from + width.clamp(1, left) as u64;
+        for table in self.partition_tables(prefix) {
+            table.visit_positions(from..until, |_, entry| visit(entry.key()));
+        }
+        (until < POSITION_END).then_some(until)
+    }
+
     /// Continues the pass over about `keys` keys.
     pub fn sort(&mut self, keys: usize) {
         if !self.is_sorting() {
@@ -137,7 +163,6 @@ impl Keyspace {
     /// are sorted, and none has arrived.
     #[must_use]
     pub fn encode_partitions(&self) -> Vec<u8> {
-        let names = BTreeMap::from_iter(self.visible().map(|(name, slot)| (*slot, name)));
         let mut out = Vec::new();
         for (name, slot) in self.visible() {
             let arrival = self.partitions[*slot as usize].arrival;
@@ -152,7 +177,7 @@ impl Keyspace {
             out.extend_from_slice(&arrival.to_le_bytes());
             out.push(unsorted.map_or(0, |it| 1 + u8::from(it.is_in_pass)));
             if let Some(unsorted) = unsorted {
-                put_bytes(&mut out, names[&unsorted.source]);
+                put_bytes(&mut out, &self.partitions[unsorted.source as usize].name);
             }
         }
         out

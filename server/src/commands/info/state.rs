@@ -494,6 +494,9 @@ fn handoffs(node: &Node, lines: &mut Lines) {
     lines.field("handoffs_running", running.len());
     lines.field("handoffs_done", totals.done);
     lines.field("handoffs_failed", totals.failed);
+    for (name, count) in crate::commands::prefix::children::counts(node) {
+        lines.field(name, count);
+    }
     for (number, progress) in running.iter().enumerate() {
         let sample = progress.sample();
         let slots = SlotRange::parse(&progress.prefix)

@@ -4,6 +4,7 @@
 //! the group that owns the parent prefix, wherever that is, while the client waits on a thread that
 //! may block. The keys then begin to move, which is not waited for.
 
+pub(super) mod children;
 mod in_doubt;
 pub(super) mod open_info;
 pub(super) mod policy;
@@ -206,6 +207,9 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
         let to = order::group_named(&node.core, &name)?;
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Move(to), keeps_newest)?,
+            false if children::child_named(&node, &prefix).is_some() => {
+                children::relocate(&node, &prefix, to)?
+            }
             false => {
                 room::check_prefix(&node.core, &prefix, Some(to))?;
                 order::decide(&node.core, &prefix, Decision::Move(to))?;
@@ -231,6 +235,7 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
     tell(context, "");
     let node = context.node.clone();
     context.blocking(move |out| {
+        children::check_drop(&node, &prefix)?;
         let was_spread = is_spread(&node, &prefix);
         if let Some(cluster_node) = node.core.cluster_node().filter(|_| was_spread) {
             let view = cluster_node.directory.snapshot();
@@ -257,10 +262,10 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
 pub(super) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
     let args = context.args;
     if args.len() > 3 {
-        return Err(context.subcommand_error());
+        return children::list(context);
     }
     let node = context.node;
-    let rows = under(node, args.get(2).unwrap_or_default());
+    let rows = under(node, args.get(2).unwrap_or_default(), b"", usize::MAX);
     let mut out = context.encoder();
     out.array(rows.len());
     for row in rows {
@@ -311,6 +316,13 @@ pub(super) fn owner(context: &mut NodeContext<'_>) -> NodeOutcome {
         }
         None => only_row(),
     };
+    if let Some(child) = children::child_named(node, key).map(<[u8]>::to_vec) {
+        let node = node.clone();
+        return context.blocking(move |out| {
+            write_map(&node, &children::home(&node, &child)?.unwrap_or(row), out);
+            Ok(())
+        });
+    }
     let mut out = context.encoder();
     write_map(node, &row, &mut out);
     Ok(Flow::Continue)
@@ -333,18 +345,21 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
-/// Returns the prefixes that begin with `prefix`, as this node knows them.
-pub(super) fn under(node: &Node, prefix: &[u8]) -> Vec<Row> {
+/// Returns the prefixes that begin with `prefix`, as this node knows them: `count` from `first` on.
+pub(super) fn under(node: &Node, prefix: &[u8], first: &[u8], count: usize) -> Vec<Row> {
     let Some(cluster_node) = node.core.cluster_node() else {
-        let only = prefix.is_empty().then(only_row);
+        let only = (prefix.is_empty() && first.is_empty()).then(only_row);
         return only.into_iter().collect();
     };
     let view = cluster_node.directory.view();
-    let rows = view.under(prefix).map(|(prefix, owner)| Row {
-        prefix: prefix.to_vec(),
-        epoch: owner.epoch,
-        group: owner.group,
-    });
+    let rows = view
+        .under_from(prefix, first)
+        .take(count)
+        .map(|(prefix, owner)| Row {
+            prefix: prefix.to_vec(),
+            epoch: owner.epoch,
+            group: owner.group,
+        });
     rows.collect()
 }
 
@@ -365,9 +380,14 @@ pub(super) fn write_row(node: &Node, row: &Row, out: &mut Encoder<'_>) {
     out.bulk(b"prefix");
     out.bulk(&row.prefix);
     out.bulk(b"epoch");
-    out.integer(row.epoch as i64);
+    out.integer(shown_epoch(row.epoch));
     out.bulk(b"group");
     out.bulk(node.core.group_name(row.group).as_bytes());
+}
+
+/// The epochs of children are shown without their large common beginning.
+pub(super) fn shown_epoch(epoch: u64) -> i64 {
+    (epoch % bailiwick_state_machine::authority::CHILD_EPOCHS) as i64
 }
 
 /// Returns the only row of a node without a cluster.

@@ -32,7 +32,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let change = parse(&node, &words)?;
     tell(context, &words.join(&b' ').escape_ascii().to_string());
-    context.blocking(move |out| apply(&node, &prefix, &change).map(|()| out.ok()))
+    context.blocking(move |out| enact(&node, &prefix, &change).map(|()| out.ok()))
 }
 
 /// The rules at the end of `PREFIX CREATE`.
@@ -118,7 +118,7 @@ impl FirstRules {
         while home.is_some() && owner() != home && Instant::now() < until {
             std::thread::sleep(LOOK_AGAIN);
         }
-        apply(node, prefix, change).map_err(|error| {
+        enact(node, prefix, change).map_err(|error| {
             CommandError::composed(format!(
                 "{error} (the prefix was created; set its rules with PREFIX SET)"
             ))
@@ -169,6 +169,18 @@ impl PolicyReport {
         }
         self.1.iter().for_each(|readers| readers.write(out));
     }
+}
+
+/// Like [`apply`], with what the prefix needs before and after a rule `EACH`.
+fn enact(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
+    if !matches!(change.delimiter, Some(Some(_))) {
+        return apply(node, prefix, change);
+    }
+    node.core.policies().with(prefix, change).map_err(refused)?;
+    super::children::prepare_each(node, prefix)?;
+    apply(node, prefix, change)?;
+    super::children::await_each(node, prefix);
+    Ok(())
 }
 
 fn parse(node: &Node, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
@@ -237,11 +249,6 @@ fn check_feasible(
     change: &PolicyChange,
     next: &Policies,
 ) -> Outcome {
-    let unavailable = |rule| {
-        Err(CommandError::composed(format!(
-            "ERR {rule} is not available in this version"
-        )))
-    };
     if let Some(Some(_)) = change.within {
         rule::check(node, next, prefix)?;
     }
@@ -250,9 +257,6 @@ fn check_feasible(
         super::readers::check_feasible(node, prefix)?;
     }
 
-    if let Some(Some(_)) = change.delimiter {
-        return unavailable("EACH");
-    }
     Ok(())
 }
 

@@ -75,7 +75,15 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         deciders.settle()?;
         let done = reclaim.carry_out(&plan);
         done.map_err(|failure| order::explain(&node.core, &failure))?;
-        for takeover in &plan.takeovers {
+        let children = plan.takeovers.iter().filter(|it| it.is_of_child()).count();
+        if children > 0 {
+            tracing::warn!(
+                children,
+                from = names(&node.core, &plan.lost),
+                "children were reclaimed from a group that is lost"
+            );
+        }
+        for takeover in plan.takeovers.iter().filter(|it| !it.is_of_child()) {
             tracing::warn!(
                 prefix = %prefix_of(&takeover.prefix).escape_ascii(),
                 slots = slots_of(&takeover.prefix),
@@ -216,11 +224,27 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan, in_doubt: Vec<String
             ),
         });
     }
-    for (below, group) in plan
-        .stay
-        .iter()
-        .filter(|it| SlotRange::parse(&it.0).is_none())
-    {
+    let children = |keys| {
+        plan.takeovers
+            .iter()
+            .filter(|it| it.is_of_child() && it.keys == keys)
+            .count()
+    };
+    for (count, fate) in [
+        (children(Keys::Lost), "lose all their keys"),
+        (
+            children(Keys::Frozen),
+            "lose what was written since they were to be handed over",
+        ),
+    ] {
+        lines.extend((count > 0).then(|| {
+            format!("{count} children of prefixes with EACH would {fate}; all others keep theirs")
+        }));
+    }
+    let is_shown = |name: &[u8]| {
+        SlotRange::parse(name).is_none() && super::children::child_named(node, name).is_none()
+    };
+    for (below, group) in plan.stay.iter().filter(|it| is_shown(&it.0)) {
         let (below, group) = (below.escape_ascii(), node.core.group_name(*group));
         lines.push(format!("Prefix '{below}' stays with group '{group}'"));
     }
@@ -264,7 +288,7 @@ fn describe(node: &Node, prefix: &[u8], plan: &ReclaimPlan, in_doubt: Vec<String
 /// Names the takeovers; those of neighbouring ranges that fare alike become one.
 fn in_runs(takeovers: &[Takeover]) -> Vec<(String, &Takeover)> {
     let (mut named, mut spread) = (Vec::new(), BTreeMap::<_, BTreeMap<_, _>>::new());
-    for takeover in takeovers {
+    for takeover in takeovers.iter().filter(|it| !it.is_of_child()) {
         match SlotRange::parse(&takeover.prefix) {
             Some((prefix, range)) => spread
                 .entry(prefix)
@@ -302,7 +326,7 @@ fn wait_for_owners(directory: &Directory, takeovers: &[Takeover]) {
     let until = Instant::now() + TIMEOUT;
     let is_known = |takeover: &Takeover| {
         let owner = directory.view().owner_of_prefix(&takeover.prefix);
-        owner.is_some_and(|owner| owner.group == takeover.heir)
+        owner.is_some_and(|owner| owner.group == takeover.heir) || takeover.is_of_child()
     };
     while !takeovers.iter().all(is_known) && Instant::now() < until {
         thread::sleep(LOOK_AGAIN);

@@ -200,7 +200,7 @@ fn write_handoff(node: &Node, handoff: &Handoff, out: &mut Encoder<'_>) {
     out.bulk(b"to");
     out.bulk(node.core.group_name(handoff.to).as_bytes());
     out.bulk(b"epoch");
-    out.integer(handoff.epoch as i64);
+    out.integer(super::shown_epoch(handoff.epoch));
     out.bulk(b"drops");
     out.integer(handoff.drops.into());
     out.bulk(b"phase");
@@ -234,7 +234,7 @@ fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandError> {
         if status.delegated.is_some() {
             return Ok(status);
         }
-        let is_known = under(node, prefix)
+        let is_known = under(node, prefix, b"", 1)
             .first()
             .is_some_and(|row| row.prefix == prefix);
         if !is_known || Instant::now() >= until {

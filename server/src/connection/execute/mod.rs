@@ -197,6 +197,9 @@ impl Connection {
         let (worker, client) = (&self.guard.worker, &self.guard.client);
         bump(&worker.stats.processed, count);
         bump(&client.commands, count);
+        if worker.node.core.surveys.is_on() && self.session.is_authenticated {
+            self.survey_requests();
+        }
     }
 
     /// Sends the gathered items to the group and waits for the answers. Without items, it waits

@@ -66,10 +66,13 @@ impl Connection {
             return Ok(Flow::Pending(Pending::Watch));
         };
         // A locked key may have a write that was acknowledged before this request.
-        if keys
-            .iter()
-            .any(|key| state.authority.not_served(key).is_some())
-        {
+        if keys.iter().any(|key| {
+            state
+                .authority
+                .not_served(key)
+                .or_else(|| state.authority.homeless(key))
+                .is_some()
+        }) {
             return Ok(Flow::Pending(Pending::Watch));
         }
         let state_of = |key| {

@@ -3,5 +3,6 @@
 pub(super) mod across;
 mod hot_keys;
 pub(super) mod meter;
+mod survey;
 mod timing;
 pub(super) mod trace;

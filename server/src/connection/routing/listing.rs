@@ -205,9 +205,10 @@ impl FanOutRequest {
         head: &[u8],
         words: impl Fn(&BTreeSet<Target>, Target) -> RequestBuf,
     ) -> Result<BTreeMap<Target, ListingAnswer>, CommandError> {
-        let mut pause = FIRST_PAUSE;
+        let (mut pause, mut earlier, mut named) = (FIRST_PAUSE, None, BTreeSet::new());
         loop {
-            let parts = self.parts_with(head);
+            let mut parts = self.parts_with(head);
+            parts.append(&mut named);
             let (answers, verdict) = match &self.only {
                 Some(_) => {
                     let answers = self.ask_all(&parts, head, &words).await?;
@@ -216,9 +217,17 @@ impl FanOutRequest {
                 }
                 None => self.ask_round(parts, head, &words).await?,
             };
-            let ListingVerdict::Moving { prefix, group } = verdict else {
-                return Ok(answers);
+            let shares = answers.iter().map(|(of, it)| (*of, &it.share));
+            let (prefix, group) = match verdict {
+                ListingVerdict::Moving { prefix, group } => (prefix, group),
+                _ if self.only.is_some() || listing::has_all_children(shares, &mut earlier) => {
+                    return Ok(answers);
+                }
+                _ => (None, None),
             };
+            // The directory does not know the homes of children.
+            let homes = answers.iter().filter(|it| it.1.share.child_moves.is_some());
+            named.extend(homes.map(|it| *it.0).filter(|_| self.only.is_none()));
             if Instant::now() >= self.deadline {
                 let prefix = prefix.unwrap_or_else(|| self.prefix_of(group, head));
                 return Err(self.moving(&prefix));

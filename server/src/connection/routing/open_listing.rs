@@ -115,6 +115,7 @@ impl FanOutRequest {
             head: Head::Here,
             served: 0,
             claims: Vec::new(),
+            child_moves: None,
             frozen: settings.is_none().then(|| prefix.clone()),
         };
         if !head.starts_with(&prefix) {

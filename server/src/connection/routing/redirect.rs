@@ -54,6 +54,10 @@ impl RedirectContext for LocalView<'_> {
 
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
         let routes = self.routes.as_ref();
+        // Nodes only guess the homes of children, and could send a client back and forth.
+        if routes.is_some_and(|it| it.view().children().child_of(key).is_some()) {
+            return None;
+        }
         routes.map_or(Some(ROOT_GROUP), |routes| routes.target_of(key).group())
     }
 

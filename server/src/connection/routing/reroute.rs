@@ -18,10 +18,16 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
+use bailiwick_cluster::routing::internal_request;
+use bailiwick_cluster::routing::locator::{LOCATED_MAX, Locator};
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
+use bailiwick_cluster::routing::retry_policy::{keys_of, needs_homes};
 use bailiwick_frame::Encoder;
+use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_state_machine::authority::NotServed;
+use bailiwick_state_machine::authority::is_child_epoch;
 use bailiwick_state_machine::commands::CommandError;
+use std::collections::BTreeSet;
 
 use super::across;
 use super::lock_wait::LockWait;
@@ -33,6 +39,7 @@ impl Connection {
     /// Executes the unserved items where they belong. Those for which there is no time left keep
     /// the error that stands in their place.
     pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
+        let mut companions = companions(&self.guard.worker, proposal);
         let (target, awaited) = (proposal.request.target, self.resumption.hand_back(proposal));
         self.note_detour();
         proposal.outcome.refused.clear();
@@ -87,7 +94,7 @@ impl Connection {
             let mut found = match pursue(
                 &self.guard.worker,
                 internal_request,
-                lost.not_served,
+                (lost.not_served, std::mem::take(&mut companions)),
                 deadline,
             )
             .await
@@ -151,6 +158,61 @@ impl Connection {
     }
 }
 
+/// Returns the children of the requests that were not served like the first, so that a pipeline for
+/// many new children waits for the owner of their parent only once.
+fn companions(worker: &Worker, proposal: &Proposal) -> BTreeSet<Vec<u8>> {
+    let routes = worker.node.core.routes();
+    let (Some(routes), Some(first)) = (
+        routes.filter(|it| it.view().children().has_rules()),
+        proposal.outcome.unserved.first(),
+    ) else {
+        return BTreeSet::new();
+    };
+    let items = &proposal.request.items;
+    let lost = proposal
+        .outcome
+        .unserved
+        .iter()
+        .filter(|it| match &it.not_served {
+            NotServed::Gone {
+                prefix,
+                group: home @ Some(_),
+                epoch,
+            } if is_child_epoch(*epoch) => {
+                routes.view().children().learn(prefix, *home);
+                false
+            }
+            NotServed::Gone { prefix, group, .. } => {
+                !prefix.is_empty() || *group != proposal.request.target.group()
+            }
+            reason => *reason == NotServed::Postponed,
+        });
+    let alike = lost
+        .map(|it| &items[it.item])
+        .filter(|it| needs_homes(it) == needs_homes(&items[first.item]));
+    let keys = alike.flat_map(|it| keys_of(&proposal.request, it));
+    let children = keys.filter_map(|key| routes.view().children().child_of(key));
+    children.take(LOCATED_MAX).map(<[u8]>::to_vec).collect()
+}
+
+/// Carries out a search for the homes of children.
+async fn locate(worker: &Rc<Worker>, locator: &mut Locator, pause: Duration) {
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    let core = &worker.node.core;
+    while let Some((group, command)) = core.routes().and_then(|it| locator.request(it.view())) {
+        let words = RequestBuf::of(command.iter().map(Vec::as_slice));
+        let (ticket, mut asking, _) =
+            super::ask::prepared(worker, words.get(0), 0, Protocol::Resp2);
+        asking.request.target = group.into();
+        let answer = internal_request::answer(&*ticket.submit(asking).await);
+        if let Some(routes) = core.routes() {
+            locator.answered(routes.view(), answer);
+        }
+    }
+}
+
 /// Makes a proposal of one item of another proposal.
 fn single(ticket: Ticket, of: &Proposal, item: Item) -> (Ticket, Box<Proposal>) {
     let mut proposal = ticket.proposal();
@@ -210,22 +272,27 @@ pub(crate) async fn reroute(
     not_served: NotServed,
     deadline: Instant,
 ) -> Box<Proposal> {
-    pursue(worker, internal_request, not_served, deadline)
-        .await
-        .unwrap_or_else(|mut fan_out| {
-            fan_out.fail(&CommandError::CROSSSLOT);
-            fan_out
-        })
+    pursue(
+        worker,
+        internal_request,
+        (not_served, BTreeSet::new()),
+        deadline,
+    )
+    .await
+    .unwrap_or_else(|mut fan_out| {
+        fan_out.fail(&CommandError::CROSSSLOT);
+        fan_out
+    })
 }
 
 /// Like [`reroute`], but a request that would be refused is returned as an error, unanswered.
 async fn pursue(
     worker: &Rc<Worker>,
     (ticket, mut proposal): (Ticket, Box<Proposal>),
-    mut not_served: NotServed,
+    (mut not_served, companions): (NotServed, BTreeSet<Vec<u8>>),
     deadline: Instant,
 ) -> Result<Box<Proposal>, Box<Proposal>> {
-    let mut retry_policy = RetryPolicy::new(&proposal);
+    let mut retry_policy = RetryPolicy::new(&proposal).with_companions(companions);
     let mut waiting: Option<LockWait> = None;
     loop {
         let next = {
@@ -236,6 +303,16 @@ async fn pursue(
                 }
                 next => next,
             }
+        };
+        let next = match next {
+            Next::Locate { mut locator, pause } => {
+                Box::pin(locate(worker, &mut locator, pause)).await;
+                let routes = worker.node.core.routes();
+                routes.map_or(Next::FanOut, |it| {
+                    retry_policy.located(&it, &proposal, &locator)
+                })
+            }
+            next => next,
         };
         // The last group's answer is not a reply as long as another group can be asked.
         proposal.outcome.ask_again();
@@ -257,6 +334,7 @@ async fn pursue(
                 return Ok(proposal);
             }
             Next::FanOut => return Err(proposal),
+            Next::Locate { .. } => unreachable!("the search is over"),
             Next::Refused(error) => {
                 proposal.fail(&error);
                 return Ok(proposal);

@@ -7,6 +7,8 @@
 //!             | (CORDON u8 | group | stamp)*, since level 7
 //!             | (HOLES u8 | prefix | holes)* | (RESHAPE u8 | prefix | reshape)*, since level 7
 //!             | (RESIDUE u8 | prefix | stamp)*, since level 7
+//!             | (FAMILY u8 | prefix | family)* | (FLOOR u8 | prefix | epoch)*
+//!             | [CHILD_MOVES u8 | count], all since level 7
 //! domain      = prefix | parts u8 | [owned] | [arriving] | [delegated]
 //! owned       = epoch | phase u8 | [to] | [attempt]
 //! arriving    = epoch | from | attempt | staged u8 | [next chunk | count | digest u64]
@@ -14,7 +16,7 @@
 //! departed    = prefix | epoch | group
 //! retired     = prefix | epoch
 //! group       = id | name | configuration | members | members, each a count and node | disk u64
-//! delegations = count | (prefix | delegated)* | retired | [gathers u8 | holes], since level 7
+//! delegations = count | (prefix | delegated)* | retired | [gathers u8 | holes | [family]], since level 7
 //! holes       = count | prefix*
 //! reshape     = 0 gather, 1 dissolve, 2 fold, 3 carve, or 4 + the group for which it is carved
 //! ```
@@ -50,6 +52,10 @@ const RESHAPE: u8 = 0xfb;
 const POLICIES: u8 = 0xf0;
 /// First byte of the record of a residue.
 const RESIDUE: u8 = 0xe0;
+/// First bytes of the records about children.
+const FAMILY: u8 = 0xe8;
+const FLOOR: u8 = 0xe7;
+const CHILD_MOVES: u8 = 0xe6;
 
 /// The delegations below a prefix, which belong to the owner of that prefix, and the last epochs of
 /// dropped ones.
@@ -63,6 +69,8 @@ pub struct Delegations {
     pub gathers: bool,
     /// Of a range: the prefixes directly below its prefix, in byte order.
     pub holes: Vec<Box<[u8]>>,
+    /// Of a prefix with `EACH`.
+    pub family: Option<super::Family>,
 }
 
 impl Delegations {
@@ -80,9 +88,10 @@ impl Delegations {
             put_bytes(&mut out, prefix);
             put_varint(&mut out, *epoch);
         }
-        if self.gathers || !self.holes.is_empty() {
+        if self.gathers || !self.holes.is_empty() || self.family.is_some() {
             out.push(self.gathers.into());
             put_holes(&mut out, &self.holes);
+            self.family.iter().for_each(|it| it.put(&mut out));
         }
         out
     }
@@ -103,6 +112,9 @@ impl Delegations {
         if !reader.is_done() {
             delegations.gathers = reader.array()? != [0];
             delegations.holes = take_holes(&mut reader)?;
+        }
+        if !reader.is_done() {
+            delegations.family = Some(super::Family::take(&mut reader)?);
         }
         if reader.is_done() {
             Ok(delegations)
@@ -129,8 +141,11 @@ impl Authority {
             put_bytes(out, prefix);
             put_domain(out, domain);
         }
-        put_varint(out, self.departed.len() as u64);
-        for (prefix, departed) in self.departed.iter() {
+        put_varint(
+            out,
+            (self.departed.len() + self.children.departed.len()) as u64,
+        );
+        for (prefix, departed) in self.departed.iter().chain(self.children.departed.iter()) {
             put_bytes(out, prefix);
             put_departed(out, departed);
         }
@@ -176,6 +191,20 @@ impl Authority {
             out.push(RESIDUE);
             put_bytes(out, prefix);
             put_varint(out, stamp);
+        }
+        for (prefix, family) in self.families() {
+            out.push(FAMILY);
+            put_bytes(out, prefix);
+            family.put(out);
+        }
+        for (head, floor) in self.children.floors.iter() {
+            out.push(FLOOR);
+            put_bytes(out, head);
+            put_varint(out, *floor);
+        }
+        if self.children.moves > 0 {
+            out.push(CHILD_MOVES);
+            put_varint(out, self.children.moves);
         }
     }
 
@@ -245,6 +274,16 @@ impl Authority {
             reader.range(1)?;
             let prefix = take_prefix(reader)?;
             authority.set_residue(prefix, Some(reader.varint()?));
+        }
+        while let Some(&kind @ (FAMILY | FLOOR | CHILD_MOVES)) = reader.bytes().get(reader.at()) {
+            reader.range(1)?;
+            match kind {
+                FAMILY => {
+                    authority.set_family(take_prefix(reader)?, Some(super::Family::take(reader)?))
+                }
+                FLOOR => authority.set_floor(take_prefix(reader)?, reader.varint()?),
+                _ => authority.children.moves = reader.varint()?,
+            }
         }
         Ok(authority)
     }

@@ -4,6 +4,7 @@
 //! was presumed dead cannot finish a copy that another driver has restarted, and once an attempt is
 //! aborted, it is certain that it will never be served here.
 
+use super::is_child_epoch;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::GroupId;
@@ -125,6 +126,10 @@ impl Authority {
         if delegations.gathers {
             self.set_reshape(prefix, Some(Reshape::Gather));
         }
+        if delegations.family.is_some() {
+            self.set_family(prefix, delegations.family.clone());
+        }
+        self.children.moves += u64::from(is_child_epoch(epoch));
         self.take_delegations(delegations);
         Ok(Effect::Admit)
     }
@@ -179,15 +184,19 @@ impl Authority {
 
     /// Refuses if the prefix was committed here at this epoch or a later one, even if it has moved
     /// on or was dropped since.
-    fn refuse_committed(&self, prefix: &[u8], epoch: u64) -> Result<(), Refusal> {
+    pub(super) fn refuse_committed(&self, prefix: &[u8], epoch: u64) -> Result<(), Refusal> {
+        let is_reached = |known| known >= epoch && is_child_epoch(known) == is_child_epoch(epoch);
         let domain = self.domain_or_empty(prefix);
         let owned = domain.owned;
-        let is_here = owned.is_some_and(|owned| owned.epoch >= epoch);
-        let departed = self.departed(prefix);
+        let is_here = owned.is_some_and(|owned| is_reached(owned.epoch));
+        let departed = self.departed_like(prefix, epoch);
         let departed = departed.is_some_and(|departed| departed.epoch > epoch);
         let is_retired = self.retired.get(prefix).is_some_and(|&last| last > epoch);
         // The owner of the parent prefix knows when a move is over, wherever the prefix went.
-        let is_over = domain.delegated.is_some_and(|known| known.epoch >= epoch);
+        let is_over = domain
+            .delegated
+            .is_some_and(|known| is_reached(known.epoch))
+            || is_child_epoch(epoch) && epoch < self.children.floor_of(prefix);
         if is_here || departed || is_retired || is_over {
             return Err(Refusal::Committed(prefix.to_vec(), epoch));
         }

@@ -109,6 +109,17 @@ impl Domain {
         *self == Self::default()
     }
 
+    /// Whether it is the child of a prefix with `EACH`.
+    #[must_use]
+    pub fn is_child(&self) -> bool {
+        let epochs = [
+            self.owned.map(|it| it.epoch),
+            self.arriving.map(|it| it.epoch),
+            self.delegated.map(|it| it.epoch),
+        ];
+        epochs.into_iter().flatten().any(super::is_child_epoch)
+    }
+
     /// Whether the group's leader has work to do for the prefix.
     #[must_use]
     pub fn is_unsettled(&self) -> bool {

@@ -31,7 +31,10 @@ impl Holdings {
     #[must_use]
     pub fn of(authority: &Authority, prefix: &[u8]) -> Self {
         let domains = authority.domains.under(prefix);
-        let departed = authority.departed.under(prefix);
+        let departed = authority
+            .departed
+            .under(prefix)
+            .chain(authority.children.departed.under(prefix));
         let from: Box<[u8]> = prefix.into();
         let retired = authority.retired.range(from..);
         let retired = retired.take_while(|(below, _)| below.starts_with(prefix));

@@ -27,14 +27,20 @@
 //!
 //! **Ranges** of a spread prefix are domains, too, under names of their own (`spread`).
 //!
+//! **Children** of a prefix with `EACH` are domains as well, of which the directory knows nothing
+//! (`family`, `children`).
+//!
 //! Not done here: storing keys and values (`keyspace`), telling other nodes (`directory`), driving
 //! moves.
 
+mod children;
 mod codec;
 mod cordons;
 mod coverage;
 mod destination;
 mod domain;
+mod domain_map;
+mod family;
 mod groups;
 mod holdings;
 mod not_served;
@@ -65,10 +71,12 @@ use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 
 use crate::policy::Policies;
 use crate::transactions::Transactions;
+pub use children::{ChildChange, ChildHome, ChildTally};
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
 pub use coverage::{CopyFence, Coverage, KeySet};
 pub use domain::{Arriving, Delegated, Departed, Domain, Moving, Owned, Phase, Staged};
+pub use family::{CHILD_EPOCHS, Family, FamilyStage, child_of, is_child_epoch};
 pub use holdings::Holdings;
 pub(crate) use not_served::CROSSSLOT;
 pub use not_served::NotServed;
@@ -101,7 +109,10 @@ pub const ROOT_NAME: &str = "root";
 #[derive(Clone, Debug)]
 pub struct Authority {
     group: GroupId,
-    domains: PrefixMap<Domain>,
+    domains: domain_map::DomainMap,
+    /// The prefixes of this group whose children get their homes by first use.
+    families: PrefixMap<Family>,
+    children: children::ChildRecords,
     /// New owners of prefixes that were served here, or dropped below one that was. Serves as a
     /// hint for nodes that know no better, and tells late sources that a move was committed.
     departed: PrefixMap<Departed>,
@@ -252,20 +263,25 @@ impl Authority {
         self.domains.get(prefix)
     }
 
-    /// Returns all prefixes with recorded state, in byte order.
+    /// Returns all prefixes with recorded state, in byte order, except that children come last.
     pub fn domains(&self) -> impl Iterator<Item = (&[u8], &Domain)> {
-        self.domains.iter()
+        self.domains.under(b"")
     }
 
-    /// Returns the prefixes that the group serves, frozen ones included, in byte order.
+    /// Like [`Authority::domains`], without children: those of which the directory has records.
+    pub fn published_domains(&self) -> impl Iterator<Item = (&[u8], &Domain)> {
+        self.domains.ordinary.iter()
+    }
+
+    /// Returns the prefixes that the group serves, frozen ones included.
     pub fn owned(&self) -> impl Iterator<Item = (&[u8], &Owned)> {
-        let domains = self.domains.iter();
+        let domains = self.domains();
         domains.filter_map(|(prefix, domain)| Some((prefix, domain.owned.as_ref()?)))
     }
 
-    /// Returns the prefixes that the group has delegated, in byte order.
+    /// Returns the prefixes that the group has delegated.
     pub fn delegated(&self) -> impl Iterator<Item = (&[u8], &Delegated)> {
-        let domains = self.domains.iter();
+        let domains = self.domains();
         domains.filter_map(|(prefix, domain)| Some((prefix, domain.delegated.as_ref()?)))
     }
 
@@ -293,7 +309,19 @@ impl Authority {
     /// Returns the new owner of a prefix that was served here.
     #[must_use]
     pub fn departed(&self, prefix: &[u8]) -> Option<Departed> {
-        self.departed.get(prefix).copied()
+        self.children
+            .departed
+            .get(prefix)
+            .or_else(|| self.departed.get(prefix))
+            .copied()
+    }
+
+    /// Like [`Authority::departed`], for a step at this epoch: a name may have been both a child and another prefix.
+    fn departed_like(&self, prefix: &[u8], epoch: u64) -> Option<Departed> {
+        match is_child_epoch(epoch) {
+            true => self.children.departed.get(prefix).copied(),
+            false => self.departed.get(prefix).copied(),
+        }
     }
 
     /// Returns the groups that exist, by id; none unless this is the root group.
@@ -335,7 +363,10 @@ impl Authority {
                 let above = self.governing_parent(prefix);
                 let is_owned = above.is_some_and(|(_, above)| above.owned.is_some());
                 assert!(is_owned, "the parent of {shown} is not owned");
-                assert!(!self.retired.contains_key(prefix), "{shown} is retired");
+                assert!(
+                    domain.is_child() || !self.retired.contains_key(prefix),
+                    "{shown} is retired"
+                );
             }
             if self.is_frozen(prefix, domain) {
                 frozen.insert(prefix.into());
@@ -352,6 +383,14 @@ impl Authority {
         for prefix in self.holes.keys() {
             assert!(self.held_ranges(prefix).next().is_some());
         }
+        let mut counted = children::ChildRecords::default();
+        self.domains()
+            .for_each(|(_, domain)| counted.count(domain, 1));
+        assert_eq!(self.children.tallies, counted.tallies);
+        assert_eq!(self.children.served, counted.served);
+        for (prefix, _) in self.families() {
+            assert!(self.domain_or_empty(prefix).owned.is_some());
+        }
         self.transactions.check_invariants();
         assert_eq!(self.frozen, frozen);
         assert_eq!(self.unsettled, unsettled);
@@ -361,7 +400,9 @@ impl Authority {
     fn nothing(group: GroupId) -> Self {
         Self {
             group,
-            domains: PrefixMap::new(),
+            domains: domain_map::DomainMap::default(),
+            families: PrefixMap::new(),
+            children: children::ChildRecords::default(),
             departed: PrefixMap::new(),
             retired: BTreeMap::new(),
             opened: BTreeMap::new(),
@@ -389,7 +430,7 @@ impl Authority {
     }
 
     fn present_fence(&self) -> Fence {
-        let mut domains = self.domains.iter();
+        let mut domains = self.domains();
         let only = match (domains.next(), domains.next()) {
             (Some((prefix, domain)), None) => domain.owned.map(|owned| (prefix, owned)),
             _ => None,

@@ -39,6 +39,7 @@ impl Authority {
             return Err(Refusal::Exists(prefix.to_vec(), self.group));
         }
         self.refuse_below_open(prefix)?;
+        self.refuse_in_family(prefix)?;
         self.refuse_cordoned(to)?;
         let place = self.place_of_prefix(prefix);
         if place != Place::Here {

@@ -107,8 +107,12 @@ impl Authority {
         // The current owner of a longer prefix that was once here may have delegated parts of it,
         // which this group would not know. So this record only tells which group to ask first.
         let departed = self
+            .children
             .departed
             .longest(key)
+            .filter(|it| it.1.group != self.group);
+        let departed = departed
+            .or_else(|| self.departed.longest(key))
             .map(|(prefix, hint)| (prefix, *hint));
         let hint = match (gone, departed) {
             (Some(gone), Some(departed)) if departed.0.len() > gone.0.len() => Some(departed),

@@ -40,7 +40,9 @@ impl Authority {
             owned.or(arriving.map(|it| xxh3_64_with_seed(name, it.epoch ^ it.attempt)))
         };
         let present = domains.chain(self.domains.under(head)).filter_map(marks);
-        let past = departed.chain(self.departed.under(head));
+        let past = departed
+            .chain(self.departed.under(head))
+            .chain(self.children.departed.under(head));
         let past = past.map(|(name, it)| xxh3_64_with_seed(name, !it.epoch));
         present.chain(past).reduce(u64::wrapping_add)
     }

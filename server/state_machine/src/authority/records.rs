@@ -36,11 +36,12 @@ impl Authority {
         } else {
             self.unsettled.remove(prefix);
         }
-        let before = if domain.is_empty() {
-            self.domains.remove(prefix)
-        } else {
-            self.domains.insert(prefix, domain)
-        };
+        let before = self.domains.set(prefix, domain);
+        self.children.count(&domain, 1);
+        self.children.count(&before.unwrap_or_default(), -1);
+        if domain.owned.is_none() && self.family(prefix).is_some() {
+            self.set_family(prefix, None);
+        }
         let after = Some(domain).filter(|domain| !domain.is_empty());
         self.rehash(prefix, before, after, put_domain);
         self.index_range(prefix);
@@ -49,6 +50,9 @@ impl Authority {
 
     /// Replaces the new owner of a prefix that was served here.
     pub(super) fn set_departed(&mut self, prefix: &[u8], departed: Option<Departed>) {
+        if departed.is_some_and(|it| super::is_child_epoch(it.epoch)) {
+            return self.set_departed_child(prefix, departed);
+        }
         let before = match departed {
             Some(departed) => self.departed.insert(prefix, departed),
             None => self.departed.remove(prefix),
@@ -58,6 +62,39 @@ impl Authority {
             put_departed(out, departed);
         });
         self.index_range(prefix);
+    }
+
+    /// Replaces the new owner of a child that was served here.
+    pub(super) fn set_departed_child(&mut self, child: &[u8], departed: Option<Departed>) {
+        let before = match departed {
+            Some(departed) => self.children.departed.insert(child, departed),
+            None => self.children.departed.remove(child),
+        };
+        self.rehash(child, before, departed, |out, departed| {
+            out.push(DEPARTED);
+            put_departed(out, departed);
+        });
+    }
+
+    /// Replaces the floor of the children that begin with `head`.
+    pub(super) fn set_floor(&mut self, head: &[u8], floor: u64) {
+        let before = self.children.floors.insert(head, floor);
+        self.rehash(head, before, Some(floor), |out, &floor| {
+            out.push(FLOOR);
+            put_varint(out, floor);
+        });
+    }
+
+    /// Replaces the family of a prefix.
+    pub(super) fn set_family(&mut self, prefix: &[u8], family: Option<super::Family>) {
+        let before = match family.clone() {
+            Some(family) => self.families.insert(prefix, family),
+            None => self.families.remove(prefix),
+        };
+        self.rehash(prefix, before, family, |out, family| {
+            out.push(FAMILY);
+            family.put(out);
+        });
     }
 
     /// Records that a group serves a prefix which this one has delegated, and that it stays there.
@@ -215,3 +252,5 @@ const OPENED: u8 = 0x18;
 const PLACEMENT: u8 = 0x1e;
 const POLICIES: u8 = 0x1f;
 const RESIDUE: u8 = 0x2a;
+const FAMILY: u8 = 0x28;
+const FLOOR: u8 = 0x29;

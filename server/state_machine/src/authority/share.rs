@@ -20,6 +20,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Authority, Domain, Place};
 
+/// Marks the encoded head of a share that goes on with the moves of children, from level 7.
+const WITH_CHILDREN: u64 = 1 << 34;
+
 /// Whether a group serves the head of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Head {
@@ -48,6 +51,8 @@ pub struct Share {
     /// A prefix that is frozen at this moment, if there is one, the head's included. Its keys are
     /// among those that the group lists, so a listing must not be composed of such a share.
     pub frozen: Option<Vec<u8>>,
+    /// If the group knows of children below the head: how many have come or gone with their keys.
+    pub child_moves: Option<u64>,
 }
 
 impl Share {
@@ -59,6 +64,7 @@ impl Share {
             served: 0,
             claims: Vec::new(),
             frozen: None,
+            child_moves: None,
         };
         match authority.place_of_prefix(head) {
             Place::Here => {}
@@ -68,11 +74,12 @@ impl Share {
             }
             Place::Gone { group, .. } => share.head = Head::Gone { group },
         }
-        for (name, domain) in authority.domains.under(head) {
+        for (name, domain) in authority.domains.ordinary.under(head) {
             if name.len() > head.len() && prefix_of(name).starts_with(head) {
                 share.add(authority, name, domain);
             }
         }
+        share.add_children(authority, head);
         let home = authority.governing_prefix(head).map(|(prefix, _)| prefix);
         for spread in authority.ranges.above(head) {
             let (serves, claims) = (
@@ -88,6 +95,27 @@ impl Share {
             }
         }
         share
+    }
+
+    /// Children come and go all the time, so they are in no sum. Their homes are only named.
+    fn add_children(&mut self, authority: &Authority, head: &[u8]) {
+        if authority
+            .children_from(head, b"")
+            .all(|(child, _)| child == head)
+        {
+            return;
+        }
+        self.child_moves = Some(authority.children.moves);
+        authority
+            .children
+            .tallies
+            .keys()
+            .for_each(|group| self.claim(*group, 0));
+        let from = authority.frozen.range(Box::<[u8]>::from(head)..);
+        let frozen = from
+            .take_while(|it| it.starts_with(head))
+            .find(|it| authority.domain_or_empty(it).is_child());
+        self.frozen = self.frozen.take().or(frozen.map(|it| it.to_vec()));
     }
 
     fn add(&mut self, authority: &Authority, prefix: &[u8], domain: &Domain) {
@@ -120,7 +148,8 @@ impl Share {
             Head::Gone { group: None } => 2,
             Head::Gone { group: Some(group) } => 3 + u64::from(group.0),
         };
-        put_varint(out, head);
+        put_varint(out, head + self.child_moves.map_or(0, |_| WITH_CHILDREN));
+        self.child_moves.iter().for_each(|it| put_varint(out, *it));
         out.extend_from_slice(&self.served.to_le_bytes());
         put_varint(out, self.claims.len() as u64);
         for (group, digest) in &self.claims {
@@ -144,7 +173,11 @@ impl Share {
     /// # Errors
     /// Fails if the bytes are anything else.
     pub fn take(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let head = match reader.varint()? {
+        let number = reader.varint()?;
+        let child_moves = (number & WITH_CHILDREN != 0)
+            .then(|| reader.varint())
+            .transpose()?;
+        let head = match number & !WITH_CHILDREN {
             0 => Head::Here,
             1 => Head::Held,
             2 => Head::Gone { group: None },
@@ -165,6 +198,7 @@ impl Share {
         let frozen = reader.string()?;
         Ok(Self {
             head,
+            child_moves,
             served,
             claims,
             frozen: (!frozen.is_empty()).then(|| frozen.to_vec()),
@@ -209,7 +243,7 @@ mod tests {
             frozen in prop::option::of(prop::collection::vec(any::<u8>(), 1..5)),
         ) -> Share {
             let claims = claims.into_iter().map(|(group, digest)| (GroupId(group), digest));
-            Share { head, served, claims: claims.collect(), frozen }
+            Share { head, served, claims: claims.collect(), child_moves: None, frozen }
         }
     }
 

@@ -11,8 +11,18 @@ impl Authority {
     /// Begins a move that the owner of the parent prefix has decided. The prefix is still served as
     /// before.
     pub fn leave(&mut self, prefix: &[u8], epoch: u64, to: GroupId) -> Result<Effect, Refusal> {
-        if self.departed(prefix) == Some(Departed { epoch, group: to }) {
+        if self.departed_like(prefix, epoch) == Some(Departed { epoch, group: to }) {
             return Ok(Effect::None);
+        }
+        // The epochs of a child have gaps, and all further steps expect the one before.
+        let mut domain = self.domain_or_empty(prefix);
+        if let Some(owned) = &mut domain.owned
+            && super::is_child_epoch(owned.epoch)
+            && owned.epoch + 1 < epoch
+            && owned.phase == Phase::Serving
+        {
+            owned.epoch = epoch - 1;
+            self.put(prefix, domain);
         }
         let (domain, owned) = self.leaving(prefix, epoch)?;
         match owned.phase {
@@ -76,7 +86,7 @@ impl Authority {
     /// Gives up the prefix, which `to` serves by now, with all delegations below it.
     pub fn depart(&mut self, prefix: &[u8], epoch: u64, to: GroupId) -> Result<Effect, Refusal> {
         let departed = Departed { epoch, group: to };
-        if self.departed(prefix) == Some(departed) {
+        if self.departed_like(prefix, epoch) == Some(departed) {
             return Ok(Effect::None);
         }
         let (mut domain, owned) = self.leaving(prefix, epoch)?;
@@ -92,6 +102,7 @@ impl Authority {
         domain.owned = None;
         self.put(prefix, domain);
         self.set_departed(prefix, Some(departed));
+        self.children.moves += u64::from(super::is_child_epoch(epoch));
         Ok(Effect::Release)
     }
 
@@ -136,6 +147,7 @@ impl Authority {
             retired: retired
                 .map(|(below, &epoch)| (below.clone(), epoch))
                 .collect(),
+            family: self.family(prefix).cloned(),
             gathers: self.reshapes.get(prefix) == Some(&Reshape::Gather),
             holes: SlotRange::parse(prefix).map_or_else(Vec::new, |(it, _)| self.holes_of(it)),
         }
@@ -159,7 +171,7 @@ impl Authority {
     }
 
     fn has_departed_at(&self, prefix: &[u8], epoch: u64) -> bool {
-        self.departed(prefix)
+        self.departed_like(prefix, epoch)
             .is_some_and(|departed| departed.epoch == epoch)
     }
 

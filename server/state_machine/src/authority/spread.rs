@@ -47,6 +47,7 @@ impl Authority {
             }
             return self.begin_carve(prefix, None).map(|()| Vec::new());
         };
+        self.refuse_in_family(prefix)?;
         if self.refuse_open(prefix).is_err() {
             return Err(Refusal::Invalid(
                 "an open prefix is on all of its nodes already; PREFIX MOVE it to a group first",
@@ -122,7 +123,12 @@ impl Authority {
             },
             (None, RangeRole::Served) => Place::Here,
             (None, RangeRole::Frozen) => Place::Held {
-                prefix: self.domains.iter_from(&range.name(prefix)).next()?.0,
+                prefix: self
+                    .domains
+                    .ordinary
+                    .iter_from(&range.name(prefix))
+                    .next()?
+                    .0,
             },
             (None, _) => self.hint_of_range(prefix, range)?,
         })
@@ -136,7 +142,7 @@ impl Authority {
 
     fn hint_of_range(&self, prefix: &[u8], range: SlotRange) -> Option<Place<'_>> {
         let name = range.name(prefix);
-        let domain = self.domains.iter_from(&name).next();
+        let domain = self.domains.ordinary.iter_from(&name).next();
         let departed = self.departed.iter_from(&name).next();
         let hints = [
             domain.and_then(|(name, domain)| Some((name, domain.elsewhere()?))),
@@ -225,7 +231,9 @@ impl Authority {
             ..self.domain_or_empty(name)
         };
         self.put(name, domain);
-        self.set_departed(name, None);
+        if !super::is_child_epoch(epoch) {
+            self.set_departed(name, None);
+        }
     }
 
     /// Refuses the arrival of keys of which a frozen partition here still has old copies, or whose
@@ -248,7 +256,8 @@ impl Authority {
                 !with.live.iter().any(|(it, _)| frozen.starts_with(it))
             }
             (None, Some((old, _))) => is_below(old, &self.holes_of(old), name),
-            (None, None) => false,
+            // The keys of a child may have returned to its parent.
+            (None, None) => frozen.starts_with(name) && self.domain_or_empty(frozen).is_child(),
         };
         match self.frozen.iter().find(|frozen| overlaps(frozen)) {
             Some(frozen) => Err(Refusal::Phase(frozen.to_vec(), "has yet to depart")),

@@ -16,10 +16,14 @@
 //! - Destination: `_ARRIVE prefix epoch from attempt`,
 //!   `_IMPORT prefix epoch attempt chunk payload`,
 //!   `_COMMIT prefix epoch attempt count digest delegations [fence]`,
-//!   `_ABORT prefix epoch attempt`
+//!   `_ABORT prefix epoch attempt`; for a small child all in one:
+//!   `_RECEIVE child epoch from attempt payload count digest fence`
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
+use super::WriteHandler;
+use crate::authority::is_child_epoch;
+use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
@@ -133,6 +137,13 @@ pub(super) static COMMANDS: &[Command] = &[
         ..ROW
     },
     Command {
+        name: "_receive",
+        arity: 9,
+        flags: WRITE | INTERNAL | Flag::Level7 as u32,
+        handler: Handler::Write(receive),
+        ..ROW
+    },
+    Command {
         name: "_abort",
         arity: 4,
         handler: Handler::Write(abort),
@@ -170,12 +181,34 @@ fn delegate(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -
 }
 
 fn relocate(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    if is_child(ctx, args.arg(1)) {
+        return move_child(ctx, args, (group_at(args, 2)?, false), out);
+    }
     let effect = ctx.authority.relocate(args.arg(1), group_at(args, 2)?)?;
     carry_out(ctx, args, effect, out)
 }
 
 fn drop_prefix(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    if is_child(ctx, args.arg(1)) {
+        return move_child(ctx, args, (ctx.authority.group(), true), out);
+    }
     let effect = ctx.authority.drop_prefix(args.arg(1))?;
+    carry_out(ctx, args, effect, out)
+}
+
+fn is_child(ctx: &WriteContext<'_>, prefix: &[u8]) -> bool {
+    let delegated = ctx.authority.domain(prefix).and_then(|it| it.delegated);
+    delegated.is_some_and(|it| is_child_epoch(it.epoch))
+}
+
+fn move_child(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    goal: (GroupId, bool),
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    let epoch = super::children::next_epoch(ctx, args.arg(1));
+    let effect = ctx.authority.move_child(args.arg(1), goal, epoch)?;
     carry_out(ctx, args, effect, out)
 }
 
@@ -296,6 +329,27 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     carry_out(ctx, args, effect, out)
 }
 
+/// Takes the steps of a whole attempt. If one fails, the source aborts it as usual.
+fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let [child, epoch, from, attempt, payload, count, digest, fence] =
+        std::array::from_fn(|at| args.arg(at + 1));
+    let (start, none) = (out.position(), Delegations::default().encode());
+    let steps: [(WriteHandler, &[&[u8]]); 3] = [
+        (arrive, &[b"_ARRIVE", child, epoch, from, attempt]),
+        (import, &[b"_IMPORT", child, epoch, attempt, b"0", payload]),
+        (
+            commit,
+            &[
+                b"_COMMIT", child, epoch, attempt, count, digest, &none, fence,
+            ],
+        ),
+    ];
+    steps.into_iter().try_for_each(|(handler, words)| {
+        out.rewind(start);
+        handler(ctx, RequestBuf::of(words.iter().copied()).get(0), out)
+    })
+}
+
 fn abort(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, attempt) = (number(args, 2)?, number(args, 3)?);
     let effect = ctx.authority.abort(args.arg(1), epoch, attempt)?;
@@ -321,15 +375,25 @@ pub(super) fn carry_out(
     effect: Effect,
     out: &mut Encoder<'_>,
 ) -> Outcome {
+    apply_effect(ctx, args.arg(1), effect);
+    if effect != Effect::None {
+        ctx.note_changes(1);
+    }
+    out.ok();
+    Ok(())
+}
+
+/// Like [`carry_out`], without a reply, and without counting a change of keys.
+pub(super) fn apply_effect(ctx: &mut WriteContext<'_>, prefix: &[u8], effect: Effect) {
     ctx.authority.note_change();
     if matches!(effect, Effect::Freeze | Effect::Release | Effect::Vacate) {
         // From now on another group may write these keys without this one knowing.
-        ctx.note(0, args.arg(1), ChangeKind::HandedOut);
+        ctx.note(0, prefix, ChangeKind::HandedOut);
     }
     if matches!(effect, Effect::Release | Effect::Unstage) {
-        ctx.authority.note_residue(args.arg(1), ctx.now_ms);
+        ctx.authority.note_residue(prefix, ctx.now_ms);
     }
-    let (keyspace, prefix) = (&mut *ctx.keyspace, args.arg(1));
+    let keyspace = &mut *ctx.keyspace;
     let is_gentle = ctx.level >= Level::V7;
     // Keys that are absent here may have existed in another group.
     let admit = |keyspace: &mut Keyspace| {
@@ -376,11 +440,6 @@ pub(super) fn carry_out(
             }
         }
     }
-    if effect != Effect::None {
-        ctx.note_changes(1);
-    }
-    out.ok();
-    Ok(())
 }
 
 impl From<Refusal> for CommandError {

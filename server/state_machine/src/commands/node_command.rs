@@ -108,6 +108,7 @@ pub enum NodeCommand {
     GroupRemove,
     GroupReplace,
     GroupTransfer,
+    PrefixAdvise,
     PrefixCreate,
     PrefixDrop,
     PrefixInfo,

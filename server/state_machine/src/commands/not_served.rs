@@ -45,7 +45,13 @@ pub(crate) fn misplaced_key(
         let prefix = authority.frozen().filter(|_| concerns_keys)?.to_vec();
         return Some(NotServed::Held { prefix });
     }
-    let not_served_at = |index| NotServed::of(authority.place(args.arg(index)));
+    let not_served_at = |index| {
+        let key = args.arg(index);
+        // WATCH announces a write, and its states mean nothing to the home that the write would get.
+        let needs_home = || command.is_write() || command.name == "_watch";
+        NotServed::of(authority.place(key))
+            .or_else(|| authority.homeless(key).filter(|_| needs_home()))
+    };
     if command.keys == Keys::FIRST {
         return not_served_at(1);
     }

@@ -29,6 +29,17 @@ const SUB: Command = Command {
 
 static SUBCOMMANDS: &[Command] = &[
     Command {
+        name: "advise",
+        arity: -2,
+        flags: CHANGES_GROUP | Flag::Level7 as u32,
+        complexity: "O(N) where N is the number of prefixes and children in use",
+        summary: "Counts requests on all nodes for a while, and tells which prefixes should move where.",
+        syntax: "[under] [SECONDS seconds] [COUNT count]",
+        handler: Handler::Node(NodeCommand::PrefixAdvise),
+        tips: &["nondeterministic_output"],
+        ..SUB
+    },
+    Command {
         name: "check",
         arity: 3,
         flags: CHANGES_GROUP | Flag::Level7 as u32,
@@ -86,7 +97,7 @@ static SUBCOMMANDS: &[Command] = &[
         arity: -2,
         complexity: "O(N) where N is the number of prefixes listed",
         summary: "Lists prefixes with their owners, or those that begin with some bytes.",
-        syntax: "[under]",
+        syntax: "[under] [CURSOR cursor] [COUNT count]",
         handler: Handler::Node(NodeCommand::PrefixList),
         tips: &["nondeterministic_output"],
         ..SUB

@@ -90,6 +90,8 @@ static TABLES: &[&[Command]] = &[
     super::nodes::COMMANDS,
     super::placement::COMMANDS,
     super::spread::COMMANDS,
+    super::children::COMMANDS,
+    super::steps::COMMANDS,
     super::cluster_tables::COMMANDS,
     super::levels::COMMANDS,
     super::block::COMMANDS,

@@ -255,6 +255,8 @@ impl<'a> Applier<'a> {
         let authority = Authority::new(group);
         self.state.keyspace = empty_keyspace(databases, hash_seed, &authority);
         self.state.authority = authority;
+        // Until now the state was that of a root group, which serves everything.
+        self.state.authority.note_change();
     }
 
     /// Records the next membership of the group, unless the group has a later one. The rest of the

@@ -86,5 +86,8 @@ fn is_handoff_step(command: &Command) -> bool {
             | "_spreadrule"
             | "_steer"
             | "_copypolicies"
+            | "_steps"
+            | "_each"
+            | "_floor"
     )
 }

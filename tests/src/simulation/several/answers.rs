@@ -35,7 +35,7 @@ impl World {
         if now >= *deadline {
             return self.take_reply(client, &proposal.outcome.replies);
         }
-        match retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served) {
+        match process.retry(retry_policy, &proposal, &unserved.not_served) {
             Next::Ask { target, pause } => {
                 proposal.request.target = target;
                 asked.group = proposal.request.group();
@@ -44,6 +44,7 @@ impl World {
                 let serial = asked.serial;
                 self.resubmit_after(client, serial, pause);
             }
+            Next::Locate { .. } => unreachable!("searches run beside requests"),
             Next::Changed => self.take_reply(client, b"*-1\r\n"),
             // Only requests with ignored replies have keys that can come to belong to several
             // groups.

@@ -187,7 +187,12 @@ impl World {
             }
             for home in HOMES {
                 let known = view.owner(home.as_bytes()).1.group;
-                if self.servers_of(home) != [known] {
+                let is_child = self.case.truth.values().any(|it| {
+                    it.authority
+                        .domain(home.as_bytes())
+                        .is_some_and(|it| it.is_child())
+                });
+                if !is_child && self.servers_of(home) != [known] {
                     return Some(format!(
                         "node {} sends keys of '{home}' to {known}",
                         node.id

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_cluster::handoff::{Answer, End, LeaderTask, Parent, Reshaper, Source, Step, duties};
+use bailiwick_cluster::handoff::{Convoy, tend_family};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::simulation::replica::Running;
@@ -78,6 +79,8 @@ enum Job {
     Source(Box<Source>),
     Parent { parent: Parent, leaves: bool },
     Reshaper(Reshaper),
+    Convoy(Convoy),
+    Family,
 }
 
 impl Drivers {
@@ -126,7 +129,7 @@ impl Drivers {
             let stage = match &driver.job {
                 Job::Source(source) => source.stage().name(),
                 Job::Parent { .. } => "looking",
-                Job::Reshaper(_) => "asking",
+                Job::Reshaper(_) | Job::Convoy(_) | Job::Family => "asking",
             };
             text += &format!(" [{duty:?} of '{prefix}' in {group}: {stage}]");
         }
@@ -141,7 +144,8 @@ impl Drivers {
             if !group_replica.shared.standing().leads() {
                 continue;
             }
-            for (duty, prefix) in duties(&group_replica.shared.state()) {
+            let state = group_replica.shared.state();
+            for (duty, prefix) in duties(&state) {
                 let key = (group, duty, prefix);
                 let rests = self.resting.get(&key).is_some_and(|rest| rest.0 > look.now);
                 if rests || self.running.contains_key(&key) {
@@ -156,6 +160,13 @@ impl Drivers {
                         parent: Parent::new(group, &key.2, false),
                         leaves: false,
                     },
+                    LeaderTask::Family => Job::Family,
+                    LeaderTask::Departures(to) => {
+                        Job::Convoy(Convoy::departures(&state, look.own, to))
+                    }
+                    LeaderTask::Changes(from, to) => {
+                        Job::Convoy(Convoy::changes(&state, (from, to)))
+                    }
                     LeaderTask::Reshape => Job::Reshaper(Reshaper::new(group, &key.2)),
                     LeaderTask::Sort => Job::Reshaper(Reshaper::sorter(group, SORT_KEYS)),
                 };
@@ -194,7 +205,7 @@ impl Drivers {
                 }
                 false
             }
-            Job::Reshaper(_) => false,
+            Job::Reshaper(_) | Job::Convoy(_) | Job::Family => false,
         };
         let failures = self.resting.remove(&key).map_or(0, |rest| rest.1);
         match end {
@@ -227,6 +238,8 @@ impl Driver {
                 match &mut self.job {
                     Job::Source(source) => source.next(&state, answer.take()),
                     Job::Parent { parent, .. } => parent.next(&state, answer.take()),
+                    Job::Convoy(convoy) => convoy.next(&state, answer.take()),
+                    Job::Family => tend_family(&state.authority, &key.2, SORT_KEYS, answer.take()),
                     Job::Reshaper(reshaper) => reshaper.next(&state, answer.take()),
                 }
             };

@@ -197,7 +197,7 @@ impl World {
         let (retry_policy, deadline) = track
             .retry_policy
             .get_or_insert_with(|| (RetryPolicy::new(&proposal), now + REQUEST_TIMEOUT_NS));
-        let next = retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served);
+        let next = process.retry(retry_policy, &proposal, &unserved.not_served);
         match next {
             Next::Ask { target, pause } if now < *deadline => {
                 proposal.request.target = target;

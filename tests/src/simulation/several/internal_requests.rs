@@ -31,7 +31,13 @@ pub(super) struct InternalRequest {
 pub(super) enum Purpose {
     Join(u64),
     Driver(Key),
-    Order { command: Vec<Vec<u8>>, hints: u32 },
+    Order {
+        command: Vec<Vec<u8>>,
+        hints: u32,
+    },
+    Search(Box<bailiwick_cluster::routing::locator::Locator>),
+    /// The floor of a parent, for this group.
+    Floor(&'static str, GroupId),
     Report,
 }
 
@@ -112,6 +118,8 @@ impl World {
                 }
             }
             Purpose::Join(applicant) => self.admit(node, applicant, &answer),
+            Purpose::Search(locator) => self.search(node, locator, Some(answer)),
+            Purpose::Floor(parent, group) => self.raise_floor(node, (parent, group), &answer),
             Purpose::Report => {}
         }
     }
@@ -134,6 +142,9 @@ impl World {
         if !self.is_awake(id) {
             return;
         }
+        if self.plan.has_children {
+            self.look_after_children(id);
+        }
         let Some(process) = self.nodes.get_mut(&id).and_then(Node::process_mut) else {
             return;
         };
@@ -148,6 +159,7 @@ impl World {
         self.counts.handoffs += process.services.drivers.done - done;
         for request in requests {
             self.count_spreading(&request.command);
+            self.count_children(&request.command);
             if request
                 .command
                 .first()
@@ -178,6 +190,9 @@ impl World {
         }
         if self.plan.transacting_clients > 0 && self.divide_keys(node) {
             return;
+        }
+        if self.plan.has_children {
+            return self.order_children(node);
         }
         if self.plan.spreads && self.rng.u32(..3) > 0 {
             return self.order_spreading(node);

@@ -63,6 +63,7 @@ pub(super) struct Listing {
     answers: BTreeMap<GroupId, ListingAnswer>,
     deadline: u64,
     pause_ns: u64,
+    earlier: Option<listing::ChildMoves>,
 }
 
 impl World {
@@ -99,6 +100,7 @@ impl World {
             answers: BTreeMap::new(),
             deadline: self.now + REQUEST_TIMEOUT_NS,
             pause_ns: FIRST_PAUSE_NS,
+            earlier: None,
         });
         self.begin_round(client);
     }
@@ -191,10 +193,16 @@ impl World {
         }
         let shares = listing.answers.iter();
         let shares = shares.map(|(group, answer)| (*group, &answer.share));
+        let targets = shares.clone().map(|(group, share)| (group.into(), share));
         match listing::judge(shares) {
             ListingVerdict::Ask(more) => self.ask_for_shares(client, more),
             ListingVerdict::Moving { .. } => self.try_listing_again(client),
-            ListingVerdict::Complete => self.end_round(client),
+            ListingVerdict::Complete
+                if listing::has_all_children(targets, &mut listing.earlier) =>
+            {
+                self.end_round(client)
+            }
+            ListingVerdict::Complete => self.try_listing_again(client),
         }
     }
 
@@ -277,7 +285,7 @@ impl World {
             *listing.found.entry(key).or_insert(0) += 1;
         }
         listing.position = page.next;
-        listing.deadline = deadline;
+        (listing.deadline, listing.earlier) = (deadline, None);
         listing.pause_ns = FIRST_PAUSE_NS;
         let number = listing.number;
         if page.next > 0 {

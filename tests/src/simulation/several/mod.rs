@@ -26,6 +26,7 @@
 mod abandoned_waiters;
 mod answers;
 mod checks;
+mod children;
 mod clients;
 mod cluster_node;
 mod drivers;
@@ -136,6 +137,8 @@ pub(super) struct Several {
     has_stays: [bool; places::HOMES.len()],
     /// The rosters of the nodes that have joined, which outlast their crashes.
     rosters: BTreeMap<u64, RosterExchange>,
+    /// The adoptions of children so far, each with its group.
+    adoptions: Vec<(GroupId, Vec<Vec<u8>>)>,
     forger: forger::Forger,
     rush: Option<faults::Rush>,
     planning: planner::Planning,

@@ -29,6 +29,17 @@ pub(in crate::simulation) fn draw_planned(rng: &mut Rng, groups: u32) -> Plan {
     plan
 }
 
+/// Draws a plan in which prefixes have children. Flushes leave them empty, so that they disappear.
+pub(in crate::simulation) fn draw_children(rng: &mut Rng, groups: u32) -> Plan {
+    let plan = draw(rng, groups);
+    Plan {
+        has_children: true,
+        operate_ns: plan.operate_ns.min(60 * MS) / 2,
+        flushes: rng.bool(),
+        ..plan
+    }
+}
+
 /// Draws a plan in which prefixes are spread.
 pub(in crate::simulation) fn draw_spread(rng: &mut Rng, groups: u32) -> Plan {
     let mut plan = draw(rng, groups);

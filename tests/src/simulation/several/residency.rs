@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::authority::Authority;
+use bailiwick_state_machine::authority::{Authority, Place};
+use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::state::{decode_head, split_proposals};
-use bailiwick_state_machine::withhold::withhold_unserved;
+use bailiwick_state_machine::withhold::{first_objection, unserved_keys};
 
 use super::World;
 
@@ -74,7 +75,18 @@ impl Residency {
         proposals.all(|(head, proposal)| {
             let mut states = self.authorities.range(*since..index);
             !head.origin.is_proxied()
-                || states.any(|(_, authority)| withhold_unserved(authority, proposal).is_none())
+                || states.any(|(_, authority)| serves_all_of(authority, proposal))
         })
     }
+}
+
+/// The keys of a child without a home are this group's own, although they cannot be written yet.
+fn serves_all_of(authority: &Authority, proposal: &[u8]) -> bool {
+    let objection = first_objection(proposal, &|watched, call| {
+        let reason = unserved_keys(authority, watched, call)?;
+        let is_homeless = authority.homeless(reason.prefix()).as_ref() == Some(&reason)
+            && authority.place(reason.prefix()) == Place::Here;
+        (!is_homeless).then(|| CommandError::NotServed(Box::new(reason)))
+    });
+    objection.is_none()
 }

@@ -15,6 +15,7 @@ use bailiwick_cluster::group::wakeups::Wakeups;
 use bailiwick_cluster::node_key::NodeKey;
 use bailiwick_cluster::node_key::PublicKey;
 use bailiwick_cluster::routing::Routes;
+use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_replication::NodeId;
 
 use super::abandoned_waiters::AbandonedWaiters;
@@ -34,6 +35,8 @@ pub(in crate::simulation) struct ClusterServices {
     /// Wake-ups of the node's clients that wait for keys.
     pub(super) wakeups: Arc<Wakeups>,
     pub(super) abandoned_waiters: AbandonedWaiters,
+    /// Searches for children that are about to begin.
+    pub(super) searches: RefCell<Vec<Locator>>,
 }
 
 impl Services for ClusterServices {
@@ -47,6 +50,7 @@ impl Services for ClusterServices {
         Self {
             cluster_node: SimClusterNode::new((me, node.incarnation), key, directory, clock),
             drivers: Drivers::default(),
+            searches: RefCell::default(),
             mail: Mail::default(),
             wakeups,
             abandoned_waiters: AbandonedWaiters::default(),

@@ -286,8 +286,7 @@ impl World {
             let (retry_policy, deadline) = wait
                 .retry_policy
                 .get_or_insert_with(|| (RetryPolicy::new(&proposal), now + REQUEST_TIMEOUT_NS));
-            let next =
-                retry_policy.next(process.routes().as_ref(), &proposal, &unserved.not_served);
+            let next = process.retry(retry_policy, &proposal, &unserved.not_served);
             if let Next::Ask { target, pause } = next
                 && now < *deadline
             {

@@ -169,6 +169,7 @@ impl World {
             head: Head::Gone { group: None },
             served: 0,
             claims: Vec::new(),
+            child_moves: None,
             frozen: None,
         };
         if self.places[0].owner == of {
@@ -286,6 +287,7 @@ fn a_prefix_between_two_owners_is_named() {
         head: Head::Gone { group: None },
         served,
         claims: claims.iter().map(|&(id, sum)| (group(id), sum)).collect(),
+        child_moves: None,
         frozen: frozen.map(<[u8]>::to_vec),
     };
     let mut root = share(0, &[(1, 5)], None);

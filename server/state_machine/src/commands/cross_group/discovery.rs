@@ -46,6 +46,7 @@ pub(super) fn run_decisive(
             // Readers have to be told of a FRESH key before the entry that changes it.
             authority.place(key) == Place::Here
                 && !authority.policies().is_fresh(key)
+                && authority.homeless(key).is_none()
                 && (authority.transactions.conflict(once(key), priority, false)).is_none()
         };
         found.extend(missing.iter().filter(|key| is_free(key)).cloned());

@@ -34,6 +34,7 @@ impl<'a> Executed<'a> {
             // The keys of a handoff become visible by a change of the authority, which the
             // receiver of the effects is told of.
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
+            ("", "_arrivals") => {}
             ("xgroup", _) if is_ok => self.group(),
             ("", name) if is_ok => self.by_name(name),
             _ => self.all_values(),

@@ -441,7 +441,8 @@ fn end_by_keys(
                         .indexes(args)
                         .any(|at| authority.place(args.arg(at)) == Place::Here)) =>
         {
-            let key = keys.find(|key| authority.place(key) != Place::Here);
+            let is_homeless = |key| command.is_write() && authority.homeless(key).is_some();
+            let key = keys.find(|key| authority.place(key) != Place::Here || is_homeless(key));
             let key = key.unwrap_or_default().to_vec();
             Some(Ended::NotServed(NotServed::Scattered { key }))
         }

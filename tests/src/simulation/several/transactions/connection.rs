@@ -189,7 +189,7 @@ impl Connection<'_> {
             proposal.outcome.ask_again();
             let (target, pause) = match next {
                 Next::Ask { target, pause } => (target, pause),
-                Next::FanOut => break Err((proposal, met)),
+                Next::FanOut | Next::Locate { .. } => break Err((proposal, met)),
                 Next::Changed => {
                     proposal.outcome.replies = b"*-1\r\n".to_vec();
                     break Ok(proposal);

@@ -65,9 +65,16 @@ impl<'a> LogGuard<'a> {
             return watched.iter().find_map(|it| self.judge_key(&it.key, false));
         };
         match command.name {
-            "_arrive" | "_import" | "_drain" => {
-                let rule = Within::of(self.authority.policies(), args.arg(1))?;
-                let outsider = self.outsider(rule)?;
+            "_arrive" | "_import" | "_drain" | "_arrivals" => {
+                let steps = (2..args.len() - 1).filter(|at| args.arg(*at) == b"_RECEIVE");
+                let prefixes = match command.name {
+                    "_arrivals" => Vec::from_iter(steps.map(|at| at + 1)),
+                    _ => vec![1],
+                };
+                let mut rules = prefixes
+                    .into_iter()
+                    .filter_map(|at| Within::of(self.authority.policies(), args.arg(at)));
+                let (rule, outsider) = rules.find_map(|rule| Some((rule, self.outsider(rule)?)))?;
                 Some(CommandError::composed(format!(
                     "ERR the destination has {outsider}, which is outside {rule}; see GROUP REMOVE"
                 )))

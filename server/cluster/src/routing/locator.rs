@@ -1,0 +1,141 @@
+//! [`Locator`]: asks the owner of their parent where some children live, and gives homes to those
+//! that are about to be written. It has no I/O: its caller makes the requests.
+//!
+//! A new child costs one entry in the log of the parent's owner, and one in its home. If this node
+//! stops in between, the parent's leader takes the second step.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::{ChildHome, NotServed};
+
+use super::internal_request::{Failure, Reply};
+use super::steps::{pack, unpack};
+use crate::directory::View;
+
+/// Maximum number of children in one request.
+pub const LOCATED_MAX: usize = 1024;
+/// Number of hints towards the owner of the parent that are followed.
+const MAX_HINTS: u32 = 3;
+
+/// Children, each with the epoch at which it is to be adopted, or 0.
+type ChildEpochs = Vec<(Vec<u8>, u64)>;
+
+/// The search for the homes of some children.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Locator {
+    creates: bool,
+    /// The children that a group has yet to be asked about, or with true to adopt.
+    open: BTreeMap<(GroupId, bool), ChildEpochs>,
+    asked: ((GroupId, bool), ChildEpochs),
+    hints: u32,
+    /// The groups that serve the keys of the children, as far as they were found.
+    pub homes: BTreeMap<Vec<u8>, GroupId>,
+    /// Those of the children that have no home.
+    pub homeless: BTreeSet<Vec<u8>>,
+    /// Why a group could not be asked. Another try would wait as long again.
+    pub failure: Option<String>,
+}
+
+impl Locator {
+    /// Creates a search. With `creates`, a child without a home gets one.
+    #[must_use]
+    pub fn new(view: &View, children: BTreeSet<&[u8]>, creates: bool) -> Self {
+        let mut open = BTreeMap::<_, Vec<_>>::new();
+        for child in children {
+            let parent = (view.home(child).1.group, false);
+            open.entry(parent).or_default().push((child.to_vec(), 0));
+        }
+        Self {
+            creates,
+            open,
+            asked: ((GroupId(0), false), Vec::new()),
+            hints: 0,
+            homes: BTreeMap::new(),
+            homeless: BTreeSet::new(),
+            failure: None,
+        }
+    }
+
+    /// The next request, with its group; `None` at the end.
+    pub fn request(&mut self, view: &View) -> Option<(GroupId, Vec<Vec<u8>>)> {
+        let (whom @ (group, adopts), mut children) = self.open.pop_first()?;
+        if children.len() > LOCATED_MAX {
+            self.open.insert(whom, children.split_off(LOCATED_MAX));
+        }
+        let step = |(child, epoch): &(Vec<u8>, u64)| {
+            let home = view.children().first_home(child).unwrap_or(group);
+            let (name, number) = match (adopts, self.creates) {
+                (true, _) => ("_ADOPT", Some(*epoch)),
+                (false, true) => ("_CLAIM", Some(home.0.into())),
+                (false, false) => ("_HOMEOF", None),
+            };
+            let number = number.map(|it| it.to_string().into_bytes());
+            [name.into(), child.clone()]
+                .into_iter()
+                .chain(number)
+                .collect()
+        };
+        let command = pack(children.iter().map(step).collect());
+        self.asked = (whom, children);
+        Some((group, command))
+    }
+
+    /// Takes the answer to the last request, and lets the node remember it.
+    pub fn answered(&mut self, view: &View, answer: Result<Reply, Failure>) {
+        let ((group, adopts), children) = (self.asked.0, std::mem::take(&mut self.asked.1));
+        let (answers, hints) = (unpack(answer, children.len()), self.hints);
+        for ((child, _), answer) in children.into_iter().zip(answers) {
+            let home = match answer {
+                Ok(_) if adopts => Some(ChildHome::At(group)),
+                Ok(Reply::Simple(text)) => ChildHome::parse(&text),
+                Err(Failure::NotServed(NotServed::Gone {
+                    group: Some(other), ..
+                })) if hints < MAX_HINTS => {
+                    self.hints = hints + 1;
+                    self.open
+                        .entry((other, false))
+                        .or_default()
+                        .push((child, 0));
+                    continue;
+                }
+                Err(Failure::Refused(reason)) if !reason.starts_with("PHASE") => {
+                    self.failure = Some(reason);
+                    None
+                }
+                _ => None,
+            };
+            let home = match home {
+                None => continue,
+                Some(ChildHome::Founded(home, epoch)) => {
+                    self.open
+                        .entry((home, true))
+                        .or_default()
+                        .push((child, epoch));
+                    continue;
+                }
+                Some(ChildHome::At(home)) => Some(home),
+                // If it could not get a home, the parent's owner takes writes, too.
+                Some(ChildHome::None) => self.creates.then_some(group),
+            };
+            view.children().learn(&child, home);
+            self.homeless.extend(home.is_none().then(|| child.clone()));
+            self.homes.insert(child, home.unwrap_or(group));
+        }
+    }
+
+    /// The error for a request that needed the search, if it has failed. The request was not run.
+    #[must_use]
+    pub fn error(&self) -> Option<String> {
+        let reason = self.failure.as_ref()?;
+        Some(match reason.split(' ').next() {
+            Some("UNCERTAIN" | "CLUSTERDOWN") => {
+                "CLUSTERDOWN The key belongs to a prefix with EACH, \
+                and the group of that prefix, which knows and assigns the homes, or the new home \
+                cannot be reached; see bailiwick status. Nothing was done"
+                    .to_owned()
+            }
+            _ => reason.clone(),
+        })
+    }
+}

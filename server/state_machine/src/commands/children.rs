@@ -1,0 +1,266 @@
+//! The internal commands by which the children of a prefix with `EACH` get homes and disappear.
+//! Each can be repeated. They move by the commands of any [handoff](super::authority).
+
+use std::collections::BTreeSet;
+
+use super::key_change::ChangeKind;
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::codec::{put_bytes, put_varint};
+
+use super::authority::{MALFORMED, apply_effect, drain_locks, group_at, number};
+use super::{
+    Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
+    spread,
+};
+use crate::authority::{CHILD_EPOCHS, ChildHome, Effect, FamilyStage, NotServed, Refusal};
+
+/// Maximum number of departed children that one entry forgets.
+const FORGOTTEN_AT_ONCE: usize = 4096;
+
+pub(super) static COMMANDS: &[Command] = &[
+    // For the owner of the parent: prefix version delimiter -> OK. An empty delimiter ends the rule.
+    Command {
+        group: super::Group::Cluster,
+        ..write("_each", 4, each)
+    },
+    // prefix keys -> OK. Gives children to about so many keys from before the rule, or ends a
+    // family that has gathered its children.
+    write("_divide", 3, divide),
+    // child group -> its home.
+    write("_claim", 3, claim),
+    // child -> its home: `none`, `group`, or `group epoch` if it has yet to be adopted.
+    read("_homeof", 2, home_of),
+    // child epoch -> OK.
+    write("_vacate", 3, vacate),
+    // child epoch is-served -> OK.
+    write("_settlechild", 4, settle),
+    // head group -> the floor.
+    read("_floorof", 3, floor_of),
+    // head first count -> (child | epoch | group)*.
+    read("_children", 4, children),
+    // prefix -> the stage of its family, `none`, or an error if it could not have any.
+    read("_family", 2, family),
+    // For the home: child epoch -> OK.
+    write("_adopt", 3, adopt),
+    // child epoch -> 1 if it is still served, else 0.
+    write("_releasechild", 3, release),
+    // head floor -> 1 if there is more to forget, else 0.
+    write("_floor", 3, floor),
+];
+
+const fn write(name: &'static str, arity: i16, handler: WriteHandler) -> Command {
+    Command {
+        name,
+        arity,
+        flags: Flag::Write as u32 | Flag::Internal as u32 | Flag::Level7 as u32,
+        handler: Handler::Write(handler),
+        ..DEFAULT
+    }
+}
+
+const fn read(name: &'static str, arity: i16, handler: ReadHandler) -> Command {
+    Command {
+        name,
+        arity,
+        flags: Flag::Readonly as u32 | Flag::Internal as u32 | Flag::Level7 as u32,
+        handler: Handler::Read(handler),
+        ..DEFAULT
+    }
+}
+
+/// Returns the epoch for the next change of a child.
+///
+/// It comes from the counter of fencing tokens, which has what is needed: it never falls, follows
+/// every prefix to its next owner, and leaps when one is reclaimed. Epochs are even, so that the
+/// source of a move can take the one before.
+pub(super) fn next_epoch(ctx: &mut WriteContext<'_>, child: &[u8]) -> u64 {
+    let delegated = ctx.authority.domain(child).and_then(|it| it.delegated);
+    let present = delegated.map_or(0, |it| it.epoch.saturating_sub(CHILD_EPOCHS));
+    ctx.keyspace.raise_fence(present.div_ceil(2));
+    CHILD_EPOCHS + 2 * ctx.keyspace.next_fence()
+}
+
+fn each(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    (ctx.authority).set_each(args.arg(1), number(args, 2)?, args.arg(3))?;
+    ctx.authority.note_change();
+    out.ok();
+    Ok(())
+}
+
+fn divide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let prefix = args.arg(1);
+    ctx.authority.check_decides(prefix)?;
+    let mut children = ctx.authority.children_from(prefix, b"");
+    let has_children = children.any(|(_, it)| it.delegated.is_some());
+    drop(children);
+    match ctx.authority.family(prefix).map(|it| it.stage) {
+        Some(FamilyStage::Dividing(from)) => divide_from(ctx, prefix, from, number(args, 2)?)?,
+        Some(FamilyStage::Gathering) if !has_children => {
+            ctx.authority.set_family_stage(prefix, None)
+        }
+        _ => {}
+    }
+    ctx.authority.note_change();
+    out.ok();
+    Ok(())
+}
+
+/// Gives the keys from a position on their children, in this group.
+fn divide_from(ctx: &mut WriteContext<'_>, prefix: &[u8], from: u64, keys: usize) -> Outcome {
+    if from == 0 {
+        if ctx.keyspace.lacks_keys_of(prefix) {
+            return Err(Refusal::Phase(prefix.to_vec(), "has yet to get its keys").into());
+        }
+        // A write that was prepared before the rule could land behind the pass.
+        drain_locks(ctx, prefix)?;
+    }
+    let mut found = BTreeSet::new();
+    let next = ctx.keyspace.visit_partition(prefix, from, keys, |key| {
+        found.extend(ctx.authority.homeless_child(key).map(<[u8]>::to_vec));
+    });
+    let mut splits = Vec::new();
+    let claimed = found.into_iter().try_for_each(|child| {
+        let (own, epoch) = (ctx.authority.group(), next_epoch(ctx, &child));
+        if ctx.authority.claim(&child, own, epoch)? != Effect::None {
+            splits.push((child, prefix.to_vec()));
+        }
+        Ok::<_, Refusal>(())
+    });
+    spread::split(ctx, &splits);
+    ctx.authority.note_change();
+    claimed?;
+    let stage = next.map_or(FamilyStage::Founding, FamilyStage::Dividing);
+    ctx.authority.set_family_stage(prefix, Some(stage));
+    Ok(())
+}
+
+fn claim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (child, to) = (args.arg(1), group_at(args, 2)?);
+    if ctx.authority.home_of(child)? == ChildHome::None {
+        // The child could begin in a group that a command about all keys has not counted.
+        if ctx.authority.transactions.is_whole_group_locked() {
+            return Err(Refusal::NotServed(NotServed::Locked { key: Vec::new() }).into());
+        }
+        let epoch = next_epoch(ctx, child);
+        let effect = ctx.authority.claim(child, to, epoch)?;
+        // Clients may have cached that its keys are absent.
+        ctx.note(0, child, ChangeKind::HandedOut);
+        apply_effect(ctx, child, effect);
+    }
+    home_of(&ctx.reader(), args, out)
+}
+
+fn home_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    out.simple(&match ctx.authority.home_of(args.arg(1))? {
+        ChildHome::None => "none".to_owned(),
+        ChildHome::At(group) => group.0.to_string(),
+        ChildHome::Founded(group, epoch) => format!("{} {epoch}", group.0),
+    });
+    Ok(())
+}
+
+impl ChildHome {
+    /// Parses the reply of `_HOMEOF` or `_CLAIM`.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let group = |text: &str| text.parse().ok().map(bailiwick_replication::GroupId);
+        Some(match text.split_once(' ') {
+            None if text == "none" => Self::None,
+            None => Self::At(group(text)?),
+            Some((home, epoch)) => Self::Founded(group(home)?, epoch.parse().ok()?),
+        })
+    }
+}
+
+fn vacate(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (seen, epoch) = (number(args, 2)?, next_epoch(ctx, args.arg(1)));
+    let effect = ctx.authority.vacate(args.arg(1), seen, epoch)?;
+    apply_effect(ctx, args.arg(1), effect);
+    out.ok();
+    Ok(())
+}
+
+fn settle(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (child, is_served) = (args.arg(1), args.arg(3) != b"0");
+    let effect = (ctx.authority).settle_child(child, number(args, 2)?, is_served)?;
+    if !is_served
+        && ctx.authority.home_of(child) == Ok(ChildHome::None)
+        && let Some(parent) = ctx.keyspace.partition_above(child)
+    {
+        // Keys that are absent here again may have existed meanwhile.
+        ctx.keyspace.note_arrival(parent);
+    }
+    apply_effect(ctx, child, effect);
+    out.ok();
+    Ok(())
+}
+
+fn floor_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let next = CHILD_EPOCHS + 2 * ctx.keyspace.fence() + 1;
+    let floor = (ctx.authority).floor_for(args.arg(1), group_at(args, 2)?, next)?;
+    out.integer(floor as i64);
+    Ok(())
+}
+
+fn children(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (head, mut page) = (args.arg(1), Vec::new());
+    // The head may lie in a child that another group serves.
+    let parent = ctx.authority.families().find(|it| head.starts_with(it.0));
+    ctx.authority
+        .check_decides(parent.map_or(head, |it| it.0))?;
+    let children = ctx.authority.children_from(head, args.arg(2));
+    let delegated = children.filter_map(|(child, domain)| Some((child, domain.delegated?)));
+    for (child, delegated) in delegated.take(number(args, 3)?) {
+        put_bytes(&mut page, child);
+        put_varint(&mut page, delegated.epoch);
+        put_varint(&mut page, delegated.group.0.into());
+    }
+    out.bulk(&page);
+    Ok(())
+}
+
+fn family(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let prefix = args.arg(1);
+    ctx.authority.check_decides(prefix)?;
+    out.simple(match ctx.authority.family(prefix).map(|it| it.stage) {
+        None => ctx.authority.check_may_divide(prefix).map(|()| "none")?,
+        Some(FamilyStage::Dividing(_)) => "dividing",
+        Some(FamilyStage::Founding) => "founding",
+        Some(FamilyStage::Gathering) => "gathering",
+    });
+    Ok(())
+}
+
+fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let effect = ctx.authority.adopt(args.arg(1), number(args, 2)?)?;
+    if effect != Effect::None {
+        ctx.keyspace.drop_old_copies(args.arg(1));
+    }
+    apply_effect(ctx, args.arg(1), effect);
+    out.ok();
+    Ok(())
+}
+
+fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (child, epoch) = (args.arg(1), number(args, 2)?);
+    if epoch < CHILD_EPOCHS {
+        return Err(MALFORMED);
+    }
+    let is_unused = ctx.keyspace.partition_len(child) == 0
+        && !ctx.keyspace.is_being_sorted(child)
+        && (ctx.authority.transactions.prepared_under(child).next()).is_none();
+    let effect = ctx.authority.release(child, epoch, is_unused);
+    apply_effect(ctx, child, effect);
+    let is_served = ctx
+        .authority
+        .domain(child)
+        .is_some_and(|it| it.owned.is_some());
+    out.integer(is_served.into());
+    Ok(())
+}
+
+fn floor(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let forgotten = (ctx.authority).raise_floor(args.arg(1), number(args, 2)?, FORGOTTEN_AT_ONCE);
+    out.integer((forgotten == FORGOTTEN_AT_ONCE).into());
+    Ok(())
+}

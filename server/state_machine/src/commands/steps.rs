@@ -1,0 +1,121 @@
+//! Many steps of the authority in one request, so that a thousand children change hands for the
+//! price of one. The steps are independent: each has its own reply, and one may fail alone.
+//!
+//! ```text
+//! request = name | (number of words | word...)...
+//! reply   = (0 u8 | reply in RESP2, or 1 u8 | why it was not served)*, each after its length
+//! ```
+
+use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
+use bailiwick_keyspace::codec::{Reader, put_bytes};
+
+use super::authority::{MALFORMED, number};
+use super::{
+    Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, ReadContext, WriteContext,
+    lookup_logged,
+};
+use crate::authority::NotServed;
+
+const INTERNAL: u32 = Flag::Internal as u32 | Flag::Level7 as u32;
+
+pub(super) static COMMANDS: &[Command] = &[
+    Command {
+        name: "_steps",
+        arity: -3,
+        flags: INTERNAL | Flag::Write as u32,
+        group: Group::Cluster,
+        handler: Handler::Write(write_steps),
+        ..DEFAULT
+    },
+    // These must not use the reserve of the disk, and take no keys away from waiters.
+    Command {
+        name: "_arrivals",
+        arity: -3,
+        flags: INTERNAL | Flag::Write as u32,
+        handler: Handler::Write(write_steps),
+        ..DEFAULT
+    },
+    Command {
+        name: "_questions",
+        arity: -3,
+        flags: INTERNAL | Flag::Readonly as u32,
+        handler: Handler::Read(read_steps),
+        ..DEFAULT
+    },
+];
+
+/// Returns the command that carries steps of this name; `None` if they travel alone.
+#[must_use]
+pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
+    Some(match step {
+        b"_HOMEOF" | b"_OWNS" | b"_STATUS" => b"_QUESTIONS",
+        b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" => b"_ARRIVALS",
+        b"_MOVE" | b"_DROP" | b"_VACATE" | b"_RELEASECHILD" | b"_SETTLECHILD" | b"_LEAVE"
+        | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" => b"_STEPS",
+        _ => return None,
+    })
+}
+
+/// Splits the reply to many steps; `None` if it is malformed.
+#[must_use]
+pub fn step_replies(bytes: &[u8]) -> Option<Vec<Result<&[u8], NotServed>>> {
+    let (mut reader, mut replies) = (Reader::new(bytes), Vec::new());
+    while !reader.is_done() {
+        replies.push(match (reader.array().ok()?, reader.string().ok()?) {
+            ([0], reply) => Ok(reply),
+            (_, reason) => Err(NotServed::decode(reason).ok()?),
+        });
+    }
+    Some(replies)
+}
+
+fn write_steps(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    run_steps(args, out, |handler, step, out| match handler {
+        Handler::Write(handler) => handler(ctx, step, out),
+        _ => Err(MALFORMED),
+    })
+}
+
+fn read_steps(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    run_steps(args, out, |handler, step, out| match handler {
+        Handler::Read(handler) => handler(ctx, step, out),
+        _ => Err(MALFORMED),
+    })
+}
+
+fn run_steps(
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+    mut run: impl FnMut(Handler, Args<'_>, &mut Encoder<'_>) -> Outcome,
+) -> Outcome {
+    let (mut steps, mut at) = (Vec::new(), 1);
+    while at < args.len() {
+        let words: usize = number(args, at)?;
+        let fits = (1..args.len() - at).contains(&words);
+        if !fits || carrier_of(args.arg(at + 1)) != Some(args.arg(0)) {
+            return Err(MALFORMED);
+        }
+        steps.push((at + 1, words));
+        at += 1 + words;
+    }
+    let (mut replies, mut reply) = (Vec::new(), Vec::new());
+    for (at, words) in steps {
+        let step = RequestBuf::of(args.from(at).iter().take(words));
+        reply.clear();
+        let ran = lookup_logged(step.get(0)).and_then(|command| {
+            let out = &mut Encoder::new(&mut reply, Protocol::Resp2);
+            run(command.handler, step.get(0), out)
+        });
+        replies.push(matches!(ran, Err(CommandError::NotServed(_))).into());
+        if let Err(error) = ran {
+            reply.clear();
+            match error {
+                CommandError::NotServed(not_served) => not_served.put(&mut reply),
+                error => Encoder::new(&mut reply, Protocol::Resp2).error(&error.to_string()),
+            }
+        }
+        put_bytes(&mut replies, &reply);
+    }
+    out.bulk(&replies);
+    Ok(())
+}
