@@ -113,6 +113,21 @@ async function spreadsAndGathers() {
   await shows(`${row("ap:")} [data-label=Home]`, /^ap$/);
 }
 
+async function showsRulesReadersAndAdvice() {
+  const rule = `#rules tr[data-key="${btoa("us:")}"]`;
+  await change("New rule", { Prefix: "us:", Rules: "READERS mars" }, "Set", () => shows("dialog", "no node is in region 'mars'"));
+  await page.getByLabel("Rules", { exact: true }).fill("READERS eu");
+  await button("Set").click();
+  await shows(`${rule} [data-label=Readers]`, /^eu: node \d, .* ms old$/);
+  const requests = setInterval(() => fetch(`${us}/get/ap:visits`).then((response) => response.text()), 20);
+  await button("Advise").click();
+  await shows(`#advice tr[data-key="${btoa("ap:")}"] [data-label=To]`, /^us$/);
+  clearInterval(requests);
+  await screenshot("rules");
+  await change("Change rules of us:", { Rules: "READERS NO" }, "Set");
+  await shows("#rules", "No prefix has a rule");
+}
+
 async function browsesKeys() {
   const commands = ["set/eu:%ff/%00%fe", "hset/eu:h/f/hv", "rpush/eu:l/lv", "sadd/eu:s/sv", "zadd/eu:z/1/zv", "xadd/eu:x/*/f/xv"];
   for (const command of commands) assert.ok((await fetch(`${eu}/${command}`)).ok);
@@ -343,6 +358,7 @@ try {
   await changesPrefixes();
   await knowsOpenPrefixes();
   await spreadsAndGathers();
+  await showsRulesReadersAndAdvice();
   await browsesKeys();
   await editsKeys();
   await runsCommands();

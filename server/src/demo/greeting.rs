@@ -123,11 +123,47 @@ pub(super) fn of_regions(cluster: &Cluster, regions: &Regions) -> String {
     let all: Vec<String> = ports(away).iter().map(u16::to_string).collect();
     text + "\nThings to try:\n"
         + &things_to_try(&things)
+        + &of_rules((home, near), (away, far))
         + &format!(
             "\nTo lose a region, shut its nodes down; the others go on, and say what they miss:\n  \
              for p in {}; do redis-cli -p $p SHUTDOWN; done\n",
             all.join(" ")
         )
+}
+
+/// Returns the commands that show the rules of prefixes, given two regions with a port of each.
+fn of_rules((home, near): (&str, u16), (away, far): (&str, u16)) -> String {
+    if home == away {
+        return String::new();
+    }
+    let things = [
+        (
+            format!("{near} PREFIX SET {home}:flags: READERS {away} FRESH"),
+            "a copy there, which is never stale",
+        ),
+        (format!("{far} GET {home}:flags:sale"), "no delay any more"),
+        (
+            format!("{near} PREFIX SET room: EACH : FOLLOW 10"),
+            "each room lives where it is used",
+        ),
+        (
+            format!("{far} -r 200 -i 0.1 INCR room:7:visits"),
+            "slow once; then try it from elsewhere",
+        ),
+        (
+            format!("{far} PREFIX OWNER room:7:visits"),
+            "where the room is now",
+        ),
+        (
+            format!("{far} PREFIX SET {away}: WITHIN {away}"),
+            "never on a disk elsewhere",
+        ),
+        (
+            format!("{far} PREFIX CHECK {away}:"),
+            "which nodes have its bytes, or may have",
+        ),
+    ];
+    "\nData where its users are:\n".to_owned() + &things_to_try(&things)
 }
 
 /// Formats redis-cli arguments and their effects: side by side if there is room, otherwise one

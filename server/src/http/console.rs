@@ -27,6 +27,7 @@ const FILES: &[(&str, &str)] = &files![
     "prefixes.js",
     "spread.js",
     "resp.js",
+    "rules.js",
     "slowlog.js",
     "style.css",
     "value.js",

@@ -9,6 +9,7 @@
 
 mod exchange;
 pub(crate) mod plan;
+pub(crate) mod policies;
 pub(crate) mod problems;
 pub(crate) mod readers;
 pub(crate) mod report;

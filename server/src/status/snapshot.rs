@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::own_id;
 use super::plan::PlanReport;
+use super::policies::{self, PolicyStatus};
 use super::problems::{self, Problem, Verdict};
 use super::report::{GroupReport, NodeReport, listed_prefixes};
 use super::spread::SpreadStatus;
@@ -35,6 +36,9 @@ pub(crate) struct ClusterStatus {
     /// The number of all prefixes, of which only the first are listed.
     pub(crate) prefix_count: usize,
     pub(crate) prefixes: Vec<PrefixStatus>,
+    /// The first prefixes that have rules.
+    #[serde(default)]
+    pub(crate) policies: Vec<PolicyStatus>,
     /// `None` if no leader of the root group has reported one.
     pub(crate) plan: Option<PlanReport>,
     /// `None` unless the cluster is held at the level of an older version.
@@ -165,6 +169,7 @@ pub(super) fn of(node: &Node, reports: &[(NodeId, Bytes)]) -> ClusterStatus {
     let cluster_node = node.core.cluster_node();
     status.prefix_count = cluster_node.map_or(1, |it| it.directory.view().prefix_count());
     add_prefixes(node, &mut status);
+    status.policies = policies::of(node, &status);
     let gaps = problems::missing_reports(&status);
     problems::judge(&mut status, gaps);
     status

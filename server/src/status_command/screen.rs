@@ -2,6 +2,7 @@
 
 use super::table::{self, ROWS_MAX, TableRow};
 use crate::status::plan::StepReport;
+use crate::status::policies::{PolicyStatus, ReaderStatus};
 use crate::status::problems::{Severity, Verdict, lacks_quorum};
 use crate::status::report::{CopiesReport, DiskReport, MemoryReport, PrefixReport};
 use crate::status::snapshot::{
@@ -25,6 +26,7 @@ const NODE_HEADINGS: &[&str] = &[
 const GROUP_HEADINGS: &[&str] = &["GROUP", "LEADER", "MEMBERS", "RULE", "KEYS", "SIZE"];
 const PREFIX_HEADINGS: &[&str] = &["PREFIX", "HOME", "KEYS", "SIZE", "STATE"];
 const SLOT_HEADINGS: &[&str] = &["SPREAD PREFIX", "SLOTS", "GROUP", "KEYS", "SIZE", "STATE"];
+const POLICY_HEADINGS: &[&str] = &["KEYS UNDER", "RULES", "READERS"];
 const STEP_HEADINGS: &[&str] = &["STEP", "STATE", "REASON"];
 
 /// Returns the whole text.
@@ -42,12 +44,33 @@ pub(super) fn of(status: &ClusterStatus, shows_all: bool) -> String {
         table::lines(GROUP_HEADINGS, &groups, shows_all),
         prefix_lines,
         slots(status, shows_all),
+        policies(status, shows_all),
         plan(status, shows_all),
         verdict(status, shows_all),
     ];
     let parts = parts.iter().map(|lines| lines.join("\n"));
     let parts: Vec<_> = parts.filter(|part| !part.is_empty()).collect();
     parts.join("\n\n") + "\n"
+}
+
+fn policies(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
+    let reader = |it: &ReaderStatus| match (&it.region, it.node, it.age_ms) {
+        (region, None, _) => format!("{region}: none"),
+        (region, Some(node), None) => format!("{region}: node {node}, copying"),
+        (region, Some(node), Some(age)) => format!("{region}: node {node}, {age} ms old"),
+    };
+    let row = |it: &PolicyStatus| TableRow {
+        cells: vec![
+            it.name.clone(),
+            it.policy.clone(),
+            Vec::from_iter(it.readers.iter().map(reader)).join("; "),
+        ],
+        has_trouble: it.readers.iter().any(|it| it.age_ms.is_none()),
+    };
+    match Vec::from_iter(status.policies.iter().map(row)) {
+        rows if rows.is_empty() => Vec::new(),
+        rows => table::lines(POLICY_HEADINGS, &rows, shows_all),
+    }
 }
 
 fn plan(status: &ClusterStatus, shows_all: bool) -> Vec<String> {

@@ -11,6 +11,7 @@ import { update } from "./model.js";
 import { showNodes } from "./nodes.js";
 import { showPlan } from "./plan.js";
 import { showPrefixes } from "./prefixes.js";
+import { showRules } from "./rules.js";
 import { showSlowlog } from "./slowlog.js";
 
 /** Nodes notice a lost link within a second, so a lost region shows within two. */
@@ -46,6 +47,7 @@ function show(model) {
   byId("cluster-page").classList.add("live", "loaded");
   showCluster(model);
   showPrefixes(model);
+  showRules(model);
   showGroups(model);
   showPlan(model);
   showNodes(model);

@@ -1,0 +1,64 @@
+//! The rules of prefixes in the status, each with its readers.
+
+use bailiwick_state_machine::policy::Policy;
+use serde::{Deserialize, Serialize};
+
+use super::report::PREFIXES_MAX;
+use super::snapshot::ClusterStatus;
+use super::text::{prefix_id, prefix_name};
+use crate::node::Node;
+
+/// A prefix with rules of its own.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PolicyStatus {
+    /// Its bytes in base64.
+    pub(crate) id: String,
+    /// Its bytes for people.
+    pub(crate) name: String,
+    /// The options of `PREFIX SET` that set its rules.
+    pub(crate) policy: String,
+    pub(crate) readers: Vec<ReaderStatus>,
+}
+
+/// The reader of one group in one region.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReaderStatus {
+    pub(crate) region: String,
+    pub(crate) group: String,
+    /// `None` if no node of the region can be the reader.
+    pub(crate) node: Option<u64>,
+    /// `None` while the keys are being copied.
+    pub(crate) age_ms: Option<u64>,
+}
+
+/// Lists the first policies, with the readers that the leaders of groups have reported.
+pub(super) fn of(node: &Node, status: &ClusterStatus) -> Vec<PolicyStatus> {
+    let describe = |(prefix, policy): (&[u8], &Policy)| {
+        let name = prefix_name(prefix);
+        let regions = policy.readers.as_ref().map(|it| &it.regions);
+        PolicyStatus {
+            id: prefix_id(prefix),
+            policy: policy.to_string(),
+            readers: regions.map_or_else(Vec::new, |it| readers(status, &name, it)),
+            name,
+        }
+    };
+    let policies = node.core.policies();
+    policies.iter().take(PREFIXES_MAX).map(describe).collect()
+}
+
+fn readers(status: &ClusterStatus, name: &str, regions: &[String]) -> Vec<ReaderStatus> {
+    let reports = status.groups.iter().filter_map(|it| status.report_on(it));
+    let all = reports.flat_map(|group| group.readers.iter().map(move |it| (group, it)));
+    // A reader names only the shortest of nested prefixes that it holds alike.
+    let is_related = |held: &String| held.starts_with(name) || name.starts_with(held);
+    let own =
+        all.filter(|(_, it)| regions.contains(&it.region) && it.prefixes.iter().any(is_related));
+    own.map(|(group, reader)| ReaderStatus {
+        region: reader.region.clone(),
+        group: group.name.clone(),
+        node: reader.node,
+        age_ms: reader.age_ms,
+    })
+    .collect()
+}
