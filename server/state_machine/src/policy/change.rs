@@ -6,7 +6,7 @@ use super::{Each, Policy, PolicyError, Readers};
 const RULE_NAMES: [&str; 4] = ["WITHIN", "READERS", "EACH", "FOLLOW"];
 
 /// The longest period of `FOLLOW`: a week.
-const FOLLOW_SECONDS_MAX: u32 = 7 * 24 * 3600;
+const PERIOD_SECONDS_MAX: u32 = 7 * 24 * 3600;
 
 /// What to do with each kind of rule: `None` leaves it, and `Some(None)` removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -169,9 +169,9 @@ fn take_seconds(words: &mut &[&[u8]]) -> Result<Option<u32>, PolicyError> {
         .split_off_first()
         .and_then(|it| std::str::from_utf8(it).ok());
     match text.and_then(|it| it.parse().ok()) {
-        Some(seconds @ 1..=FOLLOW_SECONDS_MAX) => Ok(Some(seconds)),
+        Some(seconds @ 1..=PERIOD_SECONDS_MAX) => Ok(Some(seconds)),
         _ => Err(PolicyError(format!(
-            "FOLLOW needs 1 to {FOLLOW_SECONDS_MAX} seconds, or NO"
+            "FOLLOW needs 1 to {PERIOD_SECONDS_MAX} seconds, or NO"
         ))),
     }
 }

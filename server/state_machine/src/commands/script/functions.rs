@@ -440,7 +440,7 @@ pub fn dump_libraries(scripts: &Scripts) -> Vec<u8> {
 }
 
 /// Treatment of existing libraries by FUNCTION RESTORE.
-enum Policy {
+enum RestorePolicy {
     Flush,
     Append,
     Replace,
@@ -452,11 +452,11 @@ pub(super) fn restore(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     let policy = match args.get(3) {
-        None => Policy::Append,
+        None => RestorePolicy::Append,
         Some(_) if args.len() > 4 => return Err(too_many("restore")),
-        Some(_) if is_option(args, 3, "append") => Policy::Append,
-        Some(_) if is_option(args, 3, "replace") => Policy::Replace,
-        Some(_) if is_option(args, 3, "flush") => Policy::Flush,
+        Some(_) if is_option(args, 3, "append") => RestorePolicy::Append,
+        Some(_) if is_option(args, 3, "replace") => RestorePolicy::Replace,
+        Some(_) if is_option(args, 3, "flush") => RestorePolicy::Flush,
         Some(_) => {
             let text = "ERR Wrong restore policy given, value should be either FLUSH, APPEND or \
                         REPLACE.";
@@ -464,7 +464,7 @@ pub(super) fn restore(
         }
     };
     let mut scripts = ctx.scripts.clone();
-    if matches!(policy, Policy::Flush) {
+    if matches!(policy, RestorePolicy::Flush) {
         scripts.flush_libraries();
     }
     for code in payload::read(args.arg(2), ctx.level)? {
@@ -476,8 +476,8 @@ pub(super) fn restore(
     Ok(())
 }
 
-fn add(scripts: &mut Scripts, library: Library, policy: &Policy) -> Outcome {
-    if !matches!(policy, Policy::Replace) && scripts.library(&library.name).is_some() {
+fn add(scripts: &mut Scripts, library: Library, policy: &RestorePolicy) -> Outcome {
+    if !matches!(policy, RestorePolicy::Replace) && scripts.library(&library.name).is_some() {
         let text = format!("ERR Library {} already exists", library.name);
         return Err(CommandError::composed(text));
     }
