@@ -107,9 +107,11 @@ fn a_rule_that_crosses_a_move_or_a_new_member_holds_if_it_was_accepted() {
     let world = World::start(&two_regions(1)).unwrap();
     for round in 0..8 {
         let (prefix, value) = (format!("p{round}:"), format!("marked-{round}"));
-        order(&world, 1, &[&format!("GROUP CREATE g{round} NODES 1")]);
-        let line = format!("PREFIX CREATE {prefix} GROUP g{round}");
-        wait_until(&line, || world.cluster.lines(1).call(&line) == "+OK").unwrap();
+        order(
+            &world,
+            1,
+            &[&format!("PREFIX CREATE {prefix} NODES 1 AS g{round}")],
+        );
         world.wait_for_owner(&prefix, &format!("g{round}")).unwrap();
         let (mut setter, mut rival) = (world.cluster.lines(1), world.cluster.lines(2));
         setter.send(&format!("PREFIX SET {prefix} WITHIN eu"));

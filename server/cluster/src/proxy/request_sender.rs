@@ -215,6 +215,29 @@ impl RequestSender {
         self.group_queues = group_queues;
     }
 
+    /// Takes back the requests that no member was ever sent, of the groups that this node serves by
+    /// now. It may be their only member, and has no link to itself.
+    pub fn take_back(&mut self, is_served_here: impl Fn(GroupId) -> bool) -> Vec<Box<Proposal>> {
+        let mut proposals = Vec::new();
+        for (group, group_queue) in &mut self.group_queues {
+            if group_queue.is_idle() || !is_served_here(*group) {
+                continue;
+            }
+            for kind in group_queue.kinds() {
+                let unsent = kind.pending.iter().filter(|(_, it)| it.times == 0);
+                for id in Vec::from_iter(unsent.map(|(id, _)| *id)) {
+                    proposals.extend(
+                        kind.pending
+                            .remove(&id)
+                            .into_iter()
+                            .flat_map(|it| it.proposals),
+                    );
+                }
+            }
+        }
+        proposals
+    }
+
     /// Takes the messages to be sent.
     pub fn take_messages(&mut self) -> Vec<(NodeId, ProxyMessage)> {
         std::mem::take(&mut self.messages)

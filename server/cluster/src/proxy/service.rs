@@ -95,7 +95,8 @@ impl Proxy {
         let (server, proxy) = (Arc::new(server), self.clone());
         let servers = std::iter::repeat_n(server, thread_count());
         let servers = servers.map(|server| spawn_early("proxy-server", move || server.run()));
-        let request_sender = spawn_early("request-sender", move || proxy.run());
+        let group_replicas = group_replicas.clone();
+        let request_sender = spawn_early("request-sender", move || proxy.run(&group_replicas));
         servers.chain([request_sender]).collect()
     }
 
@@ -223,7 +224,7 @@ impl Proxy {
     }
 
     /// The thread that handles missing answers.
-    fn run(&self) {
+    fn run(&self, group_replicas: &GroupReplicas) {
         loop {
             {
                 let mut watch = self.watch.lock();
@@ -238,7 +239,23 @@ impl Proxy {
                     self.changed.wait_for(&mut watch, TICK);
                 }
             }
+            self.return_to_own_groups(group_replicas);
             self.look();
+        }
+    }
+
+    /// Gives this node's groups the requests that came before they served, and found no other member.
+    fn return_to_own_groups(&self, group_replicas: &GroupReplicas) {
+        let serving = |id: GroupId| group_replicas.get(id).filter(|it| it.standing().serves());
+        let unsent = self
+            .request_sender
+            .lock()
+            .take_back(|id| serving(id).is_some());
+        for proposal in unsent {
+            match serving(proposal.request.group()) {
+                Some(group) => group.submit(&mut vec![proposal]),
+                None => self.submit([proposal]),
+            }
         }
     }
 }

@@ -724,3 +724,18 @@ fn a_command_that_earlier_builds_lack_travels_alone() {
     );
     assert_eq!(step(&mut request_sender, 0).len(), 3);
 }
+
+#[test]
+fn a_group_that_is_served_here_gets_back_only_what_was_never_sent() {
+    let mut request_sender = request_sender();
+    request_sender.submit([proposal(&["GET", "a"]), proposal(&["SET", "a", "1"])], 0);
+    assert!(step(&mut request_sender, 0).is_empty());
+    assert!(request_sender.take_back(|_| false).is_empty());
+    assert_eq!(request_sender.take_back(|_| true).len(), 2);
+    assert!(request_sender.is_idle());
+
+    request_sender.link_up(NodeId(1));
+    request_sender.submit([proposal(&["SET", "a", "2"])], 0);
+    assert_eq!(step(&mut request_sender, 0).len(), 1);
+    assert!(request_sender.take_back(|_| true).is_empty());
+}
