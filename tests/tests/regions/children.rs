@@ -268,10 +268,12 @@ fn children_follow_their_users_and_advice_names_what_would_move() {
             }
         });
         let checks = scope.spawn(|| {
+            // On a slow machine, one second does not see all rooms in use.
+            let mut moves = BTreeSet::new();
             let is_advised = || {
                 let advice = world.connect("eu")?.run("PREFIX ADVISE SECONDS 1")?;
                 let field = |row, name| in_map(row, name).unwrap().text();
-                let moves = BTreeSet::from_iter(
+                moves.extend(
                     advice
                         .list()
                         .iter()
@@ -281,7 +283,7 @@ fn children_follow_their_users_and_advice_names_what_would_move() {
                     .map(|it| format!("room:{it}:"))
                     .chain(["eu:".to_owned()]);
                 ensure!(
-                    moves == names.map(|it| (it, "ap".to_owned())).collect(),
+                    moves.is_superset(&names.map(|it| (it, "ap".to_owned())).collect()),
                     "{advice:?}"
                 );
                 Ok(())

@@ -77,7 +77,7 @@ impl Streaks {
         is_abroad: impl Fn(&[u8], &str) -> bool,
     ) -> Vec<(Vec<u8>, String)> {
         self.0.retain(|_, it| {
-            (it.slices, it.idle_slices) = (it.slices.saturating_add(1), it.idle_slices + 1);
+            it.idle_slices += 1;
             it.idle_slices <= IDLE_SLICES_MAX
         });
         let mut due = Vec::new();
@@ -92,14 +92,15 @@ impl Streaks {
                 Some(Streak {
                     region,
                     demand: Demand::default(),
-                    slices: 1,
+                    slices: 0,
                     idle_slices: 0,
                 })
             };
             let Some(mut streak) = earlier.or_else(begun) else {
                 continue;
             };
-            streak.idle_slices = 0;
+            // Slices without requests do not count, or one old request and a burst would do.
+            (streak.slices, streak.idle_slices) = (streak.slices.saturating_add(1), 0);
             (demand.0.iter()).for_each(|(region, requests)| streak.demand.add(region, *requests));
             if streak.slices >= SLICES && streak.demand.clear_leader() == Some(&streak.region) {
                 due.push((child, streak.region));
@@ -132,8 +133,12 @@ mod tests {
     #[test]
     fn a_child_follows_after_a_whole_period_and_not_after_a_burst() {
         assert_eq!(moves([(10, 90); 5]), [4]);
-        assert_eq!(moves([(0, 900), (0, 900), (9, 1), (0, 900), (9, 1)]), []);
-        assert_eq!(moves([(900, 0); 8]), []);
+        assert_eq!(
+            moves([(0, 900), (0, 900), (9, 1), (0, 900), (9, 1)]),
+            [0; 0]
+        );
+        assert_eq!(moves([(900, 0); 8]), [0; 0]);
+        assert_eq!(moves([(0, 1), (0, 0), (0, 0), (0, 900)]), [0; 0]);
     }
 
     #[test]
@@ -147,7 +152,7 @@ mod tests {
         for requests in [1, 3, 10, 100] {
             let mut draw = || (0..requests).filter(|_| rng.bool()).count() as u64;
             let slices = (0..10_000).map(|_| draw()).map(|eu| (eu, requests - eu));
-            assert_eq!(moves(slices), [], "{requests} requests a slice");
+            assert_eq!(moves(slices), [0; 0], "{requests} requests a slice");
         }
     }
 }
