@@ -241,11 +241,13 @@ fn ask_owner(node: &Node, words: &[&[u8]]) -> Result<Reply, CommandError> {
     }
 }
 
+type OptionValues = [Option<Vec<u8>>; 2];
+
 /// Parses `[under] [name value]...` behind the subcommand.
 fn options(
     context: &NodeContext<'_>,
     names: [&str; 2],
-) -> Result<(Vec<u8>, [Option<Vec<u8>>; 2]), CommandError> {
+) -> Result<(Vec<u8>, OptionValues), CommandError> {
     let (args, mut values) = (context.args, [None, None]);
     let has_head = args.len() % 2 == 1;
     for at in (2 + usize::from(has_head)..args.len()).step_by(2) {

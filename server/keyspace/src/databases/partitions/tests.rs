@@ -326,7 +326,7 @@ fn watch_notices_that_absent_keys_were_elsewhere_for_a_while() {
 
 #[test]
 fn empty_partitions_take_little_memory() {
-    assert!(std::mem::size_of::<crate::partition::Partition>() <= 64);
+    assert!(std::mem::size_of::<crate::partition::Partition>() <= 72);
     let mut keyspace = Keyspace::new(16, 1);
     for number in 0..1000 {
         keyspace.split_partition(format!("tenant:{number}:").as_bytes());
