@@ -203,10 +203,11 @@ fn prefix_has_help_and_documentation() {
          SPREAD <GROUPS group [group ...] | REGION region>> [AS group] \
          [NODES node-id [node-id ...] | REGIONS region [region ...]] \
          [COPIES copies] [READ quorum] [WRITE quorum] \
-         [CONFLICTS rule] [LITERAL]",
+         [CONFLICTS rule] [WITHIN region [region ...]] \
+         [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] [LITERAL]",
         "DROP prefix [CONFLICTS rule]",
         "INFO prefix",
-        "LIST [under]",
+        "LIST [under] [CURSOR cursor] [COUNT count]",
         "MOVE prefix [SLOTS slots] <GROUP group | OPEN> [NODES node-id [node-id ...] | REGIONS region \
          [region ...]] [COPIES copies] [READ quorum] [WRITE quorum] [CONFLICTS rule]",
         "OWNER name",

@@ -101,7 +101,13 @@ fn every_node_shows_the_leaders_of_the_ranges_as_masters() {
                 ),
                 false => (Value::Error(format!("MOVED {slot} {master}")), 0),
             };
-            assert_eq!(client.call(["GET", key]).unwrap(), reply);
+            // A member that has heard of a new leader only by gossip does not redirect yet.
+            let mut answer = Value::bytes(key);
+            let waited = wait_until("the node knows the leader", || {
+                answer = client.call(["GET", key]).unwrap();
+                answer != Value::bytes(key) || answer == reply
+            });
+            assert_eq!(answer, reply, "{waited:?}");
             let in_slot = client
                 .run(&format!("CLUSTER COUNTKEYSINSLOT {slot}"))
                 .unwrap();
