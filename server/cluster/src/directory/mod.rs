@@ -17,7 +17,7 @@
 //! Nothing here uses a clock, a random source or I/O.
 
 pub mod child_homes;
-mod digest;
+pub mod digest;
 pub mod flood;
 pub mod keys;
 pub mod membership;
