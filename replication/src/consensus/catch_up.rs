@@ -14,7 +14,7 @@ use super::mark::{Mark, Origin, Tail};
 use super::message::Message;
 use super::{RETRY_TICKS, Replica};
 use crate::link::Class;
-use crate::{ConfigurationId, Level, LogIndex, NodeId};
+use crate::{ConfigurationId, LogIndex, NodeId};
 
 /// Size of one step in bytes. Small in tests, so that there are many steps.
 pub(super) const STEP_BYTES: usize = if cfg!(test) { 720 } else { 1 << 20 };
@@ -188,9 +188,7 @@ impl Replica {
             Vec::new()
         };
         // A node that is no member does not hold the group's level down, and could not read on.
-        let level = self.levels.get(&to).filter(|it| **it < Level::CURRENT);
-        let is_newer = |entry: &Bytes| level.is_some_and(|it| entry.first() > Some(&it.0));
-        if let Some(readable) = entries.iter().position(is_newer) {
+        if let Some(readable) = entries.iter().position(|it| self.is_too_new(it, to)) {
             entries.truncate(readable);
             decided = LogIndex(behind.0 + readable as u64);
         }

@@ -163,7 +163,9 @@ impl Replica {
                 },
             }
         };
-        self.push(to, Class::Bulk, &Message::Tail(tail));
+        if self.may_send(to, tail.entries.last()) {
+            self.push(to, Class::Bulk, &Message::Tail(tail));
+        }
     }
 
     /// Takes another member's log, and adopts it if it is the right one and no decided entry before

@@ -26,6 +26,7 @@
 //! * **Configurations** end with an entry of this module's own (a Seal), never with the crate's
 //!   StopSign, which it counts twice. [`Replica::begin_configuration`] then starts a new instance.
 //! * **A replica that is no member** gives up its log when the caller says so (`retiring`).
+//! * **A member whose build cannot read the log** is left out (`outdated`).
 //! * **A lost majority** is declared by an operator, after which one replica goes on alone
 //!   (`survivor`).
 //!
@@ -56,6 +57,7 @@ mod message;
 mod meta;
 mod options;
 mod outbox;
+mod outdated;
 mod quiet;
 mod reads;
 mod receive;
@@ -67,7 +69,7 @@ mod survivor;
 mod thrift;
 mod view;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use omnipaxos::ballot_leader_election::Ballot;
@@ -146,6 +148,8 @@ pub struct Replica {
     peers: BTreeMap<NodeId, PeerSession>,
     /// Levels that nodes have reported, members or not.
     levels: BTreeMap<NodeId, Level>,
+    /// Members whose build cannot read the log.
+    outdated: BTreeSet<NodeId>,
     /// Its own level.
     level: Level,
     sessions: u64,
@@ -235,6 +239,7 @@ impl Replica {
             engine: Engine::Idle,
             peers: BTreeMap::new(),
             levels: BTreeMap::new(),
+            outdated: BTreeSet::new(),
             level: Level::CURRENT,
             sessions: 0,
             epoch: None,
@@ -392,6 +397,7 @@ impl Replica {
         self.ask_reads(now);
         self.repeat_round();
         self.tick_sessions();
+        self.tick_outdated();
         self.tick_catch_up();
         self.tick_healing();
         if self.doubted_at.is_some() {

@@ -19,6 +19,7 @@ use super::entry::LogSlot;
 use super::injected_bug::{self, InjectedBug};
 use super::mark::Marks;
 use super::message::Message;
+use super::outdated::last_entry;
 use super::sessions::PeerSession;
 use super::{Outgoing, Ready, Replica};
 use crate::link::Class;
@@ -152,6 +153,9 @@ impl Replica {
         if !self.complete(&mut message, to) {
             let decided = LogIndex(self.log.lock().decided());
             self.push(to, Class::Ordered, &Message::Behind { decided });
+            return;
+        }
+        if !self.may_send(to, last_entry(&message)) {
             return;
         }
         let is_early = !waits_for_disk(&message) || injected_early(&message);

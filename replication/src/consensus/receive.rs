@@ -98,6 +98,9 @@ impl Replica {
         let Some(number) = self.number_of(from) else {
             return;
         };
+        if self.outdated.contains(&from) {
+            return;
+        }
         let peer = self.peers.entry(from).or_default();
         peer.heard_at = now.max(1);
         if let Message::Status(status) = message {

@@ -96,6 +96,7 @@ impl Replica {
     /// Notes a new connection to a node of this level. Messages sent before may be lost.
     pub fn link_up(&mut self, node: NodeId, level: Level) {
         self.levels.insert(node, level.min(self.level));
+        self.outdated.remove(&node);
         self.note_link(node, true);
         self.large_answers.remove(&node);
         self.remind(node);
@@ -109,8 +110,15 @@ impl Replica {
     /// has never been linked.
     #[must_use]
     pub fn lowest_level(&self) -> Level {
-        let levels = self.others().into_iter().map(|node| self.level_of(node));
-        levels.min().unwrap_or(self.level)
+        self.lowest_level_assuming(Level::V5)
+    }
+
+    /// The lowest level among the members, if those that have never been linked have `unheard`.
+    #[must_use]
+    pub fn lowest_level_assuming(&self, unheard: Level) -> Level {
+        let level_of = |node| self.levels.get(&node).copied().unwrap_or(unheard);
+        let levels = self.others().into_iter().map(level_of);
+        levels.fold(self.level, Level::min)
     }
 
     /// The highest level that this replica uses.

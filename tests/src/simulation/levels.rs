@@ -10,6 +10,9 @@
 //! entry or a checkpoint above that. The notices that spread the finish are modelled: any message
 //! between two current builds carries the cluster's level.
 //!
+//! A cluster whose first leader has missed an old node is not held. A group may then begin at the
+//! newest level without that founder, which gets nothing of it until the operator upgrades it.
+//!
 //! At the end, each group has to reach the lowest level of its members, as far as it is allowed.
 
 use bailiwick_cluster::group::ROOT_GROUP;
@@ -96,7 +99,30 @@ pub(super) fn check_entries(level: Level, write: &LogWrite) -> Result<(), String
     Ok(())
 }
 
+/// Whether a write begins a log with an entry of the newest level.
+pub(super) fn begins_at_newest(write: &LogWrite) -> bool {
+    let first = write.entries.first().filter(|_| write.first == LogIndex(1));
+    first.is_some_and(|entry| decode_head(entry).is_ok_and(|it| it.level == Level::CURRENT))
+}
+
 impl<C: Case> Simulation<C> {
+    /// Upgrades an old founder of a group that has begun without hearing it, once faults are over.
+    pub(super) fn upgrade_if_outdated(&mut self, id: u64) {
+        if self.faults || self.is_held || self.nodes[&id].level == Level::CURRENT {
+            return;
+        }
+        let is_founder = |group: &GroupId| {
+            *group != ROOT_GROUP && self.plan.groups[group.0 as usize].contains(&id)
+        };
+        if self.begun_at_newest.iter().any(is_founder) {
+            self.crash_for_a_while(id);
+            self.tell(|| format!("node {id} is outdated, and is upgraded"));
+            self.nodes
+                .entry(id)
+                .and_modify(|it| it.level = Level::CURRENT);
+        }
+    }
+
     /// Restarts a node with a newer build. With the newest, it may go back or finish the upgrade.
     pub(super) fn upgrade(&mut self, id: u64) {
         let level = self.nodes[&id].level;

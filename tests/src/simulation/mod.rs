@@ -57,7 +57,7 @@ mod turns;
 mod wipes;
 mod wiring;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bailiwick_replication::GroupId;
@@ -198,6 +198,8 @@ struct Simulation<C: Case> {
     has_forgotten: bool,
     /// True while nodes may return to the previous build.
     is_held: bool,
+    /// The groups whose first entry had the newest level.
+    begun_at_newest: BTreeSet<GroupId>,
     violation: Option<String>,
     is_told: bool,
     counts: Summary,
@@ -239,6 +241,7 @@ impl<C: Case> Simulation<C> {
             faults: true,
             has_forgotten: false,
             is_held: !plan.levels.is_empty(),
+            begun_at_newest: BTreeSet::new(),
             violation: None,
             is_told: std::env::var_os(TELL).is_some(),
             counts: Summary::default(),

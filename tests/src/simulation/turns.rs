@@ -77,6 +77,9 @@ impl<C: Case> Simulation<C> {
         let (mut known, overlapping) = (Ok(()), replica.member.overlapping_entries());
         let stepped = replica.step(moment, &mut self.rng, |write| {
             known = levels::check_entries(level, write);
+            if levels::begins_at_newest(write) {
+                self.begun_at_newest.insert(group);
+            }
             disk.take(write, plan);
         });
         self.is_held &= !may_begin_cluster || process.cluster_level.is_held();
@@ -141,6 +144,7 @@ impl<C: Case> Simulation<C> {
 
     pub(super) fn expire(&mut self, id: u64) {
         self.agenda.at(self.now + 100 * MS, Event::Expire(id));
+        self.upgrade_if_outdated(id);
         if !self.is_awake(id) || !self.faults || self.is_lull() {
             return;
         }

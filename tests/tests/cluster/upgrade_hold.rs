@@ -7,7 +7,9 @@
 use std::fs;
 
 use bailiwick_harness::client::Value;
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::ports::free_address;
+use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::{Launch, Server, wait_until};
 
 use super::upgrade::NEW_COMMAND;
@@ -149,4 +151,27 @@ fn a_cluster_finishes_by_itself_and_raises_its_idle_groups() {
         eventually(&second, read, "*0");
         assert_eq!(second.lines().info("server", "upgrade_level"), "7");
     }
+}
+
+#[test]
+fn a_new_group_begins_at_the_level_of_its_cluster_without_hearing_all_its_members() {
+    let options = Options {
+        group: vec![1],
+        ..Options::relayed(4)
+    };
+    let cluster = Cluster::start(&options).unwrap();
+    for node in [2, 3] {
+        cluster.relay().set_both(node, 4, Rule::CUT);
+        let is_down = || cluster.link(node, 4, "state").is_ok_and(|it| it != "up");
+        wait_until("the link is down", is_down).unwrap();
+    }
+    let mut client = cluster.lines(1);
+    assert_eq!(client.call("PREFIX CREATE g: NODES 2 3 4 AS g"), "+OK");
+    let has_arrived = || {
+        let info = cluster.lines(2).call("PREFIX INFO g:");
+        info.contains("|group|$1|g|") && info.contains("|handoff|$-1")
+    };
+    wait_until("the prefix", has_arrived).unwrap();
+    assert_eq!(cluster.lines(2).call("MSET a 1 g:a 2"), "+OK");
+    assert_eq!(cluster.lines(2).call("MGET a g:a"), "*2|$1|1|$1|2");
 }

@@ -21,6 +21,7 @@ mod faults;
 mod forgetting;
 mod network;
 mod node;
+mod outdated;
 mod partial;
 mod rules;
 mod sending;

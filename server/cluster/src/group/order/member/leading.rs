@@ -41,6 +41,8 @@ pub(super) struct Leading {
     builder: EntryBuilder,
     /// The ballot in which this node leads, and the end of the log when it began to lead.
     since: Option<(u32, LogIndex)>,
+    /// Level of the last entry that it has proposed since then.
+    level: Level,
     /// Index of the last logged digest.
     digest: LogIndex,
     pub(super) in_flight: EntriesInFlight,
@@ -70,6 +72,7 @@ impl Leading {
         Self {
             builder: EntryBuilder::new(seed),
             since: None,
+            level: Level::V5,
             digest: LogIndex::ZERO,
             in_flight: EntriesInFlight::default(),
             overlapping_entries: 0,
@@ -137,6 +140,7 @@ impl Member {
             self.leading.in_flight = EntriesInFlight::default();
         } else if self.leading.since.is_none_or(|(of, _)| of != ballot) {
             self.leading.since = Some((ballot, self.replica.end()));
+            self.leading.level = Level::V5;
             self.leading.in_flight = EntriesInFlight::default();
             self.leading.linger = None;
             tracing::info!(
@@ -262,6 +266,7 @@ impl Member {
         let proposed = self.replica.propose(built.bytes);
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
+            self.leading.level = level;
             self.note_logged(&admitted, admitted.own.len() - due.len() + taken, index);
             self.leading.overlapping_entries += u64::from(overlaps);
             self.leading.in_flight.push(Proposed {
@@ -365,11 +370,27 @@ impl Member {
         if injected_bug::is_on(InjectedBug::LevelRaisedEarly) {
             return Level::CURRENT;
         }
-        let mut lowest = self.replica.lowest_level();
+        let mut lowest = self.replica.lowest_level_assuming(self.level_of_unheard());
         if !injected_bug::is_on(InjectedBug::UpgradeNotHeld) {
             lowest = lowest.min(self.shared.hooks.cluster_level.get());
         }
+        // The state does not show the level of an entry in flight.
+        let lowest = lowest.max(self.leading.level);
         self.shared.state.read().next_level(lowest)
+    }
+
+    /// The level that a member is taken to have as long as it has not been linked.
+    ///
+    /// A group that is founded after the upgrade begins at the cluster's level, or a founder that is
+    /// down would keep it from all that is new. If that founder has an older build after all, the
+    /// replica sends it no entry. A group with a log may have such members already, and the first
+    /// entry of the root group is what decides the cluster's level; so these assume the worst.
+    fn level_of_unheard(&self) -> Level {
+        let is_new = self.options.group != ROOT_GROUP && self.replica.end() == LogIndex::ZERO;
+        match is_new && !self.shared.hooks.cluster_level.is_held() {
+            true => Level::CURRENT,
+            false => Level::V5,
+        }
     }
 
     /// The proposal batches that go into the next entry. While a member has an older build, or may

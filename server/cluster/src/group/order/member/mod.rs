@@ -302,6 +302,17 @@ impl Member {
         self.proposal_batches.forget_sent_to(node);
         self.reports.told = None;
         self.replica.link_up(node, level);
+        if level < Level::CURRENT
+            && self.replica.configuration().member(node).is_some()
+            && level < self.shared.state().level
+        {
+            tracing::warn!(
+                group = self.shared.name(),
+                node = node.0,
+                "a member runs an older version, which cannot read the group's log; it takes no \
+                 part until it is upgraded"
+            );
+        }
         self.introduce(node);
     }
 
