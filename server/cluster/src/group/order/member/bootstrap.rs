@@ -36,6 +36,8 @@ pub(super) struct Bootstrap {
     heard: BTreeMap<NodeId, u64>,
     /// True if the group knows this node with another data directory.
     pub(super) is_stranger: bool,
+    /// True if the file names this node as a founder, but the group has gone on without it.
+    has_left: bool,
     /// Time of the next report of what the founding waits for; 0 before the first check.
     say_at: u64,
 }
@@ -56,6 +58,7 @@ impl Bootstrap {
             others,
             heard: BTreeMap::new(),
             is_stranger: false,
+            has_left: false,
             say_at: 0,
         }
     }
@@ -75,6 +78,11 @@ impl Bootstrap {
 }
 
 impl Member {
+    /// Whether this node has no group to wait for, although the cluster's file names it as a founder.
+    pub(crate) fn is_former_founder(&self) -> bool {
+        self.bootstrap.has_left
+    }
+
     /// Tells a node what this one knows of the group.
     pub(super) fn introduce(&mut self, to: NodeId) {
         let configuration = self.replica.configuration();
@@ -149,6 +157,12 @@ impl Member {
             return;
         }
         let is_known = members.iter().any(|member| member.node == own.node);
+        if !is_known && id > FIRST && !self.options.founders.is_empty() {
+            // It has lost its data directory since it left, and is now like any other node.
+            self.options.founders.clear();
+            self.bootstrap.founders.clear();
+            self.bootstrap.has_left = true;
+        }
         if is_known && !self.bootstrap.is_stranger {
             self.bootstrap.is_stranger = true;
             self.shared.standing.set_stranger();

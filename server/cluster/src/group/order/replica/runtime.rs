@@ -381,6 +381,7 @@ impl Runtime {
         let is_ready = || {
             self.shared.state.read().keyspace.databases() > 0
                 || self.member.replica().retired().is_some()
+                || self.member.is_former_founder()
         };
         if self.on_ready.is_some() && is_ready() {
             self.on_ready.take().into_iter().for_each(|ready| ready());
