@@ -396,8 +396,17 @@ impl SyncWorker<'_> {
         is_finished
     }
 
-    /// Creates the group replicas that this node should have but lacks.
+    /// Creates the group replicas that this node should have but lacks, and shows all their records.
     fn take_group_replicas(&mut self) {
+        let group_replicas = self.group_replicas;
+        for record in self
+            .publisher
+            .vacancies(|id| group_replicas.get(id).is_some())
+        {
+            self.take_group_replica(&record);
+        }
+        // The new replicas are told as well. One whose addition is given up may hear of the members
+        // in no other way, and needs them to retire.
         let view = self.directory_sync.directory.snapshot();
         for record in view.groups() {
             if let Some(group) = self.group_replicas.get(record.id)
@@ -406,13 +415,6 @@ impl SyncWorker<'_> {
                 group_replica.learn(&record.name, record.databases as usize, record.hash_seed);
                 group_replica.note_published(record.configuration, members_of(record));
             }
-        }
-        let group_replicas = self.group_replicas;
-        for record in self
-            .publisher
-            .vacancies(|id| group_replicas.get(id).is_some())
-        {
-            self.take_group_replica(&record);
         }
     }
 

@@ -141,11 +141,7 @@ impl SimClusterNode {
         if self.publisher.has_news() {
             for record in self.directory.snapshot().groups() {
                 if let Some(group_replica) = group_replicas.get_mut(&record.id) {
-                    group_replica.shared.note_published(record.configuration);
-                    let member = &mut group_replica.member;
-                    member.learn_shape(record.databases as usize, record.hash_seed);
-                    let configuration = ConfigurationId(record.configuration as u32);
-                    member.note_members(configuration, &members_of(record));
+                    show_record(group_replica, record);
                 }
             }
             out.vacancies = self
@@ -335,6 +331,15 @@ impl SimClusterNode {
     }
 }
 
+/// Tells a group replica what the directory says about its group.
+fn show_record(group_replica: &mut Running, record: &GroupRecord) {
+    group_replica.shared.note_published(record.configuration);
+    let member = &mut group_replica.member;
+    member.learn_shape(record.databases as usize, record.hash_seed);
+    let configuration = ConfigurationId(record.configuration as u32);
+    member.note_members(configuration, &members_of(record));
+}
+
 fn elsewhere(request_batch: RequestBatch) -> ProxyMessage {
     ProxyMessage::Elsewhere {
         request_batch,
@@ -444,7 +449,7 @@ impl World {
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.take_recorded_group_replica(&record, (&self.plan, self.now, seed));
                 if let Some(group_replica) = node.group_replica_mut(group) {
-                    group_replica.shared.note_published(record.configuration);
+                    show_record(group_replica, &record);
                 }
             }
             self.tell(|| format!("node {id} takes part in {group:?}"));
