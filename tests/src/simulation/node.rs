@@ -38,6 +38,8 @@ pub(super) struct Node<S> {
     pub(super) incarnation: u64,
     /// The disk content of each group.
     pub(super) disks: BTreeMap<GroupId, Disk>,
+    /// The file with the signed records of the root group.
+    pub(super) root_history: Vec<u8>,
     pub(super) is_full: bool,
     /// Time until which no write ends.
     pub(super) disk_stalled_until: u64,
@@ -90,6 +92,7 @@ impl<S: Services> Node<S> {
             disk,
             incarnation: 0,
             disks: BTreeMap::new(),
+            root_history: Vec::new(),
             is_full: false,
             disk_stalled_until: 0,
             clocks,
@@ -290,6 +293,7 @@ impl<S: Services> Node<S> {
     pub(super) fn empty(&mut self, disk: u64, plan: &Plan) {
         self.disk = disk;
         self.disks.clear();
+        self.root_history.clear();
         if plan.injected == Some(InjectedBug::IncarnationsBeginAnew) {
             self.incarnation = 0;
         }

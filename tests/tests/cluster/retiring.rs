@@ -1,7 +1,10 @@
 //! Nodes give up the data of groups that they have left, and of groups that were dropped.
 
+use std::thread;
+
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::relay::Rule;
 use bailiwick_harness::server::wait_until;
 
 use super::{connect, expect, expect_error};
@@ -117,6 +120,61 @@ fn a_founder_that_has_left_the_root_group_still_introduces_its_members_after_a_r
         insist(&cluster, node, "GET a", &Value::bytes("1"));
     }
     assert!(!cluster.lines(1).call("INFO keyspace").contains("db0:"));
+}
+
+#[test]
+fn the_root_group_is_found_after_a_restart_of_all_although_its_founder_has_lost_its_data() {
+    let mut cluster = start();
+    insist(&cluster, 1, "PREFIX CREATE g: NODES 3 AS g", &Value::ok());
+    for line in [
+        "SET a 1",
+        "SET g:a 2",
+        "GROUP ADD root 2",
+        "GROUP REMOVE root 1",
+    ] {
+        order(&cluster, 1, line);
+    }
+    await_keys(&cluster, 1, false);
+    let file = cluster.launch(3).data_path().join("ROOTHISTORY");
+    wait_until("the history", || file.exists()).unwrap();
+    for node in 1..=3 {
+        cluster.kill(node).unwrap();
+    }
+    cluster.wipe(1).unwrap();
+    for node in 1..=3 {
+        cluster.spawn(node).unwrap();
+    }
+    for node in 1..=3 {
+        insist(&cluster, node, "GET a", &Value::bytes("1"));
+        insist(&cluster, node, "GET g:a", &Value::bytes("2"));
+    }
+}
+
+#[test]
+fn a_node_whose_addition_is_given_up_deletes_what_it_has_fetched() {
+    let options = Options {
+        group: vec![1],
+        ..Options::relayed(2)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    insist(&cluster, 1, "PREFIX CREATE g: NODES 1 AS g", &Value::ok());
+    // The directory is not to change from here on.
+    let has_arrived = || {
+        let info = cluster.lines(2).call("PREFIX INFO g:");
+        info.contains("|group|$1|g|") && info.contains("|handoff|$-1")
+    };
+    wait_until("the end of the move", has_arrived).unwrap();
+    // Each of these takes a round trip, so the node needs seconds to catch up.
+    let write = format!("SET g:large {}", "v".repeat(1_100_000));
+    (0..24).for_each(|_| order(&cluster, 1, &write));
+    cluster.relay().set_both(1, 2, Rule::slow(100, 0));
+    let mut operator = connect(&cluster, 1);
+    let adding = thread::spawn(move || operator.run("GROUP ADD g 2"));
+    await_keys(&cluster, 2, true);
+    cluster.kill(1).unwrap();
+    assert!(adding.join().unwrap().is_err());
+    cluster.spawn(1).unwrap();
+    await_keys(&cluster, 2, false);
 }
 
 #[test]

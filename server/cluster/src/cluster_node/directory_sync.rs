@@ -17,6 +17,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::cluster_members::ClusterMembers;
 use super::publisher::{RecordPublisher, first_members, members_of};
+use super::root_history_file::RootHistoryFile;
 use super::{OwnPorts, earlier_runs};
 use crate::cluster_file::Address;
 use crate::directory::membership::{NodeFacts, ReplicaFacts};
@@ -84,6 +85,7 @@ struct SyncWorker<'a> {
     proxy: &'a Proxy,
     ports: &'a OwnPorts,
     publisher: RecordPublisher,
+    root_history: RootHistoryFile,
     overlay: OverlayWorker,
     /// Maximum time until the next turn.
     tick: Duration,
@@ -156,6 +158,7 @@ impl DirectorySync {
                 self.directory.clone(),
                 clock::boot_ns(),
             ),
+            root_history: RootHistoryFile::open(&self.host, clock::boot_ns()),
             overlay: OverlayWorker::new(
                 &self.overlay,
                 &self.host,
@@ -207,6 +210,7 @@ impl SyncWorker<'_> {
             self.survey(now);
         }
         self.publisher.tick(now, fastrand::u64(..));
+        self.root_history.turn(&self.directory_sync.directory, now);
         (self.directory_sync.upgrade).spread(&self.directory_sync.host);
         self.send();
         self.gossip(now);

@@ -12,6 +12,8 @@ mod cluster_members;
 mod directory_sync;
 mod earlier_runs;
 pub mod publisher;
+pub mod root_history;
+mod root_history_file;
 
 use std::sync::Arc;
 use std::thread::JoinHandle;

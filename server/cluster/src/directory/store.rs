@@ -278,6 +278,11 @@ impl Store {
         self.get(topic).map(|stored| &stored.record)
     }
 
+    /// The root group's records, the oldest first. Each is signed by a member in the one before.
+    pub fn root_history(&self) -> &[SignedRecord] {
+        &self.history
+    }
+
     /// Number of records whose author is no longer entitled.
     pub fn orphan_count(&self) -> usize {
         self.orphans.len()

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bailiwick_cluster::cluster_node::publisher::{RecordPublisher, members_of};
+use bailiwick_cluster::cluster_node::root_history::RootHistory;
 use bailiwick_cluster::directory::record::GroupRecord;
 use bailiwick_cluster::directory::{Directory, ROOT_GROUP, View};
 use bailiwick_cluster::group::proxy_message::{ProxyMessage, RequestBatch};
@@ -60,6 +61,8 @@ pub(super) struct Outbox {
     pub(super) vacancies: Vec<Arc<GroupRecord>>,
     /// Requests that have replies to fetch, by start of the node and number.
     pub(super) called: Vec<(u64, u64)>,
+    /// New content of the file with the root group's records.
+    pub(super) root_history: Option<Vec<u8>>,
 }
 
 /// A node's cluster layer.
@@ -67,6 +70,7 @@ pub(super) struct SimClusterNode {
     own: NodeId,
     directory: Arc<Directory>,
     publisher: RecordPublisher,
+    root_history: RootHistory,
     request_sender: RequestSender,
     proxy_handler: ProxyHandler,
     inbox: Vec<Delivery>,
@@ -77,7 +81,7 @@ impl SimClusterNode {
     pub(super) fn new(
         (me, incarnation): (MemberId, u64),
         key: Arc<NodeKey>,
-        directory: Arc<Directory>,
+        (directory, root_history): (Arc<Directory>, &[u8]),
         clock: u64,
     ) -> Self {
         let timing = timing();
@@ -95,6 +99,7 @@ impl SimClusterNode {
             own: me.node,
             directory,
             publisher,
+            root_history: RootHistory::new(me.node, root_history, clock),
             request_sender: RequestSender::new(origin, timeout),
             proxy_handler: ProxyHandler::default(),
             inbox: Vec::new(),
@@ -134,6 +139,7 @@ impl SimClusterNode {
             self.publisher.vouch_for_root(retired);
         }
         self.publisher.tick(moment.clock, random);
+        out.root_history = self.root_history.turn(&self.directory, moment.clock);
         for (to, payload) in self.publisher.take_messages() {
             let frame = Service::Directory.frame(payload);
             out.frames.push((to.0, frame));
@@ -442,6 +448,9 @@ impl World {
             Ok(outbox) => outbox,
             Err(text) => return self.fail(format!("node {id}: {text}")),
         };
+        if let Some(content) = outbox.root_history {
+            node.root_history = content;
+        }
         let starts = node.starts;
         for record in outbox.vacancies {
             let group = record.id;

@@ -48,7 +48,12 @@ impl Services for ClusterServices {
         let wakeups = Arc::<Wakeups>::default();
         wakeups.set_incarnation(node.id as u32, node.incarnation);
         Self {
-            cluster_node: SimClusterNode::new((me, node.incarnation), key, directory, clock),
+            cluster_node: SimClusterNode::new(
+                (me, node.incarnation),
+                key,
+                (directory, &node.root_history),
+                clock,
+            ),
             drivers: Drivers::default(),
             searches: RefCell::default(),
             mail: Mail::default(),
