@@ -46,7 +46,7 @@ pub use entry::{
     ENTRY_VERSION, EntryBytes, EntryHead, EntryWriter, MAX_PENDING_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED, PipelineHead, ProposalHead, ProposalWriter, Proposals,
     ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    proposals_of, split_proposals,
+    may_move_keys, proposals_of, split_proposals,
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};

@@ -92,8 +92,9 @@ pub fn is_seal(entry: &[u8]) -> bool {
 }
 
 /// Commands by which groups transfer prefixes to each other.
-const ORDERS: [&[u8]; 19] = [
+const ORDERS: &[&[u8]] = &[
     b"_ABORT",
+    b"_ADOPT",
     b"_COMMIT",
     b"_COPYPOLICIES",
     b"_CORDON",
@@ -108,20 +109,41 @@ const ORDERS: [&[u8]; 19] = [
     b"_MOVE",
     b"_NODEFORGET",
     b"_NODEJOIN",
+    b"_RECEIVE",
     b"_RECLAIM",
+    b"_RELEASECHILD",
     b"_SETPOLICIES",
     b"_SETTLE",
     b"_THAW",
+    b"_YIELDCHILD",
 ];
+
+/// Commands by which the owner of a parent keeps its records of children. None takes a key away or
+/// brings one, and every first write of a child waits for them.
+const CHILD_RECORDS: &[&[u8]] = &[b"_CLAIM", b"_SETTLECHILD", b"_VACATE"];
 
 /// Whether other groups may rely on this entry, as on one by which a prefix is taken over: the old
 /// owner removes the keys afterwards. May be true for other entries as well.
 #[must_use]
 pub fn may_bind_groups(entry: &[u8]) -> bool {
-    let names = memchr::memchr_iter(b'_', entry);
-    names
-        .map(|at| &entry[at..])
-        .any(|rest| ORDERS.iter().any(|order| rest.starts_with(order)))
+    names_in(entry).any(|it| begins_with_any(it, ORDERS) || begins_with_any(it, CHILD_RECORDS))
+}
+
+/// Whether this entry may change which keys the group has, or under which rules. May be true for
+/// other entries as well.
+#[must_use]
+pub fn may_move_keys(entry: &[u8]) -> bool {
+    names_in(entry).any(|it| begins_with_any(it, ORDERS) && !begins_with_any(it, CHILD_RECORDS))
+}
+
+/// The rest of an entry from each place at which the name of an internal command may begin.
+fn names_in(entry: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let rests = memchr::memchr_iter(b'_', entry).map(|at| &entry[at..]);
+    rests.filter(|rest| rest.get(1).is_some_and(u8::is_ascii_uppercase))
+}
+
+fn begins_with_any(rest: &[u8], names: &[&[u8]]) -> bool {
+    names.iter().any(|name| rest.starts_with(name))
 }
 
 pub(super) fn entry_head(reader: &mut Reader<'_>) -> Result<(u8, EntryHead), DecodeError> {

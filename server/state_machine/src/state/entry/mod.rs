@@ -68,7 +68,7 @@ mod write;
 
 pub use heads::{
     ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    proposals_of, split_proposals,
+    may_move_keys, proposals_of, split_proposals,
 };
 pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTransaction};
 pub use write::{EntryWriter, ProposalWriter};

@@ -219,6 +219,24 @@ fn an_entry_that_other_groups_rely_on_is_told_by_its_commands() {
     };
     assert!(may_bind_groups(&entry("_COMMIT")));
     assert!(!may_bind_groups(&entry("SET_")));
+    for step in [
+        "_SETTLE",
+        "_ADOPT",
+        "_RECEIVE",
+        "_RELEASECHILD",
+        "_YIELDCHILD",
+    ] {
+        assert!(
+            may_bind_groups(&entry(step)) && may_move_keys(&entry(step)),
+            "{step}"
+        );
+    }
+    for record in ["_CLAIM", "_VACATE", "_SETTLECHILD"] {
+        assert!(
+            may_bind_groups(&entry(record)) && !may_move_keys(&entry(record)),
+            "{record}"
+        );
+    }
 }
 
 #[test]

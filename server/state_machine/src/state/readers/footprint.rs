@@ -59,7 +59,6 @@ static HARMLESS: &[&str] = &[
     "_sort",
     "_spreadrule",
     "_steer",
-    "_steps",
     "_thaw",
     "_unblock",
     "_upstream",
@@ -137,6 +136,12 @@ impl<'a> Survey<'a> {
             }
             (Keys::None, name) if SURRENDERS.contains(&name) => {
                 self.add_move(prefix_of(args.arg(1)))
+            }
+            // Children have no readers, except while they return to a parent that has lost its rule.
+            (Keys::None, "_steps") => {
+                let ends = |at: &usize| matches!(args.arg(*at), b"_FREEZE" | b"_RELEASECHILD");
+                let steps = (2..args.len() - 1).filter(ends);
+                steps.for_each(|at| self.add_move(args.arg(at + 1)));
             }
             (Keys::None, name) if HARMLESS.contains(&name) => {}
             // A reader that lacks a script leaves its calls to the group.

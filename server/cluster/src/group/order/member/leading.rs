@@ -13,7 +13,7 @@ use bailiwick_replication::link::Class;
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, may_claim};
 use bailiwick_state_machine::state::{
-    MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_bind_groups,
+    MAX_DATABASES, ProposalHead, commands_of, examine_proposal, may_move_keys,
 };
 
 use super::Member;
@@ -260,7 +260,7 @@ impl Member {
             || draft.housekeeping.genesis.is_some()
             || level != last_level
             || !commands.is_empty()
-            || may_bind_groups(&built.bytes)
+            || may_move_keys(&built.bytes)
             || self.may_use_budget(&built.bytes);
         let bytes = built.bytes.len();
         let proposed = self.replica.propose(built.bytes);
