@@ -563,6 +563,7 @@ fn finish(node: &Node) {
     node.following.close();
     node.handoffs.close();
     node.planner.close();
+    node.core.near.resign();
     let group_replicas = node.core.group_replicas.all();
     let of_cluster: Vec<&GroupReplica> = group_replicas
         .values()

@@ -79,7 +79,16 @@ fn simulate(random: &mut Rng) -> Result<AnsweredReads, String> {
         surface.step(random);
         group.step(&mut surface, random);
         for (node, readers) in READERS.into_iter().zip(&mut readers) {
+            // A node is killed, or stops in good order; either way it is back soon.
             if random.u32(..4000) == 0 {
+                let messages = if random.bool() {
+                    readers.resign()
+                } else {
+                    Vec::new()
+                };
+                messages
+                    .iter()
+                    .for_each(|(to, it)| surface.send(node, *to, it));
                 *readers = Readers::new(DRIFT_PERMILLE);
             }
             while let Some((from, message)) = surface.receive(node) {

@@ -168,6 +168,14 @@ impl Leases {
         }
     }
 
+    /// Ends the lease of a reader that has said that it answers nothing any more.
+    pub fn revoke(&mut self, node: NodeId) {
+        self.holders.remove(&node);
+        for announcement in self.announcements.values_mut() {
+            announcement.awaited.retain(|(holder, _)| *holder != node);
+        }
+    }
+
     fn announce(&mut self, name: ProposalName, footprint: Footprint, now_ns: u64) {
         let until_ns = |holder: &LeaseHolder| match footprint.has_move {
             true => holder.until_ns,
@@ -218,5 +226,30 @@ impl ReaderPort {
         if let Some(feeder) = &*self.feeder.load() {
             feeder.unpark();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_waits_for_no_lease_that_was_revoked_but_for_the_next() {
+        let (mut leases, reader, now_ns) = (Leases::default(), NodeId(4), 2 * LEASE_NS);
+        let origin = Origin {
+            node: 1,
+            incarnation: 1,
+        };
+        let admits = |leases: &mut Leases, sequence| {
+            leases.admits((origin, sequence), || Some(Footprint::default()), now_ns)
+        };
+        leases.note_leadership(Some(1), 0);
+        leases.grant(reader, now_ns, true);
+        assert!(!admits(&mut leases, 1));
+        leases.revoke(reader);
+        assert!(admits(&mut leases, 1));
+        assert!(admits(&mut leases, 2));
+        leases.grant(reader, now_ns, true);
+        assert!(!admits(&mut leases, 3));
     }
 }

@@ -87,6 +87,9 @@ impl Feeder {
             stream: StreamId { group, .. },
             ..
         }
+        | NearMessage::Resign {
+            stream: StreamId { group, .. },
+        }
         | NearMessage::Decline {
             stream: StreamId { group, .. },
             ..

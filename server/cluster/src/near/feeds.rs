@@ -162,6 +162,15 @@ impl Feeds {
                     self.failed.insert(from, now_ns + pause_ns);
                 }
             }
+            NearMessage::Resign { stream } => {
+                let feed = own.and_then(|it| it.feed.take_if(|it| is_meant(it, stream)));
+                let mut leases = leases.lock();
+                if feed.is_some() && leases.leadership() == Some(self.leadership) {
+                    self.failed.insert(from, now_ns + DECLINED_NS);
+                    leases.revoke(from);
+                    tracing::info!(group = self.group.0, node = from.0, "a reader has resigned");
+                }
+            }
             // While a region waits for a reader, an earlier one keeps what it has.
             NearMessage::Locate { group } if self.basis.is_some() => {
                 let reader = own.map(|it| it.feed.as_ref().map(|feed| feed.node));

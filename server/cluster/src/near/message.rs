@@ -17,6 +17,7 @@ const LOCATE: u8 = 6;
 const LOCATED: u8 = 7;
 const READ: u8 = 8;
 const ANSWER: u8 = 9;
+const RESIGN: u8 = 10;
 
 /// Identifies a stream from a leader to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub enum NearMessage {
         stream: StreamId,
         lacks_memory: bool,
     },
+    /// The sender is stopping. It has no copy of any stream, and takes none.
+    Resign { stream: StreamId },
     /// Asks a leader for the reader in the sender's region.
     Locate { group: GroupId },
     /// `None` if the receiver's region is not to have one.
@@ -128,6 +131,7 @@ impl NearMessage {
                 stream,
                 lacks_memory,
             } => head(DECLINE, stream, &[u64::from(*lacks_memory)]),
+            Self::Resign { stream } => head(RESIGN, stream, &[]),
             Self::Locate { group } => put_tagged(out, LOCATE, &[group.0.into()]),
             Self::Located { group, reader } => {
                 put_tagged(
@@ -197,6 +201,9 @@ impl NearMessage {
             DECLINE => Self::Decline {
                 stream: take_stream(reader)?,
                 lacks_memory: reader.varint()? != 0,
+            },
+            RESIGN => Self::Resign {
+                stream: take_stream(reader)?,
             },
             LOCATE => Self::Locate {
                 group: GroupId(take_u32(reader)?),

@@ -59,6 +59,7 @@ pub struct Readers {
     drift_permille: u64,
     garbage: Vec<Garbage>,
     ended: Vec<GroupReader>,
+    has_resigned: bool,
 }
 
 impl GroupReader {
@@ -183,6 +184,7 @@ impl Readers {
             drift_permille,
             garbage: Vec::new(),
             ended: Vec::new(),
+            has_resigned: false,
         }
     }
 
@@ -213,7 +215,9 @@ impl Readers {
             NearMessage::Start { stream, head } => {
                 let is_later = |it: &GroupReader| it.stream.leadership > stream.leadership;
                 let present = self.get(stream.group);
-                if present.is_some_and(|it| is_later(it) && !it.is_silent(now_ns)) {
+                if self.has_resigned
+                    || present.is_some_and(|it| is_later(it) && !it.is_silent(now_ns))
+                {
                     return Some(decline(stream, false));
                 }
                 let reader = GroupReader {
@@ -267,6 +271,17 @@ impl Readers {
             }
             _ => None,
         }
+    }
+
+    /// Drops all copies for good, and returns the messages after which no write waits for their leases.
+    pub fn resign(&mut self) -> Vec<(NodeId, NearMessage)> {
+        self.has_resigned = true;
+        let readers = self.by_group.values();
+        let told = readers.map(|it| (it.source, NearMessage::Resign { stream: it.stream }));
+        let messages = told.collect();
+        self.ended
+            .extend(std::mem::take(&mut self.by_group).into_values());
+        messages
     }
 
     /// Drops the copy of a group.

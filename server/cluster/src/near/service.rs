@@ -82,6 +82,16 @@ impl NearReads {
         [server, feeder]
     }
 
+    /// Gives up all copies, so that the stop of this node holds up no write.
+    pub fn resign(&self) {
+        if let Some(running) = &*self.running.load() {
+            let messages = running.readers.write().resign();
+            for (leader, message) in messages {
+                running.around.send(leader, &message);
+            }
+        }
+    }
+
     /// Ends the threads; pending reads are not finished.
     pub fn close(&self) {
         let feeder = self.running.swap(None).map(|it| it.feeder.clone());
@@ -268,6 +278,7 @@ impl NodeServices for NearReads {
                 Ok(
                     message @ (NearMessage::Confirm { .. }
                     | NearMessage::Decline { .. }
+                    | NearMessage::Resign { .. }
                     | NearMessage::Locate { .. }),
                 ) => running.tell_feeder(FeederEvent::Message(from, message)),
                 Ok(message) => drop(running.to_server.try_send((from, message))),

@@ -95,6 +95,21 @@ fn a_lost_reader_has_stopped_answering_when_a_write_goes_on_without_it() {
 }
 
 #[test]
+fn a_reader_that_is_shut_down_ends_its_lease() {
+    let mut world = start(steady(Layout::three(1)), "READERS us FRESH");
+    let [mut home, mut us] = ["eu", "us"].map(|it| lines(&world, it));
+    assert_eq!(home.call("SET cat:a old"), "+OK");
+    wait_for_near(&world, &mut us, "GET cat:a", &bulk("old"));
+    world.cluster.terminate(world.node_in("us")).unwrap();
+    let leader = world.node_in("eu");
+    world
+        .cluster
+        .wait_for_output(leader, "a reader has resigned")
+        .unwrap();
+    assert_eq!(home.call("SET cat:a new"), "+OK");
+}
+
+#[test]
 fn readers_follow_a_prefix_that_moves_and_is_spread() {
     let world = start(Layout::three(1), "READERS us FRESH");
     world.set_around("eu", Rule::OPEN);
