@@ -109,6 +109,9 @@ pub(crate) struct GroupReport {
     pub(super) ranges: ByPrefix<RangesReport>,
     pub(crate) keys: Option<u64>,
     pub(crate) bytes: Option<u64>,
+    /// The number of children of prefixes with `EACH` that it serves, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) children: Option<u64>,
     /// The numbers of transactions in doubt, by the names of their deciders.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) in_doubt: BTreeMap<String, u64>,
@@ -271,6 +274,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
     if let Some(state) = group.glance() {
         report.keys = Some(state.keyspace.len() as u64);
         report.bytes = Some(state.keyspace.memory_bytes() as u64);
+        report.children = Some(state.authority.served_children()).filter(|it| *it > 0);
         let now_ms = group.time_ms(&state);
         for (_, part) in state.authority.transactions.prepared() {
             if part.is_in_doubt(now_ms) {

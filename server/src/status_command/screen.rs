@@ -189,7 +189,10 @@ fn group(status: &ClusterStatus, group: &GroupStatus) -> TableRow {
                 Some(rule) => rule.trim_start_matches("REGIONS ").to_owned(),
                 None => "unknown".to_owned(),
             },
-            cell(report.and_then(|report| report.keys)),
+            match report.and_then(|report| report.keys.zip(report.children)) {
+                Some((keys, children)) => format!("{keys} (children: {children})"),
+                None => cell(report.and_then(|report| report.keys)),
+            },
             cell(report.and_then(|report| report.bytes).map(size)),
         ],
     }

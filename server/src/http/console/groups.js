@@ -29,7 +29,7 @@ function row(group, model) {
   return h("tr", { "data-key": name },
     h("td.name", {}, groupTag(group), rule && h("small.rule", {}, rule)),
     h("td.leader", {}, leader ? `Node ${leader.id} in ${leader.region}` : h("span.state.bad", {}, "none")),
-    h("td.number", {}, count(report?.keys)),
+    h("td.number", {}, count(report?.keys), report?.children && ` (children: ${count(report.children)})`),
     h("td.number", {}, size(report?.bytes)),
     h("td.wide", {}, h("div.members", {}, members.map((node) =>
       h(`span.member.${node.connected ? node.color : "lost"}`, {}, h("b", {}, node.id), progress(node, group))))),
