@@ -18,12 +18,6 @@ const LOOKS_PER_KEY: usize = 32;
 /// Number of segments that a scan visits for each key of a page, before it returns a smaller one.
 const SEGMENTS_PER_KEY: usize = 10;
 
-/// Chooses random keys of a database, each with about the same probability.
-pub struct Sampler<'a> {
-    /// The tables, each with the number of keys in it and in those before it.
-    tables: Vec<(usize, &'a Table)>,
-}
-
 /// A snapshot of a keyspace: its tables with their databases.
 #[derive(Default)]
 pub struct FrozenKeyspace {
@@ -66,17 +60,18 @@ impl Keyspace {
         self.totals[database].expiring
     }
 
+    /// Returns the number of hashes in a database that have a field with an expiry.
+    #[must_use]
+    pub fn expiring_hashes_of(&self, database: usize) -> usize {
+        self.totals[database].expiring_hashes
+    }
+
     /// Returns the mean remaining time until the keys of a database with an expiry expire, in
     /// milliseconds from `now_ms`; 0 if there are none.
     #[must_use]
     pub fn mean_ttl_ms_of(&self, database: usize, now_ms: i64) -> i64 {
-        let add = |(sum, count), table: &Table| {
-            (
-                sum + table.expiry_sum_ms(),
-                count + table.expiring_len() as i128,
-            )
-        };
-        let (sum, count) = self.tables_of(database).fold((0, 0), add);
+        let totals = &self.totals[database];
+        let (sum, count) = (totals.expiry_sum_ms, totals.expiring as i128);
         let mean_ms = if count == 0 {
             0
         } else {
@@ -126,22 +121,6 @@ impl Keyspace {
             staged: staged
                 .map(|(prefix, &slot)| (prefix.clone(), freeze(slot as usize).collect()))
                 .collect(),
-        }
-    }
-
-    /// Creates a sampler for the keys of a database.
-    #[must_use]
-    pub fn sampler(&self, database: usize) -> Sampler<'_> {
-        let mut end = 0;
-        let tables = self
-            .served_slots()
-            .filter_map(|slot| self.partitions[slot].tables.get(database));
-        let tables = tables.filter(|table| !table.is_empty()).map(|table| {
-            end += table.len();
-            (end, table)
-        });
-        Sampler {
-            tables: tables.collect(),
         }
     }
 
@@ -217,17 +196,4 @@ fn page_end(tables: &[&Table], cursor: u64, count: usize) -> u64 {
     let width = share_of(keys, wanted).min(share_of(segments, wanted * SEGMENTS_PER_KEY as u128));
     let width = u64::try_from(width.max(1)).unwrap_or(POSITION_END);
     cursor.saturating_add(width).min(POSITION_END)
-}
-
-impl<'a> Sampler<'a> {
-    /// Returns the key selected by `random`; `None` if there are no keys.
-    #[must_use]
-    pub fn random(&self, random: u64) -> Option<&'a Entry> {
-        let &(len, _) = self.tables.last()?;
-        // The table uses other bits of the number, which the multiplication mixes.
-        let mixed = u128::from(random.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-        let at = ((mixed * len as u128) >> 64) as usize;
-        let chosen = self.tables.partition_point(|&(end, _)| end <= at);
-        self.tables[chosen].1.random(random)
-    }
 }

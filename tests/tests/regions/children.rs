@@ -334,7 +334,7 @@ fn an_empty_child_disappears_and_leaves_no_record() {
 }
 
 #[test]
-fn the_children_of_a_lost_region_are_reclaimed_together() {
+fn the_children_of_a_lost_region_are_reclaimed_together_and_given_up_if_it_returns() {
     let layout = Layout::three(1).with("--request-timeout", "2000");
     let mut world = start(&layout, "PREFIX SET room: EACH :");
     for_rooms(&mut world.connect("us").unwrap(), 0..20, "SET room:#:a us");
@@ -351,4 +351,93 @@ fn the_children_of_a_lost_region_are_reclaimed_together() {
     expect(&world, "eu", "PREFIX RECLAIM room: FORCE", &Value::ok());
     expect_on(eu, "SETNX room:1:a again", &Value::Integer(1));
     assert_eq!(scan(eu, " MATCH room:*").len(), 7);
+
+    world.cluster.restart(world.node_in("us")).unwrap();
+    world
+        .cluster
+        .wait_for_output(world.node_in("us"), "its children were reclaimed")
+        .unwrap();
+    expect(&world, "us", "GET room:1:a", &Value::bytes("again"));
+    expect(&world, "us", "GET room:2:a", &Value::Null);
+    expect(&world, "us", "SET room:later:a us", &Value::ok());
+    assert_eq!(home(&world, "room:later:a"), "us");
+    assert_eq!(scan(eu, " MATCH room:*").len(), 8);
+}
+
+#[test]
+fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children() {
+    let layout = Layout::three(1).with("--request-timeout", "2000");
+    let mut world = start(&layout.owning("room:", "us"), "PREFIX SET room: EACH :");
+    for (first, region) in [(0, "eu"), (1500, "us")] {
+        let client = &mut world.connect(region).unwrap();
+        for_rooms(client, first..first + 1500, "SET room:#:a old");
+    }
+    world.cluster.kill(world.node_in("us")).unwrap();
+    let eu = &mut world.connect("eu").unwrap();
+    let is_reclaimed = || {
+        let answer = eu.run("PREFIX RECLAIM room: FORCE")?;
+        ensure!(answer == Value::ok(), "{answer:?}");
+        Ok(())
+    };
+    world
+        .wait_for("nothing is reclaimed", is_reclaimed)
+        .unwrap();
+    expect_on(eu, "SETNX room:2000:a again", &Value::Integer(1));
+
+    world.cluster.restart(world.node_in("us")).unwrap();
+    world.wait_until_serving().unwrap();
+    world
+        .cluster
+        .wait_for_output(world.node_in("us"), "was declared lost")
+        .unwrap();
+    wait_for_info(&world, "us", "children_served:0");
+    let us = &mut world.connect("us").unwrap();
+    expect_on(us, "GET room:2000:a", &Value::bytes("again"));
+    assert_eq!(
+        for_rooms(us, 0..1500, "GET room:#:a"),
+        vec![Value::bytes("old"); 1500]
+    );
+}
+
+#[test]
+fn the_members_of_a_group_with_thousands_of_children_agree_on_digests() {
+    let world = start(&Layout::three(2), "PREFIX SET room: EACH :");
+    let us = &mut world.connect("us").unwrap();
+    for_rooms(us, 0..2500, "SET room:#:a 1");
+    // One entry each, so that a digest is taken and compared. A member that differs stops.
+    for count in 2..1200 {
+        expect_on(us, "INCR room:0:a", &Value::Integer(count));
+    }
+    for node in world.nodes_of("us") {
+        let client = &mut world.cluster.connect(node).unwrap();
+        expect_on(client, "GET room:0:a", &Value::bytes("1199"));
+    }
+    let drawn = BTreeSet::from_iter(for_rooms(us, 0..20, "RANDOMKEY").iter().map(Value::text));
+    assert!(
+        drawn.len() > 10 && drawn.iter().all(|it| it.starts_with("room:")),
+        "{drawn:?}"
+    );
+}
+
+#[test]
+fn a_pipeline_founds_its_children_together_although_other_keys_are_between() {
+    let world = start(&Layout::three(1), "PREFIX SET room: EACH :");
+    let us = &mut world.connect("us").unwrap();
+    let lines = (0..20).flat_map(|it| [format!("SET room:{it}:a 1"), "INCR ap:n".to_owned()]);
+    // The pipeline comes to a halt at its second request, which needs ap.
+    world.set_around("ap", Rule::HELD);
+    us.send(
+        &lines
+            .flat_map(|it| request(it.split(' ')))
+            .collect::<Vec<_>>(),
+    )
+    .unwrap();
+    wait_for_info(&world, "us", "children_served:20");
+    world.set_around("ap", Rule::OPEN);
+    for count in 1..=20 {
+        assert_eq!(
+            [us.read().unwrap(), us.read().unwrap()],
+            [Value::ok(), Value::Integer(count)]
+        );
+    }
 }

@@ -25,6 +25,7 @@
 
 mod advice;
 pub mod bootstrap;
+mod child_audit;
 mod convoy;
 pub(crate) mod copy;
 mod demand;

@@ -109,6 +109,8 @@ pub struct Reclaim<'a> {
     /// Groups that did not answer. Each is waited for only once.
     silent: BTreeSet<GroupId>,
     now_ms: u64,
+    /// The prefixes with `EACH`.
+    parents: Vec<Vec<u8>>,
 }
 
 impl<'a> Reclaim<'a> {
@@ -119,7 +121,14 @@ impl<'a> Reclaim<'a> {
             groups,
             silent: BTreeSet::new(),
             now_ms,
+            parents: Vec::new(),
         }
+    }
+
+    /// Names the prefixes with `EACH`.
+    #[must_use]
+    pub fn with_parents(self, parents: Vec<Vec<u8>>) -> Self {
+        Self { parents, ..self }
     }
 
     /// Determines what is lost of a prefix, and what would be done. `parent` owns the parent
@@ -164,6 +173,15 @@ impl<'a> Reclaim<'a> {
         let below = below.filter(|it| is_child_epoch(it.epoch));
         concerned
             .extend(below.flat_map(|it| it.moving.map(|it| it.to).into_iter().chain([it.group])));
+        // Only a lost parent knew which of the silent groups have children. Their keys will count as
+        // absent, so these groups are lost, too.
+        let mut parents = self
+            .parents
+            .iter()
+            .filter_map(|it| words.get(it.as_slice()));
+        if !concerned.is_disjoint(&self.silent) && parents.any(|it| it.holder.is_none()) {
+            concerned.extend(&self.silent);
+        }
         let lost: BTreeSet<GroupId> = concerned.intersection(&self.silent).copied().collect();
         let silent = self.silent.difference(&lost).copied().collect();
         let is_due = !lost.is_empty() || own.iter().any(|(_, word)| word.is_half_reclaimed());
@@ -238,10 +256,14 @@ impl<'a> Reclaim<'a> {
             }
         }
         let children = Vec::from_iter(plan.takeovers.iter().filter(is_simple));
-        for some in children
-            .chunk_by(|a, b| a.heir == b.heir)
-            .flat_map(|it| it.chunks(LOCATED_MAX))
-        {
+        let batches = children.chunk_by(|a, b| a.heir == b.heir);
+        let mut batches = batches.flat_map(|it| it.chunks(LOCATED_MAX)).peekable();
+        while let Some(some) = batches.next() {
+            // A group that has returned meanwhile looks at its children again after this leap.
+            let is_last = batches
+                .peek()
+                .is_none_or(|next| next[0].heir != some[0].heir);
+            let fence = if is_last { fence + LEAP } else { fence };
             let steps = some.iter().map(|it| {
                 let order = Order::new("_RECLAIM", &it.prefix)
                     .number(it.epoch)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{Authority, FamilyStage, Phase};
+use bailiwick_state_machine::authority::{Authority, FamilyStage, Phase, is_reclaimed};
 use bailiwick_state_machine::commands::lookup_logged;
 use bailiwick_state_machine::state::State;
 use xxhash_rust::xxh3::xxh3_64;
@@ -18,7 +18,7 @@ use super::demand::{SLICES, Streaks};
 use super::room::{self, RoomScope};
 use super::source::SMALL_CHILD_BYTES;
 use super::step::{End, Order};
-use super::{Handoffs, order};
+use super::{Handoffs, child_audit, order};
 use crate::directory::{SurveyOrder, View, choose_home};
 use crate::group::Group;
 use crate::node_core::NodeCore;
@@ -206,10 +206,9 @@ fn move_children<'a>(
     }
 }
 
-/// Whether a group has empty children, or remembers some that have left.
+/// Whether a group has children, or remembers some that have left.
 pub(super) fn needs_sweep(state: &State) -> bool {
-    state.authority.departed_children(b"").next().is_some()
-        || state.authority.served_children() > 0 && empty_children(state).next().is_some()
+    state.authority.remembered_children() > 0 || state.authority.served_children() > 0
 }
 
 /// Lets the children of a group disappear that stay empty, and forgets those that have left.
@@ -219,6 +218,7 @@ pub(super) fn sweep(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> End 
     let Some(directory) = node.cluster_node().map(|it| &it.directory) else {
         return End::Done;
     };
+    raise_floors(node, group, &directory.snapshot());
     if !handoffs.pause(SWEEP_EVERY) || !group.standing().leads() {
         return End::Done;
     }
@@ -246,25 +246,48 @@ pub(super) fn sweep(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> End 
             .or_default()
             .push(order);
     }
-    let heads = heads_of_departed(&state.authority, &view);
     drop(state);
     // What fails is found again by the next look.
     for (parent, steps) in vacated.into_iter().filter(|it| !node.seems_lost(it.0)) {
         let _ = (steps.chunks(LOCATED_MAX))
             .try_for_each(|it| order::run(node, parent, &pack(it.to_vec())).map(drop));
     }
-    for (head, parent) in heads.into_iter().filter(|it| !node.seems_lost(it.1)) {
-        let question = Order::new("_FLOOROF", &head)
-            .group(group.id())
-            .into_command();
-        if let Ok(Reply::Integer(floor @ 1..)) = order::run(node, parent, &question) {
-            let raise = Order::new("_FLOOR", &head)
-                .number(floor as u64)
-                .into_command();
-            while order::run(node, group.id(), &raise) == Ok(Reply::Integer(1)) {}
-        }
-    }
     End::Done
+}
+
+/// Asks the owners of the parents for their floors, to forget the children that have left, and to give
+/// up those that were reclaimed. What fails is tried again by the next look.
+fn raise_floors(node: &NodeCore, group: &Group, view: &View) {
+    let state = group.state();
+    let departed = heads_of_departed(&state.authority, view);
+    let mut heads = child_audit::foreign_heads(&state.authority, view);
+    drop(state);
+    heads.extend(departed.clone());
+    for (head, parent) in heads.into_iter().filter(|it| !node.seems_lost(it.1)) {
+        let question = Order::new("_FLOOROF", &head).group(group.id());
+        let Ok(Reply::Integer(floor @ 1..)) = order::run(node, parent, &question.into_command())
+        else {
+            continue;
+        };
+        let (floor, logged) = (floor.unsigned_abs(), group.state().authority.floor(&head));
+        if parent != group.id() && is_reclaimed(logged, floor) {
+            match child_audit::audit(node, group, (&head, parent), floor) {
+                Ok(0) => {}
+                Ok(children) => tracing::warn!(
+                    prefix = %head.escape_ascii(),
+                    group = group.name(),
+                    children,
+                    "this group was declared lost, and its children were reclaimed: they are not \
+                     served here any more, and their old keys are dropped"
+                ),
+                Err(_) => continue,
+            }
+        } else if !departed.contains_key(&head) {
+            continue;
+        }
+        let raise = Order::new("_FLOOR", &head).number(floor).into_command();
+        while order::run(node, group.id(), &raise) == Ok(Reply::Integer(1)) {}
+    }
 }
 
 /// The empty children, each with its epoch and with a number that changes if it gets a key.

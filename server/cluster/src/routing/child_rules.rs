@@ -5,6 +5,7 @@ use bailiwick_replication::GroupId;
 
 use crate::directory::ChildRule;
 use crate::node_core::NodeCore;
+use crate::residency;
 
 impl NodeCore {
     /// The region that has a majority of a group's members.
@@ -16,14 +17,6 @@ impl NodeCore {
         regions.iter().find(has_majority).cloned()
     }
 
-    /// Whether the rule `WITHIN` lets keys that begin like this be in a group.
-    #[must_use]
-    pub fn may_home(&self, prefix: &[u8], group: GroupId) -> bool {
-        let (policies, regions) = (self.policies(), self.regions_of_members(group));
-        let allowed = policies.within(prefix).map(|(_, it)| it);
-        allowed.is_none_or(|allowed| regions.iter().all(|it| allowed.contains(it)))
-    }
-
     /// The groups in which the users of a region are to have keys that begin like this: those that
     /// are wholly there, or else those with a majority there.
     #[must_use]
@@ -31,7 +24,7 @@ impl NodeCore {
         let mut groups = Vec::from_iter(self.known_groups());
         groups.retain(|it| {
             self.region_of_group(*it).as_deref() == Some(region)
-                && self.may_home(prefix, *it)
+                && residency::check_group(self, &self.policies(), prefix, *it).is_ok()
                 && !self.seems_lost(*it)
         });
         let is_whole = |it: &GroupId| self.regions_of_members(*it).iter().all(|it| it == region);

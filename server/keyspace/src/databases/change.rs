@@ -3,14 +3,39 @@
 //! to be released later.
 
 use super::Keyspace;
+use super::shares::LARGE_TABLE_KEYS;
 use crate::partition::NEVER;
 use crate::{Garbage, Table};
 
-/// Numbers of keys in a database.
+/// Sums over the tables of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Totals {
     pub(crate) len: usize,
     pub(crate) expiring: usize,
+    pub(crate) expiry_sum_ms: i128,
+    pub(crate) expiring_hashes: usize,
+}
+
+impl Totals {
+    #[inline]
+    pub(super) fn of(table: &Table) -> Self {
+        Self {
+            len: table.len(),
+            expiring: table.expiring_len(),
+            expiry_sum_ms: table.expiry_sum_ms(),
+            expiring_hashes: table.expiring_hashes(),
+        }
+    }
+
+    /// Replaces what a table had `before`, which each sum includes.
+    #[inline]
+    pub(super) fn replace(&mut self, before: Self, after: Self) {
+        self.len = self.len - before.len + after.len;
+        self.expiring = self.expiring - before.expiring + after.expiring;
+        self.expiry_sum_ms += after.expiry_sum_ms - before.expiry_sum_ms;
+        self.expiring_hashes =
+            self.expiring_hashes - before.expiring_hashes + after.expiring_hashes;
+    }
 }
 
 impl Keyspace {
@@ -63,8 +88,7 @@ impl Keyspace {
         for (table, totals) in partition.tables.iter().zip(&mut self.totals) {
             self.memory_bytes -= table.memory_bytes();
             if partition.is_visible() {
-                totals.len -= table.len();
-                totals.expiring -= table.expiring_len();
+                totals.replace(Totals::of(table), Totals::default());
             }
         }
     }
@@ -75,8 +99,7 @@ impl Keyspace {
         for (table, totals) in partition.tables.iter().zip(&mut self.totals) {
             self.memory_bytes += table.memory_bytes();
             if partition.is_visible() {
-                totals.len += table.len();
-                totals.expiring += table.expiring_len();
+                totals.replace(Totals::default(), Totals::of(table));
             }
         }
     }
@@ -104,19 +127,17 @@ impl Keyspace {
         let partition = &mut self.partitions[slot];
         let is_visible = partition.is_visible();
         let table = &mut partition.tables[database];
-        let before = (table.len(), table.expiring_len(), table.memory_bytes());
+        let (before, bytes_before) = (Totals::of(table), table.memory_bytes());
         let result = change(table);
-        // Each sum includes what the table had before.
-        self.memory_bytes = self.memory_bytes - before.2 + table.memory_bytes();
+        self.memory_bytes = self.memory_bytes - bytes_before + table.memory_bytes();
         if is_visible {
-            let totals = &mut self.totals[database];
-            totals.len = totals.len - before.0 + table.len();
-            totals.expiring = totals.expiring - before.1 + table.expiring_len();
+            self.totals[database].replace(before, Totals::of(table));
         }
         let needs_listing = partition.due_ms != NEVER
             || table.expiring_len() > 0
             || table.next_field_expiry_ms().is_some()
-            || table.is_empty() != (before.0 == 0);
+            || table.is_empty() != (before.len == 0)
+            || (table.len() >= LARGE_TABLE_KEYS) != (before.len >= LARGE_TABLE_KEYS);
         if table.has_discarded() {
             let discarded = table.take_discarded().into_iter();
             self.garbage.extend(discarded.map(Garbage::Entry));

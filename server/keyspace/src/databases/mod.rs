@@ -16,6 +16,7 @@ mod field_expiries;
 mod partitions;
 mod patches;
 mod read_log;
+mod shares;
 mod sorting;
 mod taps;
 mod undo;
@@ -55,6 +56,7 @@ pub struct Keyspace {
     pub(super) ranges: RangeMap<u32>,
     sorting: Sorting,
     upkeep: upkeep::Upkeep,
+    shares: shares::Shares,
     /// Slots of the staged partitions. They are kept apart, because an arriving partition may not
     /// fit the visible ones before it has arrived as a whole.
     pub(super) staged: BTreeMap<Box<[u8]>, u32>,
@@ -113,6 +115,7 @@ impl Keyspace {
             ranges: RangeMap::default(),
             sorting: Sorting::default(),
             upkeep: upkeep::Upkeep::default(),
+            shares: shares::Shares::default(),
             staged: BTreeMap::new(),
             partitions: Vec::new(),
             vacant: Vec::new(),
@@ -412,8 +415,9 @@ impl Keyspace {
             for (table, totals) in partition.tables.iter().zip(&mut totals) {
                 table.check_invariants();
                 memory_bytes += table.memory_bytes();
-                totals.len += table.len() * usize::from(partition.is_visible());
-                totals.expiring += table.expiring_len() * usize::from(partition.is_visible());
+                if partition.is_visible() {
+                    totals.replace(Totals::default(), Totals::of(table));
+                }
                 for entry in table.iter() {
                     let found = self.find_slot(entry.key());
                     assert!(!is_visible || found == Some(slot as usize), "{entry:?}");
@@ -422,6 +426,7 @@ impl Keyspace {
             }
         }
         self.check_lists();
+        self.check_shares();
         assert_eq!(self.totals, totals);
         assert_eq!(self.memory_bytes, memory_bytes);
     }
@@ -435,12 +440,6 @@ impl Keyspace {
     /// Returns the slots of the partitions that are not arriving, by prefix.
     pub(super) fn visible_slots(&self) -> impl Iterator<Item = usize> {
         self.visible().map(|(_, &slot)| slot as usize)
-    }
-
-    /// Returns the slots of the partitions that may change, by prefix.
-    pub(super) fn served_slots(&self) -> impl Iterator<Item = usize> {
-        let slots = self.visible_slots();
-        slots.filter(|&slot| self.partitions[slot].visibility == Visibility::Served)
     }
 
     /// Returns the table that holds a key if the key exists.

@@ -124,7 +124,7 @@ impl Keyspace {
         self.finish_sorting_of(prefix);
         let slot = self.slot_of(prefix);
         self.update(slot, |partition| partition.visibility = visibility);
-        self.unname(prefix);
+        self.unname(prefix, slot as u32);
         self.name(prefix, slot as u32, visibility);
     }
 
@@ -257,7 +257,7 @@ impl Keyspace {
         let slot = self.slot_of(prefix);
         let empty = Partition::new(b"", Visibility::Staged);
         let partition = self.update(slot, |partition| std::mem::replace(partition, empty));
-        self.unname(prefix);
+        self.unname(prefix, slot as u32);
         self.vacant.push(slot as u32);
         partition
     }
@@ -287,10 +287,12 @@ impl Keyspace {
         } else {
             self.index.insert(prefix, slot);
         }
+        self.set_shared(prefix, slot, visibility != Visibility::Staged);
         self.find_only();
     }
 
-    fn unname(&mut self, prefix: &[u8]) {
+    fn unname(&mut self, prefix: &[u8], slot: u32) {
+        self.set_shared(prefix, slot, false);
         self.index.remove(prefix);
         self.staged.remove(prefix);
         if let Some((spread, range)) = SlotRange::parse(prefix) {

@@ -48,6 +48,7 @@ impl Keyspace {
     /// Brings the lists up to date with a partition.
     pub(super) fn list(&mut self, slot: usize) {
         let (partition, number) = (&mut self.partitions[slot], slot as u32);
+        self.shares.note_size(number, partition);
         let (due_ms, is_empty) = needs_of(partition);
         let listed_ms = std::mem::replace(&mut partition.due_ms, due_ms);
         if listed_ms != due_ms {

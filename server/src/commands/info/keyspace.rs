@@ -40,8 +40,7 @@ pub(crate) fn databases(node: &Node, detail: Detail) -> BTreeMap<usize, Database
             size.keys += keyspace.len_of(number) as u64;
             size.expiring += expiring;
             size.ttl_sum_ms += u128::from(expiring) * u128::from(mean_ttl_ms);
-            let tables = keyspace.tables_of(number);
-            size.expiring_hashes += tables.map(|it| it.expiring_hashes()).sum::<usize>();
+            size.expiring_hashes += keyspace.expiring_hashes_of(number);
             if detail == Detail::Structure {
                 size.structure_bytes += keyspace.structure_bytes_of(number) as u64;
             }

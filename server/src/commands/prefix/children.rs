@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::handoff::order::{self, Decision};
 use bailiwick_cluster::handoff::{Advice, advise as ask_for_advice};
+use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_frame::Encoder;
-use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{NotServed, child_of};
+use bailiwick_state_machine::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use super::open_info::text;
@@ -114,17 +114,7 @@ pub(in crate::commands) fn home(node: &Node, child: &[u8]) -> Result<Option<Row>
 /// `PREFIX MOVE` of a child. It asks no group but the parent's, to save round trips.
 pub(super) fn relocate(node: &Node, child: &[u8], to: GroupId) -> Outcome {
     let (core, group) = (&node.core, node.core.group_name(to));
-    if let Some((prefix, regions)) = core
-        .policies()
-        .within(child)
-        .filter(|_| !core.may_home(child, to))
-    {
-        return Err(CommandError::composed(format!(
-            "ERR the rule '{}' WITHIN {} does not allow group '{group}'; choose one in these regions",
-            prefix.escape_ascii(),
-            regions.join(" ")
-        )));
-    }
+    residency::check_group(core, &core.policies(), child, to)?;
     if core.seems_lost(to) {
         return Err(CommandError::composed(format!(
             "CLUSTERDOWN Group '{group}' has to take part and cannot be reached, so nothing was done"
@@ -206,18 +196,13 @@ fn page(node: &Node, head: &[u8], first: &[u8], count: usize) -> Result<Vec<Row>
     let Reply::Bulk(Some(bytes)) = ask_owner(node, &words)? else {
         return Err(UNEXPECTED);
     };
-    let (mut reader, mut rows) = (Reader::new(&bytes), Vec::new());
-    while !reader.is_done() {
-        let mut row = || {
-            Some(Row {
-                prefix: reader.string().ok()?.to_vec(),
-                epoch: reader.varint().ok()?,
-                group: GroupId(reader.varint().ok()?.try_into().ok()?),
-            })
-        };
-        rows.push(row().ok_or(UNEXPECTED)?);
-    }
-    Ok(rows)
+    let records = ChildRecord::decode_page(&bytes).map_err(|_| UNEXPECTED)?;
+    let rows = records.into_iter().map(|it| Row {
+        prefix: it.child,
+        epoch: it.epoch,
+        group: it.group,
+    });
+    Ok(rows.collect())
 }
 
 /// Asks the group that the directory names for the first argument, until it is the right one.

@@ -58,7 +58,10 @@ pub(crate) fn reclaim(context: &mut NodeContext<'_>) -> NodeOutcome {
         let view = directory.snapshot();
         let groups = view.groups().map(|group| group.id).collect();
         let mut ask = |group, command: &[Vec<u8>]| order::run(&node.core, group, command);
-        let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node));
+        let policies = node.core.policies().clone();
+        let parents = policies.iter().filter(|(_, policy)| policy.each.is_some());
+        let parents = parents.map(|(prefix, _)| prefix.to_vec()).collect();
+        let mut reclaim = Reclaim::new(&mut ask, groups, time_ms(&node)).with_parents(parents);
         let plan = plan(&node, &prefix, &mut reclaim)?;
         let deciders = LostDeciders::of(&node.core, &plan);
         let in_doubt = deciders.describe()?;

@@ -15,8 +15,9 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_keyspace::PrefixMap;
+use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::{Keyspace, PrefixMap, Sampler};
 use bailiwick_replication::GroupId;
 
 use super::family::{FamilyStage, is_child_epoch};
@@ -25,6 +26,9 @@ use super::{Authority, Delegated, Departed, Domain, Effect, Moving, Owned, Phase
 
 /// Maximum number of changes under way towards one group. Further ones wait.
 const PENDING_MAX: u64 = 16_384;
+/// See [`Authority::has_many_children`]. Digests and `RANDOMKEY` depend on it, so it is part of the
+/// log's format.
+const MANY_CHILDREN: u64 = 2048;
 
 /// What a group keeps about children besides their domains.
 #[derive(Clone, Debug, Default)]
@@ -59,6 +63,30 @@ pub enum ChildHome {
     At(GroupId),
     /// This group serves it once it has adopted it at this epoch.
     Founded(GroupId, u64),
+}
+
+/// A child with its home, as the owner of its parent lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChildRecord {
+    pub child: Vec<u8>,
+    pub epoch: u64,
+    pub group: GroupId,
+}
+
+impl ChildRecord {
+    /// Parses the reply of `_CHILDREN`.
+    pub fn decode_page(page: &[u8]) -> Result<Vec<Self>, DecodeError> {
+        let (mut reader, mut records) = (Reader::new(page), Vec::new());
+        while !reader.is_done() {
+            let malformed = DecodeError::Malformed(reader.at());
+            records.push(Self {
+                child: reader.string()?.to_vec(),
+                epoch: reader.varint()?,
+                group: GroupId(reader.varint()?.try_into().map_err(|_| malformed)?),
+            });
+        }
+        Ok(records)
+    }
 }
 
 /// The kinds of changes of a child.
@@ -130,6 +158,21 @@ impl Authority {
     #[must_use]
     pub fn served_children(&self) -> u64 {
         self.children.served
+    }
+
+    /// Whether it serves so many children that frequent work must not look at each.
+    #[must_use]
+    pub fn has_many_children(&self) -> bool {
+        self.children.served > MANY_CHILDREN
+    }
+
+    /// Creates a sampler for a database of this group, at a cost that does not grow with its children.
+    #[must_use]
+    pub fn sampler<'k>(&self, keyspace: &'k Keyspace, database: usize) -> Sampler<'k> {
+        match self.has_many_children() {
+            true => keyspace.rough_sampler(database),
+            false => keyspace.sampler(database),
+        }
     }
 
     /// Returns the number of children that have come or gone with their keys.
@@ -276,6 +319,32 @@ impl Authority {
         self.put(child, domain);
         self.remember_end(child, epoch);
         Effect::Release
+    }
+
+    /// Gives up a child that was reclaimed while this group was away, if it still has it at `epoch`.
+    pub fn yield_child(&mut self, child: &[u8], epoch: u64) -> Effect {
+        if !self.has_child_at(child, epoch) {
+            return Effect::None;
+        }
+        let mut domain = self.domain_or_empty(child);
+        domain.owned = None;
+        self.put(child, domain);
+        self.remember_end(child, epoch);
+        self.children.moves += 1;
+        Effect::Release
+    }
+
+    /// Whether this group has the keys of a child at this epoch.
+    #[must_use]
+    pub fn has_child_at(&self, child: &[u8], epoch: u64) -> bool {
+        let owned = self.domain_or_empty(child).owned;
+        is_child_epoch(epoch) && owned.is_some_and(|it| it.epoch == epoch)
+    }
+
+    /// Returns the epoch below which all changes of the children that begin with `head` are over.
+    #[must_use]
+    pub fn floor(&self, head: &[u8]) -> u64 {
+        self.children.floor_of(head)
     }
 
     /// Records that a change of a child is over. With `is_served`, its home serves it at `epoch`.

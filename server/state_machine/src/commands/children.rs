@@ -7,7 +7,7 @@ use super::key_change::ChangeKind;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 
-use super::authority::{MALFORMED, apply_effect, drain_locks, group_at, number};
+use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
 use super::{
     Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
     spread,
@@ -44,6 +44,8 @@ pub(super) static COMMANDS: &[Command] = &[
     write("_adopt", 3, adopt),
     // child epoch -> 1 if it is still served, else 0.
     write("_releasechild", 3, release),
+    // child epoch -> OK. It was reclaimed, and its keys are dropped.
+    write("_yieldchild", 3, yield_child),
     // head floor -> 1 if there is more to forget, else 0.
     write("_floor", 3, floor),
 ];
@@ -257,6 +259,15 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         .is_some_and(|it| it.owned.is_some());
     out.integer(is_served.into());
     Ok(())
+}
+
+fn yield_child(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (child, epoch) = (args.arg(1), number(args, 2)?);
+    if ctx.authority.has_child_at(child, epoch) {
+        drain_locks(ctx, child)?;
+    }
+    let effect = ctx.authority.yield_child(child, epoch);
+    carry_out(ctx, args, effect, out)
 }
 
 fn floor(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -105,7 +105,7 @@ fn scan_keys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 
 /// Returns a random key that has not expired.
 pub(super) fn randomkey(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let sampler = ctx.keyspace.sampler(ctx.database);
+    let sampler = ctx.authority.sampler(ctx.keyspace, ctx.database);
     let lives = |entry: &&Entry| !entry.is_expired(ctx.now_ms);
     let drawn = (0..RANDOM_TRIES)
         .map_while(|_| sampler.random(ctx.random()))

@@ -51,7 +51,9 @@ pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
         b"_HOMEOF" | b"_OWNS" | b"_STATUS" => b"_QUESTIONS",
         b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" => b"_ARRIVALS",
         b"_MOVE" | b"_DROP" | b"_VACATE" | b"_RELEASECHILD" | b"_SETTLECHILD" | b"_LEAVE"
-        | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" => b"_STEPS",
+        | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" | b"_YIELDCHILD" => {
+            b"_STEPS"
+        }
         _ => return None,
     })
 }

@@ -6,6 +6,8 @@
 //! large the keyspace is, which bounds the cost. State that belongs to no key (counts, counters,
 //! time, origins, membership) is part of every digest.
 //!
+//! In a group with many children, the small partitions also take turns, a share at a time.
+//!
 //! The leader puts its digest into a later entry. A replica that remembers a different digest for
 //! the same index has a state that does not follow from the log, and must stop. A replica that no
 //! longer remembers that index, or does not yet because it has just loaded a checkpoint, ignores
@@ -21,7 +23,7 @@
 use std::collections::VecDeque;
 
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_keyspace::{Elements, Entry, ObjectRef, Thresholds, ValueRef};
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, Table, Thresholds, ValueRef};
 use bailiwick_replication::LogIndex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -85,15 +87,38 @@ impl Digests {
 /// Returns the digest of the slice whose turn it is at the state's index.
 pub(super) fn digest(state: &State) -> u64 {
     let round = state.applied.0 / DIGEST_EVERY;
-    let bits = slice_bits(state.keyspace.len());
+    let keyspace = &state.keyspace;
+    let keys = if state.authority.has_many_children() {
+        let bits = slice_bits(keyspace.visible_partitions()) + 1;
+        let [large, small] = keyspace.share(round, bits);
+        let of = |tables: Vec<(&[u8], usize, &Table)>, round| {
+            let keys = tables.iter().map(|(.., table)| table.len()).sum();
+            digest_slice(tables, keys, round)
+        };
+        of(large, round).wrapping_add(of(small, round >> bits))
+    } else {
+        digest_slice(keyspace.all_tables(), keyspace.len(), round)
+    };
+    let mut frame = Vec::new();
+    put_frame(&mut frame, state);
+    xxh3_64_with_seed(&frame, keys)
+}
+
+/// Sums the hashes of the keys whose turn it is, among tables with about so many `keys` in all.
+fn digest_slice<'a>(
+    tables: impl IntoIterator<Item = (&'a [u8], usize, &'a Table)>,
+    keys: usize,
+    round: u64,
+) -> u64 {
+    let bits = slice_bits(keys);
     let slice = round & ((1 << bits) - 1);
-    let mut keys = 0u64;
+    let mut sum = 0u64;
     let mut record = Vec::with_capacity(256);
-    for (prefix, database, table) in state.keyspace.all_tables() {
+    for (prefix, database, table) in tables {
         let mut add = |entry| {
             record.clear();
             put_entry(&mut record, database, entry, round);
-            keys = keys.wrapping_add(xxh3_64(&record));
+            sum = sum.wrapping_add(xxh3_64(&record));
         };
         if table.len() >= SMALL_TABLE_KEYS {
             table.iter_slice(slice, bits).for_each(add);
@@ -101,9 +126,7 @@ pub(super) fn digest(state: &State) -> u64 {
             table.iter().for_each(&mut add);
         }
     }
-    let mut frame = Vec::new();
-    put_frame(&mut frame, state);
-    xxh3_64_with_seed(&frame, keys)
+    sum
 }
 
 /// Whether a small table belongs to a slice.

@@ -4,7 +4,7 @@
 //! and again until there is room. The choice is made once, by the leading node, and is written to
 //! the log as removals by name, so replicas need not agree on access times or random numbers.
 
-use bailiwick_keyspace::{AccessClock, Entry, Keyspace, Sampler};
+use bailiwick_keyspace::{AccessClock, Entry, Sampler};
 use bailiwick_state_machine::commands::MemoryBudget;
 use bailiwick_state_machine::policy::Policies;
 use bailiwick_state_machine::state::State;
@@ -56,11 +56,7 @@ pub fn make_room(
     let mut bytes = keyspace.memory_bytes() as u64;
     let mut room = EvictionPlan::default();
     let evicts = tuning.eviction != Eviction::None && bytes > allowance.target_bytes;
-    let samplers = if evicts {
-        samplers(keyspace)
-    } else {
-        Vec::new()
-    };
+    let samplers = if evicts { samplers(state) } else { Vec::new() };
     while evicts && bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
         let Some((database, entry)) =
             choose((&samplers, policies), tuning, clock, &room, &mut random)
@@ -86,7 +82,7 @@ pub fn make_room(
 /// Returns the mean priority of the keys that would be evicted next, for comparing groups under the
 /// same policy; `None` if no key can be evicted.
 pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
-    let (samplers, none) = (samplers(&state.keyspace), EvictionPlan::default());
+    let (samplers, none) = (samplers(state), EvictionPlan::default());
     let keys = (&samplers[..], &**state.authority.policies());
     let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
         let (_, entry) = choose(keys, tuning, clock, &none, &mut || clock.random())?;
@@ -96,9 +92,11 @@ pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u
     sum.checked_div(count).map(|mean| mean as u64)
 }
 
-fn samplers(keyspace: &Keyspace) -> Vec<Sampler<'_>> {
-    let databases = 0..keyspace.databases();
-    databases.map(|it| keyspace.sampler(it)).collect()
+fn samplers(state: &State) -> Vec<Sampler<'_>> {
+    let databases = 0..state.keyspace.databases();
+    databases
+        .map(|it| state.authority.sampler(&state.keyspace, it))
+        .collect()
 }
 
 fn choose<'a>(
