@@ -84,6 +84,11 @@ impl Arguments {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
             Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
+            Self {
+                children: true,
+                transactions: true,
+                ..
+            } => Scenario::ChildTransactions(self.groups.max(3)),
             Self { children: true, .. } => Scenario::Children(self.groups.max(2)),
             Self { spread: true, .. } => Scenario::Spread(self.groups.max(2)),
             Self {

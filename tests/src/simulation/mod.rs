@@ -114,6 +114,8 @@ pub enum Scenario {
     Children(u32),
     /// A cluster of several groups, whose clients make transactions across them.
     Transactions(u32),
+    /// The same with children in place of nested prefixes.
+    ChildTransactions(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -140,6 +142,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         Scenario::Children(groups) => {
             Simulation::<Several>::run(seed, |rng| several::plan::draw_children(rng, groups))
         }
+        Scenario::ChildTransactions(groups) => Simulation::<Several>::run(seed, |rng| {
+            several::plan::draw_transacting_children(rng, seed, groups)
+        }),
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
         }

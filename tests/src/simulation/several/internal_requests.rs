@@ -188,11 +188,11 @@ impl World {
         if self.applicant().is_some() || self.found_groups(node) {
             return;
         }
-        if self.plan.transacting_clients > 0 && self.divide_keys(node) {
-            return;
-        }
         if self.plan.has_children {
             return self.order_children(node);
+        }
+        if self.plan.transacting_clients > 0 && self.divide_keys(node) {
+            return;
         }
         if self.plan.spreads && self.rng.u32(..3) > 0 {
             return self.order_spreading(node);

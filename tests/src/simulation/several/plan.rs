@@ -71,6 +71,22 @@ pub(in crate::simulation) fn draw_transacting(rng: &mut Rng, seed: u64, groups: 
     }
 }
 
+/// Draws a plan whose clients make transactions across children. Every other seed has flushes.
+pub(in crate::simulation) fn draw_transacting_children(
+    rng: &mut Rng,
+    seed: u64,
+    groups: u32,
+) -> Plan {
+    let plan = draw_transacting(rng, seed, groups);
+    Plan {
+        has_children: true,
+        spreads: false,
+        operate_ns: plan.operate_ns / 2,
+        flushes: seed.is_multiple_of(2),
+        ..plan
+    }
+}
+
 /// Changes a plan with transactions so that it has only mishaps, and a quick network. Its transactions
 /// are many, and show a bug in their protocol within a few seeds.
 pub(in crate::simulation) fn focus(plan: Plan, seed: u64) -> Plan {

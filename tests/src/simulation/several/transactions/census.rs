@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bailiwick_cluster::routing::fan_out::error_of;
-use bailiwick_cluster::routing::listing::{ListingAnswer, ListingVerdict, judge};
+use bailiwick_cluster::routing::listing::{ListingAnswer, ListingVerdict, has_all_children, judge};
 use bailiwick_cluster::transaction::{Census, GroupAccess};
 use bailiwick_frame::ReplyRef;
 use bailiwick_state_machine::commands::CommandError;
@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Asks groups until their shares fit together.
 pub(super) async fn census(gateway: &Gateway) -> Result<Census, CommandError> {
-    let mut shares = BTreeMap::new();
+    let (mut shares, mut earlier) = (BTreeMap::new(), None);
     let mut groups = gateway.known_routes().groups_with(b"");
     loop {
         let ask = |group: &_| (*group, gateway.order(*group, &[b"_COUNT"]));
@@ -28,18 +28,29 @@ pub(super) async fn census(gateway: &Gateway) -> Result<Census, CommandError> {
             let answer = ReplyRef::bulk(&reply).and_then(ListingAnswer::read);
             shares.insert(group, answer.expect("a group answers with its share").share);
         }
-        groups = match judge(shares.iter().map(|(group, share)| (*group, share))) {
-            ListingVerdict::Complete => {
+        let all = || shares.iter().map(|(group, share)| (*group, share));
+        groups = match judge(all()) {
+            ListingVerdict::Complete
+                if has_all_children(
+                    all().map(|(group, share)| (group.into(), share)),
+                    &mut earlier,
+                ) =>
+            {
                 return Ok(shares.iter().map(|it| (*it.0, it.1.encode())).collect());
             }
             ListingVerdict::Ask(more) => more,
-            ListingVerdict::Moving { .. } if gateway.is_late() => {
+            _ if gateway.is_late() => {
                 return Err(CommandError::text("TRYAGAIN Prefixes keep moving"));
             }
-            ListingVerdict::Moving { .. } => {
+            _ => {
+                // The directory does not know the homes of children.
+                let homes = all().filter(|(_, share)| share.child_moves.is_some());
+                let homes = Vec::from_iter(homes.map(|(group, _)| group));
                 shares.clear();
                 gateway.pause(PAUSE).await;
-                gateway.known_routes().groups_with(b"")
+                let mut groups = gateway.known_routes().groups_with(b"");
+                groups.extend(homes);
+                groups
             }
         };
     }

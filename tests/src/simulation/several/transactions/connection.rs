@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bailiwick_cluster::directory::ROOT_GROUP;
 use bailiwick_cluster::proposal::{Item, Proposal};
 use bailiwick_cluster::routing::Route;
+use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
 use bailiwick_cluster::transaction::{
     GroupAccess, Releases, locks_whole_groups, named_keys, reservation, run_on_all_keys, withdrawal,
@@ -186,10 +187,26 @@ impl Connection<'_> {
                 _ => None,
             };
             let next = retry_policy.next(gateway.routes().as_ref(), &proposal, &not_served);
+            let next = match next {
+                Next::Locate { mut locator, pause } => {
+                    gateway.pause(pause).await;
+                    while let Some((group, command)) =
+                        locator.request(gateway.known_routes().view())
+                    {
+                        let words = Vec::from_iter(command.iter().map(Vec::as_slice));
+                        let answered = gateway.order(group, &words).await;
+                        let answer = internal_request::answer(&answered);
+                        locator.answered(gateway.known_routes().view(), answer);
+                    }
+                    retry_policy.located(&gateway.known_routes(), &proposal, &locator)
+                }
+                next => next,
+            };
             proposal.outcome.ask_again();
             let (target, pause) = match next {
                 Next::Ask { target, pause } => (target, pause),
-                Next::FanOut | Next::Locate { .. } => break Err((proposal, met)),
+                Next::FanOut => break Err((proposal, met)),
+                Next::Locate { .. } => unreachable!("the search is over"),
                 Next::Changed => {
                     proposal.outcome.replies = b"*-1\r\n".to_vec();
                     break Ok(proposal);
