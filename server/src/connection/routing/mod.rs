@@ -4,6 +4,7 @@
 pub(super) mod across;
 pub(super) mod ask;
 mod census;
+mod companions;
 pub(super) mod fan_out;
 pub(super) mod join;
 mod listing;

@@ -14,20 +14,17 @@
 //! Invariant: a request that was not served gets exactly one reply in the end, in the place that
 //! was kept for it ([`Proposal::answered`]).
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::proposal::{Item, Proposal, Unserved};
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_cluster::routing::locator::{LOCATED_MAX, Locator};
+use bailiwick_cluster::routing::locator::Locator;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
-use bailiwick_cluster::routing::retry_policy::{keys_of, needs_homes};
-use bailiwick_frame::Encoder;
-use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_state_machine::authority::NotServed;
-use bailiwick_state_machine::authority::is_child_epoch;
 use bailiwick_state_machine::commands::CommandError;
-use std::collections::BTreeSet;
 
 use super::across;
 use super::lock_wait::LockWait;
@@ -39,7 +36,7 @@ impl Connection {
     /// Executes the unserved items where they belong. Those for which there is no time left keep
     /// the error that stands in their place.
     pub(crate) async fn reroute_unserved(&mut self, proposal: &mut Proposal) {
-        let mut companions = companions(&self.guard.worker, proposal);
+        let mut companions = self.companions(proposal);
         let (target, awaited) = (proposal.request.target, self.resumption.hand_back(proposal));
         self.note_detour();
         proposal.outcome.refused.clear();
@@ -156,43 +153,6 @@ impl Connection {
         }
         proposal
     }
-}
-
-/// Returns the children of the requests that were not served like the first, so that a pipeline for
-/// many new children waits for the owner of their parent only once.
-fn companions(worker: &Worker, proposal: &Proposal) -> BTreeSet<Vec<u8>> {
-    let routes = worker.node.core.routes();
-    let (Some(routes), Some(first)) = (
-        routes.filter(|it| it.view().children().has_rules()),
-        proposal.outcome.unserved.first(),
-    ) else {
-        return BTreeSet::new();
-    };
-    let items = &proposal.request.items;
-    let lost = proposal
-        .outcome
-        .unserved
-        .iter()
-        .filter(|it| match &it.not_served {
-            NotServed::Gone {
-                prefix,
-                group: home @ Some(_),
-                epoch,
-            } if is_child_epoch(*epoch) => {
-                routes.view().children().learn(prefix, *home);
-                false
-            }
-            NotServed::Gone { prefix, group, .. } => {
-                !prefix.is_empty() || *group != proposal.request.target.group()
-            }
-            reason => *reason == NotServed::Postponed,
-        });
-    let alike = lost
-        .map(|it| &items[it.item])
-        .filter(|it| needs_homes(it) == needs_homes(&items[first.item]));
-    let keys = alike.flat_map(|it| keys_of(&proposal.request, it));
-    let children = keys.filter_map(|key| routes.view().children().child_of(key));
-    children.take(LOCATED_MAX).map(<[u8]>::to_vec).collect()
 }
 
 /// Carries out a search for the homes of children.
