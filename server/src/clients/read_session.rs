@@ -4,6 +4,8 @@
 //! positions: its own, the last entry that this node has applied, and, while it is *vague*, the last
 //! that any proxied reply to this node has named.
 
+use std::sync::LazyLock;
+
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::near::Positions;
@@ -17,6 +19,9 @@ const NO_TOKEN: CommandError = CommandError::text(
 const BAD_MAX_AGE: CommandError =
     CommandError::text("ERR the maximum age is a number of milliseconds from 0 to 4294967295");
 
+/// Marks the tokens of this process, which end with `~process-time`.
+static PROCESS: LazyLock<String> = LazyLock::new(|| format!("{:x}", fastrand::u64(..1 << 48)));
+
 /// Part of a client, so that HTTP can reach it.
 #[derive(Clone, Debug, Default)]
 pub struct ReadSession {
@@ -26,8 +31,8 @@ pub struct ReadSession {
     /// True after requests whose positions were not noted, since they took another way than a proposal
     /// of the connection.
     pub is_vague: bool,
-    /// Time at which it was last given a token.
-    token_ns: Option<u64>,
+    /// Time at which it was last given a token of another node, or 0.
+    token_ns: u64,
 }
 
 impl ReadSession {
@@ -47,15 +52,35 @@ impl ReadSession {
     /// # Errors
     /// This is no token.
     pub fn adopt(&mut self, token: &[u8]) -> Result<(), CommandError> {
-        self.positions.adopt(token).then_some(()).ok_or(NO_TOKEN)?;
-        self.token_ns = Some(boot_ns());
+        let mut parts = token.splitn(2, |it| *it == b'~');
+        let positions = parts.next().unwrap_or_default();
+        self.positions
+            .adopt(positions)
+            .then_some(())
+            .ok_or(NO_TOKEN)?;
+        // A token of this process continues a connection that has routed keys as this one does.
+        let own = parts.next().and_then(|it| {
+            let time = str::from_utf8(it)
+                .ok()?
+                .strip_prefix(&**PROCESS)?
+                .strip_prefix('-')?;
+            u64::from_str_radix(time, 16)
+                .ok()
+                .filter(|it| *it <= boot_ns())
+        });
+        self.token_ns = self.token_ns.max(own.unwrap_or_else(boot_ns));
         Ok(())
     }
 
     /// Returns the token of all that the connection has seen and written.
     pub fn token(&mut self, core: &NodeCore) -> String {
         self.settle(core, None);
-        self.positions.token()
+        format!(
+            "{}~{}-{:x}",
+            self.positions.token(),
+            *PROCESS,
+            self.token_ns
+        )
     }
 
     /// Returns the terms for a copy of a group.
@@ -64,7 +89,10 @@ impl ReadSession {
         ReadBound {
             freshness,
             position: self.positions.get(group),
-            since_token_ns: self.token_ns.map_or(u64::MAX, |it| boot_ns() - it),
+            since_token_ns: match self.token_ns {
+                0 => u64::MAX,
+                token_ns => boot_ns() - token_ns,
+            },
         }
     }
 

@@ -94,6 +94,11 @@ fn a_reader_that_is_cut_off_answers_only_within_the_bound() {
     assert_eq!(home.call("SET cat:a new"), "+OK");
     thread::sleep(Duration::from_millis(200));
     assert_eq!(read(&mut patient, "GET cat:a"), (bulk("old"), true));
+    // Its token does as well on the same node, also when the lease is over.
+    thread::sleep(Duration::from_secs(2));
+    let mut next = session(&world, 2, LONG_AGE);
+    next.call(&format!("ROUTE TOKEN {}", token_of(&mut patient)));
+    assert_eq!(read(&mut next, "GET cat:a"), (bulk("old"), true));
     // The bound counts for the requests behind it in a pipeline.
     patient.send("READONLY MAXAGE 200\nGET cat:a\nREADONLY\nGET cat:a");
     let replies = [(); 4].map(|()| patient.read());
