@@ -112,6 +112,12 @@ impl AclLog {
         self.entries.truncate(max_entries);
     }
 
+    /// Removes the entries whose object begins with these bytes.
+    pub fn forget(&mut self, head: &[u8]) {
+        self.entries
+            .retain(|(entry, _)| !entry.object.starts_with(head));
+    }
+
     /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();

@@ -154,6 +154,11 @@ impl Hotkeys {
         })
     }
 
+    /// Drops the keys that begin with these bytes from the counts.
+    pub fn forget(&self, head: &[u8]) {
+        self.with_state(|state, _| state.tracking.iter_mut().for_each(|it| it.forget(head)));
+    }
+
     /// Returns the status of the tracking, if there is one.
     #[must_use]
     pub fn status(&self) -> Option<TrackingStatus> {

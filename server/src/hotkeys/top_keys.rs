@@ -45,6 +45,12 @@ impl TopKeys {
         );
     }
 
+    /// Drops the keys that begin with these bytes.
+    pub(super) fn forget(&mut self, head: &[u8]) {
+        self.0
+            .retain(|key, _| !key.starts_with(&head[..head.len().min(KEY_BYTES_MAX)]));
+    }
+
     fn make_room(&mut self) {
         let mut scores: Vec<u64> = self.0.values().map(|tally| tally.score).collect();
         let median = *scores.select_nth_unstable(MAX_KEYS / 2).1;

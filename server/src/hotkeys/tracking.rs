@@ -76,6 +76,11 @@ impl KeyTracking {
         self.ended = Some((self.started.elapsed().min(longest), cpu));
     }
 
+    pub(super) fn forget(&mut self, head: &[u8]) {
+        self.rankings.by_time.forget(head);
+        self.rankings.by_bytes.forget(head);
+    }
+
     fn selects(&self, key: &[u8]) -> bool {
         self.options.slots.is_empty() || self.options.slots.contains(&slot_of(key))
     }

@@ -35,6 +35,8 @@ pub(crate) fn here(node: &Node, head: &[u8]) -> Result<Holding, String> {
     }
     replace_rdb_file(node)?;
     node.slowlog.lock().forget(head);
+    node.hotkeys.forget(head);
+    node.users.log.lock().forget(head);
     if before.is_moving {
         return Err("such keys are still on their way; see PREFIX INFO".to_owned());
     }

@@ -78,6 +78,17 @@ fn obstacle(node: &Node, rule: Within<'_>, survey: &Survey) -> Option<String> {
         ));
     }
     let of_member = |group, outsider| {
+        if view
+            .open()
+            .records()
+            .any(|(_, it)| *it.prefix == *rule.prefix)
+        {
+            return format!(
+                "the home of the open prefix is group '{}', which has {outsider}. PREFIX MOVE with \
+                 GROUP closes it in a group of those regions; then open it again",
+                core.group_name(group)
+            );
+        }
         format!(
             "group '{}' has keys of it, and {outsider}; move them with PREFIX MOVE, or change the \
              members, and try again",

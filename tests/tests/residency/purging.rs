@@ -59,9 +59,14 @@ fn a_purge_leaves_nothing_at_the_old_home() {
         3,
         &[
             "CONFIG SET slowlog-log-slower-than 0",
+            "HOTKEYS START METRICS 1 NET",
             "SET us:user:7:mail marked-mail",
+            "ACL SETUSER limited on nopass +@all ~eu:*",
         ],
     );
+    let mut limited = world.cluster.lines(3);
+    limited.call("AUTH limited any");
+    assert!(limited.call("GET us:user:7:mail").starts_with("-NOPERM"));
     world.cluster.restart(2).unwrap();
     world.wait_until_serving().unwrap();
     order(&world, 4, &["PREFIX PURGE us:user:7:"]);
@@ -73,6 +78,12 @@ fn a_purge_leaves_nothing_at_the_old_home() {
             .call("SLOWLOG GET 100")
             .contains("marked-")
     );
+    for line in ["HOTKEYS GET", "ACL LOG"] {
+        assert!(
+            !world.cluster.lines(3).call(line).contains("us:user:7:mail"),
+            "{line}"
+        );
+    }
 }
 
 #[test]
