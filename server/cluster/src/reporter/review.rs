@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Placement;
+use bailiwick_state_machine::policy::{Policies, Policy};
 
 use crate::cluster_file::{Cluster, GroupEntry, PrefixEntry, SpreadRule};
 use crate::directory::{ROOT_GROUP, View};
@@ -85,13 +86,25 @@ impl Review {
             self.is_done = true;
             // A root group of an older version has no rules.
             let placement = planner::order::placement(node).unwrap_or_default();
-            tell(&cluster_node.host().cluster(), &view, &placement);
+            tell(
+                &cluster_node.host().cluster(),
+                &view,
+                &placement,
+                &node.policies(),
+            );
         }
     }
 }
 
-fn tell(cluster: &Cluster, view: &View, placement: &Placement) {
-    for found in differences(cluster, view, placement) {
+fn tell(cluster: &Cluster, view: &View, placement: &Placement, policies: &Policies) {
+    let rules = cluster
+        .prefixes
+        .iter()
+        .filter_map(|entry| policy_differs(entry, policies));
+    for found in differences(cluster, view, placement)
+        .into_iter()
+        .chain(rules)
+    {
         tracing::warn!(
             file = found.file,
             cluster = found.cluster,
@@ -129,6 +142,46 @@ fn differences(cluster: &Cluster, view: &View, placement: &Placement) -> Vec<Dif
     let spreads = cluster.prefixes.iter();
     let spreads = spreads.filter_map(|entry| spread_differs(entry, cluster, view, placement));
     groups.chain(prefixes).chain(spreads).collect()
+}
+
+fn policy_differs(entry: &PrefixEntry, policies: &Policies) -> Option<Difference> {
+    let (wanted, none) = (&entry.policy, Policy::default());
+    let known = policies.own(entry.prefix.as_bytes()).unwrap_or(&none);
+    let follows = |it: &Policy| it.each.is_some_and(|each| each.follow_seconds.is_some());
+    let removals = [
+        (
+            "WITHIN NO",
+            known.within.is_some() && wanted.within.is_none(),
+        ),
+        (
+            "READERS NO",
+            known.readers.is_some() && wanted.readers.is_none(),
+        ),
+        ("EACH NO", known.each.is_some() && wanted.each.is_none()),
+        (
+            "FOLLOW NO",
+            follows(known) && wanted.each.is_some() && !follows(wanted),
+        ),
+    ];
+    let removals = removals
+        .into_iter()
+        .filter(|it| it.1)
+        .map(|it| it.0.to_owned());
+    let words = Vec::from_iter(
+        (*wanted != none)
+            .then(|| wanted.to_string())
+            .into_iter()
+            .chain(removals),
+    );
+    let shown = |it: &Policy| match *it == none {
+        true => "no rules".to_owned(),
+        false => format!("the rules {it}"),
+    };
+    (wanted != known).then(|| Difference {
+        file: format!("prefix '{}' has {}", entry.prefix, shown(wanted)),
+        cluster: format!("it has {}", shown(known)),
+        command: format!("PREFIX SET {:?} {}", entry.prefix, words.join(" ")),
+    })
 }
 
 fn spread_differs(
@@ -305,6 +358,25 @@ mod tests {
     fn commands(file: &str, view: &View) -> Vec<String> {
         let found = differences(&cluster(file), view, &Placement::default()).into_iter();
         found.map(|difference| difference.command).collect()
+    }
+
+    #[test]
+    fn rules_that_differ_are_named_with_the_command_that_applies_the_file() {
+        use bailiwick_state_machine::policy::PolicyChange;
+        let change = |text: &str| {
+            let words = Vec::from_iter(text.split(' ').map(str::as_bytes));
+            PolicyChange::parse(&words, &|it| it == b"eu" || it == b"us").unwrap()
+        };
+        let entry = PrefixEntry {
+            prefix: "a:".to_owned(),
+            group: "root".to_owned(),
+            spread: None,
+            policy: change("WITHIN eu").apply(Policy::default()).unwrap(),
+        };
+        let known = |text| Policies::default().with(b"a:", &change(text)).unwrap();
+        assert_eq!(policy_differs(&entry, &known("WITHIN eu")), None);
+        let found = policy_differs(&entry, &known("READERS us")).unwrap();
+        assert_eq!(found.command, r#"PREFIX SET "a:" WITHIN eu READERS NO"#);
     }
 
     #[test]

@@ -64,6 +64,16 @@ pub(super) fn check(toml: &mut Toml<'_>, tables: &[Entry<'_>], cluster: &Cluster
                 format!("prefix {prefix:?}: no node has the region {region:?}"),
             );
         }
+        if let Some((parent, _)) = policies.each(prefix.as_bytes())
+            && (parent != prefix.as_bytes() || entry.spread.is_some())
+        {
+            let message = format!(
+                "prefix {prefix:?}: \"{}\" has each, so it cannot be spread or have other prefixes \
+                 below it",
+                parent.escape_ascii()
+            );
+            toml.fault(table.at, message);
+        }
         let Some((at, allowed)) = policies.within(prefix.as_bytes()) else {
             continue;
         };

@@ -574,3 +574,27 @@ fn each_fault_of_a_rule_is_told() {
         );
     }
 }
+
+#[test]
+fn rules_of_prefixes_are_read_and_those_that_cannot_hold_are_refused() {
+    let file = |rest: &str| format!("{GOOD}[[prefix]]\nprefix = \"room:\"\ngroup = \"us\"\n{rest}");
+    let cluster = Cluster::parse(&file("within = [\"us\"]\neach = \":\"\nfollow = 60")).unwrap();
+    let policy = cluster.prefixes[2].policy.to_string();
+    assert!(
+        policy.starts_with("WITHIN us EACH") && policy.ends_with("FOLLOW 60"),
+        "{policy}"
+    );
+    for (rest, reason) in [
+        ("within = [\"eu\"]", "outside within"),
+        ("readers = [\"ap\"]", "no node has the region"),
+        ("follow = 60", "needs EACH"),
+        ("each = \":\"\nspread = [\"us\"]", "cannot be spread"),
+        (
+            "each = \":\"\n[[prefix]]\nprefix = \"room:1\"\ngroup = \"us\"",
+            "other prefixes below",
+        ),
+    ] {
+        let refusal = refusal(&file(rest));
+        assert!(refusal.contains(reason), "{rest}: {refusal}");
+    }
+}
