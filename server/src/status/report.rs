@@ -178,7 +178,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         memory: Some(MemoryReport {
             used_bytes: node.used_memory_bytes(),
             max_bytes: settings.maxmemory_bytes,
-            evicts: settings.maxmemory_policy != EvictionPolicy::NoEviction,
+            evicts: settings.maxmemory_policy != EvictionPolicy::NoEviction && !is_pinned(node),
         }),
         disk: of_disk(node),
         round_trip_us: round_trips(node),
@@ -190,6 +190,18 @@ pub(super) fn of(node: &Node) -> NodeReport {
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),
         plan: node.planner.last_plan().map(|plan| PlanReport::of(&plan)),
     }
+}
+
+/// Whether the node is at its limit with keys that the policy spares, such as `FRESH` ones.
+fn is_pinned(node: &Node) -> bool {
+    (1..=node.used_memory_bytes()).contains(&node.settings.load().maxmemory_bytes)
+        && node.core.open_prefixes.keys_by_database().is_empty()
+        && !node
+            .core
+            .group_replicas
+            .all()
+            .values()
+            .any(|it| it.has_victims())
 }
 
 fn placement(node: &Node) -> Option<Placement> {

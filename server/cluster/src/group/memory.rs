@@ -283,7 +283,13 @@ impl Group {
     /// Whether this node leads the group, and finds a key that the policy would evict.
     #[must_use]
     pub fn can_evict(&self) -> bool {
-        self.standing().leads() && self.coldness().is_some()
+        self.standing().leads() && self.has_victims()
+    }
+
+    /// Whether it finds a key that the policy would evict.
+    #[must_use]
+    pub fn has_victims(&self) -> bool {
+        self.coldness().is_some()
     }
 
     /// Runs one step of a walk over the keyspace's memory. It does not wait for a script.
