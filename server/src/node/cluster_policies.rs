@@ -22,7 +22,7 @@ static KIND: TableKind = TableKind {
     of_root: |state| state.authority.policies().table(),
 };
 
-const OUTDATED: CommandError = CommandError::text(
+pub(crate) const RULES_NEED_UPGRADE: CommandError = CommandError::text(
     "ERR Rules of prefixes need level 7; upgrade all nodes, and run CLUSTER UPGRADE FINISH",
 );
 
@@ -87,6 +87,6 @@ impl Node {
             let present = self.core.policies().clone();
             Ok((present.version(), edit(&present)?.table().content.clone()))
         })?;
-        is_stored.then_some(()).ok_or(OUTDATED)
+        is_stored.then_some(()).ok_or(RULES_NEED_UPGRADE)
     }
 }

@@ -49,6 +49,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub use cluster_policies::ClusterPolicies;
+pub(crate) use cluster_policies::RULES_NEED_UPGRADE;
 pub use cluster_settings::ClusterSettings;
 pub use diagnostics::DiagnosticsService;
 pub use entrance::ClusterEntrance;

@@ -184,6 +184,14 @@ fn an_upgrade_is_taken_back_and_done_again() {
             refusal.ends_with("older version: node 2, node 3"),
             "{refusal}"
         );
+        for rule in [
+            "SET eu: WITHIN local",
+            "SET eu: READERS local",
+            "SET room: EACH :",
+        ] {
+            let refusal = expect_error(&it.cluster, 1, &format!("PREFIX {rule}"), "ERR");
+            assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
+        }
         it.change_build(2, None);
         it.change_build(3, None);
 

@@ -120,7 +120,15 @@ pub(super) fn relocate(node: &Node, child: &[u8], to: GroupId) -> Outcome {
             "CLUSTERDOWN Group '{group}' has to take part and cannot be reached, so nothing was done"
         )));
     }
-    order::log_decision(core, child, Decision::Move(to))
+    order::log_decision(core, child, Decision::Move(to)).map_err(|error| {
+        match error.to_string().starts_with("NOPREFIX") {
+            true => CommandError::composed(format!(
+                "NOPREFIX The child '{}' does not exist; its first write creates it",
+                child.escape_ascii()
+            )),
+            false => error,
+        }
+    })
 }
 
 /// Refuses `EACH` for a prefix that cannot have children, and creates the prefix if it is new.
@@ -152,11 +160,9 @@ pub(super) fn prepare_each(node: &Node, prefix: &[u8]) -> Outcome {
     stage(node, prefix).map(drop)
 }
 
-/// Waits until new children of a prefix begin in their writers' regions, unless that takes long.
-pub(super) fn await_each(node: &Node, prefix: &[u8]) {
-    wait(node, || {
-        !stage(node, prefix).is_ok_and(|it| it != "founding")
-    });
+/// Waits until the family of a prefix has reached a stage; false if that takes too long.
+pub(super) fn await_stage(node: &Node, prefix: &[u8], wanted: &str) -> bool {
+    wait(node, || stage(node, prefix).is_ok_and(|it| it == wanted))
 }
 
 /// Refuses to drop a prefix that has children, or may get some.
@@ -176,11 +182,15 @@ pub(super) fn check_drop(node: &Node, prefix: &[u8]) -> Outcome {
     }
 }
 
-fn wait(node: &Node, is_over: impl Fn() -> bool) {
+fn wait(node: &Node, is_over: impl Fn() -> bool) -> bool {
     let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
-    while !is_over() && Instant::now() < until {
+    while !is_over() {
+        if Instant::now() >= until {
+            return false;
+        }
         std::thread::sleep(LOOK_AGAIN);
     }
+    true
 }
 
 fn stage(node: &Node, prefix: &[u8]) -> Result<String, CommandError> {

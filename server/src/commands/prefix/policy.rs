@@ -9,7 +9,7 @@ use bailiwick_cluster::planner;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
 use bailiwick_frame::Encoder;
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::policy::{Policies, Policy, PolicyChange, PolicyError, is_rule_name};
 
@@ -17,7 +17,7 @@ use super::open_info::text;
 use super::readers::ReaderList;
 use super::{is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
-use crate::node::Node;
+use crate::node::{Node, RULES_NEED_UPGRADE};
 use crate::residency::rule;
 
 /// Interval for looking whether a new prefix has arrived.
@@ -173,18 +173,62 @@ impl PolicyReport {
 
 /// Like [`apply`], with what the prefix needs before and after a rule `EACH`.
 fn enact(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
-    if !matches!(change.delimiter, Some(Some(_))) {
-        return apply(node, prefix, change);
-    }
-    node.core.policies().with(prefix, change).map_err(refused)?;
-    super::children::prepare_each(node, prefix)?;
+    let before = node.core.policies().clone();
+    before.with(prefix, change).map_err(refused)?;
+    refuse_inherited(&before, prefix, change)?;
+    let had_each = before.own(prefix).is_some_and(|it| it.each.is_some());
+    let stage = match change.delimiter {
+        Some(Some(_)) => super::children::prepare_each(node, prefix).map(|()| Some("founding"))?,
+        Some(None) if had_each => Some("none"),
+        _ => None,
+    };
     apply(node, prefix, change)?;
-    super::children::await_each(node, prefix);
+    match stage.filter(|it| !super::children::await_stage(node, prefix, it)) {
+        Some("none") => Err(CommandError::text(
+            "UNCERTAIN The rule was removed, but not all children have returned to the prefix yet. \
+             They do as soon as their groups can be reached; see children_assigned in INFO cluster",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses to remove a rule that only a shorter prefix has, since it would go on to hold.
+fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -> Outcome {
+    let removed = [
+        (
+            "WITHIN",
+            change.within == Some(None),
+            policies.within(prefix).map(|it| it.0),
+        ),
+        (
+            "READERS",
+            change.readers == Some(None),
+            policies.readers(prefix).map(|it| it.0),
+        ),
+        (
+            "EACH",
+            change.delimiter == Some(None),
+            policies.each(prefix).map(|it| it.0),
+        ),
+    ];
+    for (rule, is_removed, holder) in removed {
+        if let Some(holder) = holder.filter(|it| is_removed && *it != prefix) {
+            return Err(CommandError::composed(format!(
+                "ERR '{}' inherits {rule} from '{}', and cannot be exempt from it; change the rule there",
+                prefix.escape_ascii(),
+                holder.escape_ascii()
+            )));
+        }
+    }
     Ok(())
 }
 
 fn parse(node: &Node, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
     order::cluster_node(&node.core)?;
+    // This comes before a prefix is created for them.
+    if node.core.lasting_level() < Level::V7 {
+        return Err(RULES_NEED_UPGRADE);
+    }
     let change = PolicyChange::parse(words, &|word| is_region(node, word)).map_err(refused)?;
     (change.regions()).try_for_each(|region| planner::order::check_region(&node.core, region))?;
     Ok(change)
