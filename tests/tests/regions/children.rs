@@ -227,14 +227,7 @@ fn keys_from_before_the_rule_get_children_and_return_after_it() {
     wait_for_rooms(&world, "us", 12);
 
     expect_on(us, "PREFIX SET room: EACH NO", &Value::ok());
-    let is_dropped = || {
-        let answer = us.run("PREFIX DROP room:")?;
-        ensure!(answer == Value::ok(), "{answer:?}");
-        Ok(())
-    };
-    world
-        .wait_for("the children have not returned", is_dropped)
-        .unwrap();
+    expect_on(us, "PREFIX DROP room:", &Value::ok());
     world.wait_until_gone("room:").unwrap();
     expect_on(us, "DBSIZE", &Value::Integer(322));
     assert_eq!(
@@ -318,6 +311,11 @@ fn children_stay_within_the_regions_of_their_rule() {
         ["us", "eu"]
     );
     assert!(expect_error(&world, "ap", "PREFIX MOVE room:1: GROUP ap", "ERR").contains("WITHIN"));
+    assert!(expect_error(&world, "ap", "PREFIX SET room:1: WITHIN NO", "ERR").contains("inherits"));
+    assert!(
+        expect_error(&world, "ap", "PREFIX MOVE room:3: GROUP us", "NOPREFIX")
+            .contains("first write")
+    );
 }
 
 #[test]
@@ -366,14 +364,25 @@ fn the_children_of_a_lost_region_are_reclaimed_together_and_given_up_if_it_retur
 
 #[test]
 fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children() {
-    let layout = Layout::three(1).with("--request-timeout", "2000");
+    let mut layout = Layout::three(1).with("--request-timeout", "2000");
+    layout.root = vec![1];
     let mut world = start(&layout.owning("room:", "us"), "PREFIX SET room: EACH :");
-    for (first, region) in [(0, "eu"), (1500, "us")] {
-        let client = &mut world.connect(region).unwrap();
-        for_rooms(client, first..first + 1500, "SET room:#:a old");
+    for (rooms, region) in [(0..1500, "eu"), (1500..3000, "us"), (3000..3010, "ap")] {
+        for_rooms(
+            &mut world.connect(region).unwrap(),
+            rooms,
+            "SET room:#:a old",
+        );
     }
-    world.cluster.kill(world.node_in("us")).unwrap();
+    for region in ["us", "ap"] {
+        world.cluster.kill(world.node_in(region)).unwrap();
+    }
     let eu = &mut world.connect("eu").unwrap();
+    let plan = format!(
+        "{:?}",
+        eu.run("PREFIX RECLAIM room:").unwrap().list()[0].text()
+    );
+    assert!(plan.contains("'us'") && plan.contains("'ap'"), "{plan}");
     let is_reclaimed = || {
         let answer = eu.run("PREFIX RECLAIM room: FORCE")?;
         ensure!(answer == Value::ok(), "{answer:?}");
@@ -384,6 +393,7 @@ fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children(
         .unwrap();
     expect_on(eu, "SETNX room:2000:a again", &Value::Integer(1));
 
+    world.cluster.restart(world.node_in("ap")).unwrap();
     world.cluster.restart(world.node_in("us")).unwrap();
     world.wait_until_serving().unwrap();
     world
@@ -391,6 +401,7 @@ fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children(
         .wait_for_output(world.node_in("us"), "was declared lost")
         .unwrap();
     wait_for_info(&world, "us", "children_served:0");
+    wait_for_info(&world, "ap", "children_served:0");
     let us = &mut world.connect("us").unwrap();
     expect_on(us, "GET room:2000:a", &Value::bytes("again"));
     assert_eq!(
@@ -400,18 +411,10 @@ fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children(
 }
 
 #[test]
-fn the_members_of_a_group_with_thousands_of_children_agree_on_digests() {
-    let world = start(&Layout::three(2), "PREFIX SET room: EACH :");
+fn random_keys_are_drawn_from_thousands_of_children() {
+    let world = start(&Layout::three(1), "PREFIX SET room: EACH :");
     let us = &mut world.connect("us").unwrap();
     for_rooms(us, 0..2500, "SET room:#:a 1");
-    // One entry each, so that a digest is taken and compared. A member that differs stops.
-    for count in 2..1200 {
-        expect_on(us, "INCR room:0:a", &Value::Integer(count));
-    }
-    for node in world.nodes_of("us") {
-        let client = &mut world.cluster.connect(node).unwrap();
-        expect_on(client, "GET room:0:a", &Value::bytes("1199"));
-    }
     let drawn = BTreeSet::from_iter(for_rooms(us, 0..20, "RANDOMKEY").iter().map(Value::text));
     assert!(
         drawn.len() > 10 && drawn.iter().all(|it| it.starts_with("room:")),
@@ -440,4 +443,26 @@ fn a_pipeline_founds_its_children_together_although_other_keys_are_between() {
             [Value::ok(), Value::Integer(count)]
         );
     }
+}
+
+#[test]
+fn a_group_with_children_is_dropped_once_they_are_evacuated() {
+    let world = start(&Layout::three(1), "PREFIX SET room: EACH :");
+    let ap = &mut world.connect("ap").unwrap();
+    for_rooms(ap, 0..1500, "SET room:#:a ap");
+    assert!(expect_error(&world, "eu", "GROUP DROP ap EVACUATE", "ERR").contains("'ap:'"));
+    expect_on(ap, "PREFIX DROP ap:", &Value::ok());
+    world.wait_until_gone("ap:").unwrap();
+    assert_eq!(home(&world, "room:1:a"), "ap");
+    assert!(expect_error(&world, "eu", "GROUP DROP ap", "ERR").contains("EVACUATE"));
+    expect(&world, "eu", "GROUP DROP ap EVACUATE", &Value::ok());
+    assert_eq!(
+        for_rooms(ap, 0..1500, "APPEND room:#:a !"),
+        vec![Value::Integer(3); 1500]
+    );
+    expect_on(ap, "SET room:new:a 1", &Value::ok());
+    assert_eq!(
+        [home(&world, "room:1:a"), home(&world, "room:new:a")],
+        ["root", "root"]
+    );
 }

@@ -85,7 +85,8 @@ fn is_obsolete((child, epoch): (&[u8], u64), records: &[ChildRecord], floor: u64
     epoch + 1 < floor && found.ok().is_none_or(|at| records[at].epoch > epoch + 1)
 }
 
-fn records_from(
+/// A page of the children below `head`, from `first` on.
+pub(super) fn records_from(
     node: &NodeCore,
     parent: GroupId,
     head: &[u8],

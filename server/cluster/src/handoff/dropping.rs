@@ -18,7 +18,7 @@
 
 use bailiwick_keyspace::codec::Reader;
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::GroupUse;
+use bailiwick_state_machine::authority::{GroupUse, UseKind};
 
 use super::step::{Answer, Order};
 use crate::group::ROOT_GROUP;
@@ -26,6 +26,9 @@ use crate::routing::internal_request::{Failure, Reply};
 
 /// Executes an internal command in some groups, and returns their answers in the same order.
 pub type AskGroups<'a> = dyn FnMut(&[GroupId], &[Vec<u8>]) -> Vec<Answer> + 'a;
+
+/// Orders some more children out of a group.
+pub type Evacuate<'a> = dyn FnMut(GroupId) -> Result<(), DropError> + 'a;
 
 /// The reason why a group was not dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +44,29 @@ pub enum DropError {
     Failed(GroupId, Failure),
 }
 
+impl DropError {
+    fn is_about_children(&self) -> bool {
+        matches!(self, Self::InUse(found) if found.kind == UseKind::HasChild)
+    }
+}
+
 /// Drops the group with this name, unless that was done before, and returns its number.
 ///
 /// # Errors
 /// The group is needed, or that cannot be ruled out.
 pub fn drop_group(ask: &mut AskGroups<'_>, name: &[u8]) -> Result<GroupId, DropError> {
+    drop_evacuated(ask, name, None)
+}
+
+/// Like [`drop_group`]. If only children are in the way, `evacuate` is called until they are gone.
+///
+/// # Errors
+/// As for [`drop_group`], or `evacuate` has failed.
+pub fn drop_evacuated(
+    ask: &mut AskGroups<'_>,
+    name: &[u8],
+    evacuate: Option<&mut Evacuate<'_>>,
+) -> Result<GroupId, DropError> {
     let (group, stamp, mut others) = match ask_root(ask, Order::new("_GROUPSTATE", name))? {
         Reply::Bulk(None) => return Err(DropError::Unknown),
         reply => read_state(&reply).ok_or_else(|| unexpected(ROOT_GROUP))?,
@@ -66,9 +87,12 @@ pub fn drop_group(ask: &mut AskGroups<'_>, name: &[u8]) -> Result<GroupId, DropE
         answering: others,
         silent: Vec::new(),
     };
-    let outcome = match dropping.find_use() {
-        Err(error) if stamp == 0 => return Err(error),
-        checked => checked.and_then(|()| dropping.carry_out(stamp | 1, last)),
+    let outcome = match (dropping.find_use(), evacuate) {
+        (Err(error), Some(evacuate)) if error.is_about_children() => (dropping
+            .evacuate(stamp | 1, evacuate))
+        .and_then(|()| dropping.carry_out(stamp | 1, last)),
+        (Err(error), _) if stamp == 0 => return Err(error),
+        (checked, _) => checked.and_then(|()| dropping.carry_out(stamp | 1, last)),
     };
     match outcome {
         // Another order may have dropped it, or only the last answer was lost.
@@ -95,6 +119,17 @@ enum Cordon {
 }
 
 impl Dropping<'_, '_> {
+    /// The cordon comes first, so that no child begins in the group or follows its users there.
+    fn evacuate(&mut self, stamp: u64, evacuate: &mut Evacuate<'_>) -> Result<(), DropError> {
+        self.cordon(stamp)?;
+        loop {
+            match self.find_use() {
+                Err(error) if error.is_about_children() => evacuate(self.group)?,
+                checked => return checked,
+            }
+        }
+    }
+
     fn carry_out(&mut self, stamp: u64, last: GroupId) -> Result<(), DropError> {
         if self.cordon(stamp)? == Cordon::Dropped {
             return Ok(());

@@ -30,6 +30,7 @@ mod convoy;
 pub(crate) mod copy;
 mod demand;
 mod dropping;
+mod evacuation;
 mod families;
 mod in_doubt;
 mod job;
@@ -64,7 +65,8 @@ use std::collections::BTreeSet;
 
 pub use advice::{Advice, advise};
 pub use convoy::Convoy;
-pub use dropping::{AskGroups, DropError, drop_group};
+pub use dropping::{AskGroups, DropError, drop_evacuated, drop_group};
+pub use evacuation::Evacuation;
 pub use families::tend_family;
 pub use in_doubt::{Survivors, attempt_list};
 pub use parent::Parent;

@@ -119,7 +119,7 @@ pub(super) fn track_users(
                 let due = streaks.add(demands, |child, region| home(child, region).is_some());
                 move_children(
                     node,
-                    group,
+                    group.id(),
                     due.iter()
                         .filter_map(|(child, region)| Some((&child[..], home(child, region)?))),
                 );
@@ -168,9 +168,10 @@ impl Places {
     }
 }
 
-fn move_children<'a>(
+/// Has the owner of their parent move children, each from one group to another. Failures are logged.
+pub(super) fn move_children<'a>(
     node: &NodeCore,
-    parent: &Group,
+    parent: GroupId,
     moves: impl Iterator<Item = (&'a [u8], (GroupId, GroupId))>,
 ) {
     let mut lanes = BTreeMap::<_, Vec<_>>::new();
@@ -187,21 +188,15 @@ fn move_children<'a>(
                 let steps = some
                     .iter()
                     .map(|it| Order::new("_MOVE", it).group(to).into_command());
-                order::run(node, parent.id(), &pack(steps.collect()))
+                order::run(node, parent, &pack(steps.collect()))
                     .map(drop)
                     .map_err(|it| it.to_string())
             })
         });
         let (from, to, children) = (node.group_name(from), node.group_name(to), children.len());
         match moved {
-            Ok(()) => tracing::info!(children, from, to, "children follow their users"),
-            Err(reason) => tracing::warn!(
-                children,
-                from,
-                to,
-                reason,
-                "children cannot follow their users"
-            ),
+            Ok(()) => tracing::info!(children, from, to, "children are to move"),
+            Err(reason) => tracing::warn!(children, from, to, reason, "children cannot move"),
         }
     }
 }

@@ -118,7 +118,9 @@ fn put_off_if_busy(error: String) -> String {
 /// Drops a group, or says why not.
 fn drop_group(node: &NodeCore, name: &str) -> Option<String> {
     let mut ask = |groups: &[GroupId], command: &[Vec<u8>]| ask_groups(node, groups, command);
-    match handoff::drop_group(&mut ask, name.as_bytes()) {
+    let mut evacuation = handoff::Evacuation::new(node);
+    let evacuate = &mut |group| evacuation.pass(group);
+    match handoff::drop_evacuated(&mut ask, name.as_bytes(), Some(evacuate)) {
         Ok(_) | Err(DropError::Unknown) => None,
         // Its last range has yet to depart, or its last verdicts to arrive.
         Err(DropError::InUse(_)) => Some(ChangeRefusal::Outdated.to_string()),

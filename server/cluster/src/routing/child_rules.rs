@@ -26,6 +26,7 @@ impl NodeCore {
             self.region_of_group(*it).as_deref() == Some(region)
                 && residency::check_group(self, &self.policies(), prefix, *it).is_ok()
                 && !self.seems_lost(*it)
+                && !self.seems_full(*it)
         });
         let is_whole = |it: &GroupId| self.regions_of_members(*it).iter().all(|it| it == region);
         if groups.iter().any(is_whole) {
@@ -61,6 +62,18 @@ impl NodeCore {
             view.children()
                 .set_time(crate::group::clock::boot_ns() / 1_000_000);
         }
+    }
+
+    /// Whether so many members have full disks that a group takes no writes.
+    fn seems_full(&self, group: GroupId) -> bool {
+        self.cluster_node().is_some_and(|node| {
+            let (heard, view) = (
+                node.cluster_members.members_snapshot(),
+                node.directory.view(),
+            );
+            let members = view.group(group).map_or(&[][..], |it| &it.members);
+            2 * members.iter().filter(|it| heard.is_full(it.node)).count() >= members.len().max(1)
+        })
     }
 
     /// The region of each member; an empty name for one that is not known.

@@ -102,3 +102,39 @@ impl Keyspace {
         partitions
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Expiry, NewValue, Visibility};
+
+    #[test]
+    fn each_small_partition_is_in_one_share_and_a_large_one_in_all() {
+        let mut keyspace = Keyspace::new(1, 7);
+        let rooms =
+            Vec::from_iter((0..LARGE_TABLE_KEYS).map(|it| format!("room:{it}:").into_bytes()));
+        for room in &rooms {
+            keyspace.add_partition(room, Visibility::Served);
+            for key in [room, &room[1..]] {
+                keyspace.set(0, key, NewValue::String(b"v"), Expiry::None, 0);
+            }
+        }
+        keyspace.drop_partition(&rooms[0]);
+        keyspace.check_invariants();
+        let mut seen = Vec::new();
+        for number in 8..16 {
+            let [large, small] = keyspace.share(number, 3);
+            assert_eq!(Vec::from_iter(large.iter().map(|it| it.0)), [b""]);
+            assert!((400..600).contains(&small.len()), "{}", small.len());
+            seen.extend(small.iter().map(|it| it.0));
+        }
+        assert_eq!(seen.len(), rooms.len() - 1);
+        assert_eq!(
+            BTreeSet::from_iter(seen),
+            rooms[1..].iter().map(Vec::as_slice).collect()
+        );
+
+        keyspace.remove(0, &rooms[0][1..]);
+        assert!(keyspace.share(0, 3)[0].is_empty());
+    }
+}

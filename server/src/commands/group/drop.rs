@@ -7,10 +7,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::handoff::{self, DropError, order};
+use bailiwick_cluster::handoff::{self, DropError, Evacuation, order};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_state_machine::authority::{GroupUse, ROOT_NAME, UseKind};
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, is_option};
 
 use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
 
@@ -19,8 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two looks at its directory.
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
-/// `GROUP DROP group`.
+/// `GROUP DROP group [EVACUATE]`.
 pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let evacuates = context.args.len() == 4 && is_option(context.args, 3, "evacuate");
+    if context.args.len() > 3 && !evacuates {
+        return Err(CommandError::Syntax);
+    }
     let (node, name) = (context.node.clone(), context.args.arg(2).to_vec());
     let shown = name[..name.len().min(SHOWN_MAX_BYTES)]
         .escape_ascii()
@@ -34,9 +38,12 @@ pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
             true => ROOT_NAME.as_bytes(),
             false => &name,
         };
-        let dropped = handoff::drop_group(
+        let mut evacuation = Evacuation::new(core);
+        let mut evacuate = |group| evacuation.pass(group);
+        let dropped = handoff::drop_evacuated(
             &mut |groups, command| order::ask_groups(core, groups, command),
             name,
+            evacuates.then_some(&mut evacuate),
         );
         let id = dropped.map_err(|error| explain(core, &shown, &error))?;
         // So the next command on this node does not see the group any more.
@@ -77,6 +84,11 @@ fn explain(node: &NodeCore, name: &str, error: &DropError) -> CommandError {
                 UseKind::Receives => {
                     format!("ERR prefix '{prefix}' is moving to group '{name}'; {wait}")
                 }
+                UseKind::HasChild => format!(
+                    "ERR group '{name}' has children of a prefix with EACH, such as '{prefix}'; add \
+                     EVACUATE to move them out, or PREFIX RECLAIM their parent if the group is lost \
+                     for good"
+                ),
                 UseKind::Decides => format!(
                     "TRYAGAIN Transactions wait for the verdicts of group '{name}'; see CLUSTER \
                      TRANSACTIONS. If it is lost for good, PREFIX RECLAIM with any prefix ends them"

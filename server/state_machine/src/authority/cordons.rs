@@ -11,7 +11,7 @@
 
 use bailiwick_replication::GroupId;
 
-use super::{AfterClosing, Authority, Delegations, OpenStage, Phase, Refusal, Reshape};
+use super::{AfterClosing, Authority, Delegations, Domain, OpenStage, Phase, Refusal, Reshape};
 
 /// What a group has to do with a prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +25,8 @@ pub enum UseKind {
     Receives,
     /// Transactions wait for its verdicts. There is no prefix.
     Decides,
+    /// The prefix is a child of one with `EACH`. Other uses are found first.
+    HasChild,
 }
 
 /// A reason why a group cannot be dropped.
@@ -46,12 +48,12 @@ impl GroupUse {
     /// Decodes the output of [`GroupUse::encode`].
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        use UseKind::{Decides, Gives, IsHome, Owns, Receives};
+        use UseKind::{Decides, Gives, HasChild, IsHome, Owns, Receives};
         let (kind, rest) = bytes.split_first()?;
         let (group, prefix) = rest.split_first_chunk()?;
         Some(Self {
             group: GroupId(u32::from_le_bytes(*group)),
-            kind: *[Owns, IsHome, Gives, Receives, Decides].get(usize::from(*kind))?,
+            kind: *[Owns, IsHome, Gives, Receives, Decides, HasChild].get(usize::from(*kind))?,
             prefix: prefix.to_vec(),
         })
     }
@@ -80,7 +82,7 @@ impl Authority {
     /// Returns a prefix that needs one of these groups, as far as this group's log knows.
     #[must_use]
     pub fn use_of(&self, groups: &[GroupId]) -> Option<GroupUse> {
-        let of_domains = self.domains().flat_map(|(prefix, domain)| {
+        let uses_of = |prefix: &[u8], domain: &Domain| {
             let (own, leaves_for) = match domain.owned.map(|owned| owned.phase) {
                 None => (None, None),
                 Some(Phase::Serving) => match self.open_stage(prefix) {
@@ -99,8 +101,13 @@ impl Authority {
                 domain.delegated.map(|it| (it.group, delegated)),
                 moving.map(|moving| (moving.to, UseKind::Receives)),
             ];
-            let uses = uses.into_iter().flatten();
-            uses.map(move |(group, kind)| (group, kind, prefix))
+            uses.into_iter().flatten()
+        };
+        let of_domains = self.domains.ordinary.iter().flat_map(|(prefix, domain)| {
+            uses_of(prefix, domain).map(move |(group, kind)| (group, kind, prefix))
+        });
+        let of_children = self.domains.children.iter().flat_map(|(child, domain)| {
+            uses_of(child, domain).map(move |(group, _)| (group, UseKind::HasChild, child))
         });
         let of_open = self.open_records().filter_map(|record| match record.after {
             AfterClosing::Move(to) => Some((to, UseKind::Receives, &record.prefix[..])),
@@ -112,7 +119,10 @@ impl Authority {
                 Reshape::Carve(to) => Some((to?, UseKind::Receives, prefix)),
                 Reshape::Gather | Reshape::Dissolve | Reshape::Fold => None,
             });
-        let mut uses = of_domains.chain(of_open).chain(of_carved);
+        let mut uses = of_domains
+            .chain(of_open)
+            .chain(of_carved)
+            .chain(of_children);
         let (group, kind, prefix) = uses.find(|(group, ..)| groups.contains(group))?;
         Some(GroupUse {
             group,

@@ -579,13 +579,13 @@ static GROUP_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "drop",
-        arity: 3,
+        arity: -3,
         flags: CHANGES_GROUP | Flag::Level7 as u32,
         group: Group::Cluster,
         since: SINCE,
         complexity: "O(N) where N is the number of groups and prefixes",
         summary: "Drops a group that has no prefixes.",
-        syntax: "group",
+        syntax: "group [EVACUATE]",
         parent: "group",
         handler: Handler::Node(NodeCommand::GroupDrop),
         ..DEFAULT

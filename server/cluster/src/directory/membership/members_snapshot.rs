@@ -6,7 +6,7 @@
 //! considered. The claims may be out of date, or false: they decide which node is asked first,
 //! never which one may answer. Lookups cannot fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_replication::{GroupId, NodeId};
 
@@ -30,6 +30,7 @@ pub struct MembersSnapshot {
     leaders: BTreeMap<GroupId, LeaderClaim>,
     cluster: BTreeMap<NodeId, Address>,
     tls: BTreeMap<NodeId, TlsAddresses>,
+    full: BTreeSet<NodeId>,
 }
 
 impl MembersSnapshot {
@@ -50,6 +51,7 @@ impl MembersSnapshot {
                 cluster: facts.cluster_tls.parse().ok(),
             };
             next.tls.insert(node, tls);
+            next.full.extend(facts.is_full.then_some(node));
             for group_replica in &facts.group_replicas {
                 if let Some(leadership) = group_replica.leads_since {
                     self.note(&mut next, group_replica.group, (leadership, node), now_ns);
@@ -69,6 +71,12 @@ impl MembersSnapshot {
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         self.tls.contains_key(&node)
+    }
+
+    /// Whether a node says that its disk takes no writes.
+    #[must_use]
+    pub fn is_full(&self, node: NodeId) -> bool {
+        self.full.contains(&node)
     }
 
     /// A node's address for Redis Cluster clients, according to the node itself.
