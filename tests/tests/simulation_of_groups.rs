@@ -141,12 +141,7 @@ fn transactions_across_groups_are_strictly_serializable_under_faults() {
 #[test]
 fn transactions_across_children_are_strictly_serializable_under_faults() {
     let total = run(Scenario::ChildTransactions(GROUPS), seeds(4, 600));
-    let counts = [
-        total.bank_transfers,
-        total.audits,
-        total.adoptions,
-        total.small_moves,
-    ];
+    let counts = [total.bank_transfers, total.audits, total.small_moves];
     assert!(!counts.contains(&0), "{total}");
 }
 

@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::open::OpenSettings;
 use bailiwick_replication::{DataDir, GroupId};
-use bailiwick_state_machine::authority::{AfterClosing, OpenStage, Phase, Place, Reshape};
+use bailiwick_state_machine::authority::{
+    AfterClosing, OpenStage, Phase, Place, Reshape, is_child_epoch,
+};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -77,7 +79,9 @@ impl GroupHolding {
             });
         let is_prefix = match authority.domain(head).and_then(|it| it.delegated) {
             Some(delegated) => Some(
-                delegated.moving.is_none_or(|it| !it.drops)
+                // A child that is still returning to its parent is about to end.
+                !is_child_epoch(delegated.epoch)
+                    && delegated.moving.is_none_or(|it| !it.drops)
                     && !authority
                         .reshapes()
                         .any(|it| it == (head, Reshape::Dissolve)),

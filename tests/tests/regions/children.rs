@@ -319,6 +319,22 @@ fn children_stay_within_the_regions_of_their_rule() {
 }
 
 #[test]
+fn a_node_that_has_missed_a_rule_founds_no_child_outside_it() {
+    let mut layout = Layout::three(1).owning("room:", "eu");
+    layout.root = vec![1];
+    let mut world = start(&layout, "PREFIX SET room: EACH :");
+    let (ap, node) = (&mut world.connect("ap").unwrap(), world.node_in("ap"));
+    expect_on(ap, "GET room:1:a", &Value::Null);
+    world.cluster.stop(node).unwrap();
+    expect(&world, "eu", "PREFIX SET room: WITHIN eu", &Value::ok());
+    ap.send(&request(["SET", "room:1:a", "1"])).unwrap();
+    world.cluster.cont(node).unwrap();
+    assert_eq!(ap.read().unwrap(), Value::ok());
+    assert_eq!(home(&world, "room:1:a"), "eu");
+    assert!(expect_error(&world, "eu", "PREFIX SET room:1: WITHIN eu", "ERR").contains("EACH"));
+}
+
+#[test]
 fn an_empty_child_disappears_and_leaves_no_record() {
     let world = start(&Layout::three(1), "PREFIX SET room: EACH :");
     let us = &mut world.connect("us").unwrap();

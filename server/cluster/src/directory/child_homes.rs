@@ -27,6 +27,8 @@ pub struct ChildRule {
     pub delimiter: Vec<u8>,
     /// The groups among which new children are divided. If there is none, the parent's takes them.
     pub groups: Vec<GroupId>,
+    /// The version of the policies by which they were chosen.
+    pub policies: u64,
 }
 
 /// The rules and the cache of a node.
@@ -79,7 +81,16 @@ impl ChildHomes {
 
     /// The group in which this node would found a child; the same on all nodes of a region.
     pub fn first_home(&self, child: &[u8]) -> Option<GroupId> {
-        choose_home(child, &self.rules.load().longest(child)?.1.groups)
+        self.choice(child).0
+    }
+
+    /// Like [`ChildHomes::first_home`], with the version of the policies by which it was chosen.
+    pub fn choice(&self, child: &[u8]) -> (Option<GroupId>, u64) {
+        let rules = self.rules.load();
+        let rule = rules.longest(child).map(|(_, rule)| rule);
+        rule.map_or((None, 0), |it| {
+            (choose_home(child, &it.groups), it.policies)
+        })
     }
 
     /// The group to ask for a key; `None` for the owner of its prefix in the directory. That one also

@@ -40,6 +40,8 @@ struct Registrar {
     child: Vec<u8>,
     from: GroupId,
     change: (ChildChange, Moving),
+    /// The version of the policies that a new home has to have.
+    policies: u64,
     steps: u8,
 }
 
@@ -79,6 +81,7 @@ impl Convoy {
             Some(ConvoyMember::Registrar(Registrar {
                 change: delegated.child_change().filter(|it| it.1.to == to)?,
                 own: state.authority.group(),
+                policies: state.authority.binding_version(child),
                 child: child.to_vec(),
                 from,
                 steps: 0,
@@ -151,7 +154,7 @@ impl Registrar {
         };
         self.steps += 1;
         match (change, self.steps, answer) {
-            (Founding, _, None) => order("_ADOPT").number(epoch).ask(to),
+            (Founding, _, None) => order("_ADOPT").number(epoch).number(self.policies).ask(to),
             (Vacating, _, None) => order("_RELEASECHILD").number(epoch).ask(to),
             (Move, _, None) => order("_LEAVE").number(epoch).group(to).ask(self.from),
             (Founding, 2, Some(Ok(_))) => settle(true),

@@ -8,6 +8,7 @@ use bailiwick_keyspace::slot_range::{prefix_of, slots_of};
 use bailiwick_keyspace::{SORT_STEP_KEYS, SlotRange};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::Phase;
+use bailiwick_state_machine::policy::Within;
 use bailiwick_state_machine::state::State;
 
 use super::progress::{Progress, Sample};
@@ -86,9 +87,13 @@ fn tend_children(
             if let Err(failure) = check_destination(handoffs, node, group, (key, to)) {
                 return End::Failed(failure.to_string());
             }
-            // They travel ahead of the keys; waiting for them would cost a round trip.
+            // Only `WITHIN` is worth the round trip that waiting for them costs, once for each version.
             let logged = group.state().authority.policies().clone();
-            drop(policies::send(node, &logged, to));
+            if Within::all(&logged).next().is_none() {
+                drop(policies::send(node, &logged, to));
+            } else if let Err(failure) = send_policies(node, group, to) {
+                return End::Failed(failure.to_string());
+            }
             Some(Convoy::departures(&group.state(), host.me().node, to))
         }
         LeaderTask::Changes(from, to) => Some(Convoy::changes(&group.state(), (from, to))),

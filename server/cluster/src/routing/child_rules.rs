@@ -46,7 +46,15 @@ impl NodeCore {
         let rules = PrefixMap::from_iter(policies.iter().filter_map(|(prefix, policy)| {
             let delimiter = vec![policy.each.as_ref()?.delimiter];
             let groups = self.homes_in(region, prefix);
-            Some((prefix.to_vec(), ChildRule { delimiter, groups }))
+            let policies = policies.version();
+            Some((
+                prefix.to_vec(),
+                ChildRule {
+                    delimiter,
+                    groups,
+                    policies,
+                },
+            ))
         }));
         if !rules.is_empty() || view.children().has_rules() {
             let heard = cluster_node.cluster_members.members_snapshot();

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{ChildHome, NotServed};
+use bailiwick_state_machine::authority::{Adoption, ChildHome, NotServed};
 
 use super::internal_request::{Failure, Reply};
 use super::steps::{pack, unpack};
@@ -18,16 +18,16 @@ pub const LOCATED_MAX: usize = 1024;
 /// Number of hints towards the owner of the parent that are followed.
 const MAX_HINTS: u32 = 3;
 
-/// Children, each with the epoch at which it is to be adopted, or 0.
-type ChildEpochs = Vec<(Vec<u8>, u64)>;
+/// Children, each with the terms of its adoption, once they are known.
+type OpenChildren = Vec<(Vec<u8>, Adoption)>;
 
 /// The search for the homes of some children.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Locator {
     creates: bool,
     /// The children that a group has yet to be asked about, or with true to adopt.
-    open: BTreeMap<(GroupId, bool), ChildEpochs>,
-    asked: ((GroupId, bool), ChildEpochs),
+    open: BTreeMap<(GroupId, bool), OpenChildren>,
+    asked: ((GroupId, bool), OpenChildren),
     hints: u32,
     /// The groups that serve the keys of the children, as far as they were found.
     pub homes: BTreeMap<Vec<u8>, GroupId>,
@@ -44,7 +44,9 @@ impl Locator {
         let mut open = BTreeMap::<_, Vec<_>>::new();
         for child in children {
             let parent = (view.home(child).1.group, false);
-            open.entry(parent).or_default().push((child.to_vec(), 0));
+            open.entry(parent)
+                .or_default()
+                .push((child.to_vec(), Adoption::default()));
         }
         Self {
             creates,
@@ -63,17 +65,17 @@ impl Locator {
         if children.len() > LOCATED_MAX {
             self.open.insert(whom, children.split_off(LOCATED_MAX));
         }
-        let step = |(child, epoch): &(Vec<u8>, u64)| {
-            let home = view.children().first_home(child).unwrap_or(group);
-            let (name, number) = match (adopts, self.creates) {
-                (true, _) => ("_ADOPT", Some(*epoch)),
-                (false, true) => ("_CLAIM", Some(home.0.into())),
-                (false, false) => ("_HOMEOF", None),
+        let step = |(child, terms): &(Vec<u8>, Adoption)| {
+            let (home, policies) = view.children().choice(child);
+            let (name, numbers) = match (adopts, self.creates) {
+                (true, _) => ("_ADOPT", vec![terms.epoch, terms.policies]),
+                (false, true) => ("_CLAIM", vec![home.unwrap_or(group).0.into(), policies]),
+                (false, false) => ("_HOMEOF", Vec::new()),
             };
-            let number = number.map(|it| it.to_string().into_bytes());
+            let numbers = numbers.iter().map(|it| it.to_string().into_bytes());
             [name.into(), child.clone()]
                 .into_iter()
-                .chain(number)
+                .chain(numbers)
                 .collect()
         };
         let command = pack(children.iter().map(step).collect());
@@ -96,7 +98,7 @@ impl Locator {
                     self.open
                         .entry((other, false))
                         .or_default()
-                        .push((child, 0));
+                        .push((child, Adoption::default()));
                     continue;
                 }
                 Err(Failure::Refused(reason)) if !reason.starts_with("PHASE") => {
@@ -107,11 +109,11 @@ impl Locator {
             };
             let home = match home {
                 None => continue,
-                Some(ChildHome::Founded(home, epoch)) => {
+                Some(ChildHome::Founded(home, terms)) => {
                     self.open
                         .entry((home, true))
                         .or_default()
-                        .push((child, epoch));
+                        .push((child, terms));
                     continue;
                 }
                 Some(ChildHome::At(home)) => Some(home),

@@ -61,8 +61,16 @@ pub enum ChildHome {
     None,
     /// This group serves it, or does so in a moment.
     At(GroupId),
-    /// This group serves it once it has adopted it at this epoch.
-    Founded(GroupId, u64),
+    /// This group serves it once it has adopted it.
+    Founded(GroupId, Adoption),
+}
+
+/// The terms on which a group adopts a child.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Adoption {
+    pub epoch: u64,
+    /// See [`Authority::binding_version`].
+    pub policies: u64,
 }
 
 /// A child with its home, as the owner of its parent lists it.
@@ -192,6 +200,15 @@ impl Authority {
         self.children.departed.len()
     }
 
+    /// Returns the version of the policies that whoever chooses or becomes the home of a child has to
+    /// know; 0 if no rule `WITHIN` holds for it.
+    #[must_use]
+    pub fn binding_version(&self, child: &[u8]) -> u64 {
+        self.policies
+            .within(child)
+            .map_or(0, |_| self.policies.version())
+    }
+
     /// Returns where a child lives, if this group owns its parent.
     pub fn home_of(&self, child: &[u8]) -> Result<ChildHome, Refusal> {
         let Some(delegated) = self.domain_or_empty(child).delegated else {
@@ -205,7 +222,10 @@ impl Authority {
                 .map(|()| home.unwrap_or(ChildHome::None));
         };
         Ok(match delegated.child_change() {
-            Some((ChildChange::Founding, moving)) => ChildHome::Founded(moving.to, moving.epoch),
+            Some((ChildChange::Founding, moving)) => {
+                let (epoch, policies) = (moving.epoch, self.binding_version(child));
+                ChildHome::Founded(moving.to, Adoption { epoch, policies })
+            }
             _ => ChildHome::At(delegated.group),
         })
     }
@@ -247,7 +267,8 @@ impl Authority {
     }
 
     /// Begins to serve a child that was founded for this group, unless that was done before.
-    pub fn adopt(&mut self, child: &[u8], epoch: u64) -> Result<Effect, Refusal> {
+    pub fn adopt(&mut self, child: &[u8], terms: Adoption) -> Result<Effect, Refusal> {
+        let epoch = terms.epoch;
         if !is_child_epoch(epoch) {
             return Err(Refusal::Invalid("this is not the epoch of a child"));
         }
@@ -256,6 +277,12 @@ impl Authority {
         }
         if self.domain_or_empty(child).owned.is_some() {
             return Err(held(child));
+        }
+        if self.policies.version() < terms.policies {
+            return Err(Refusal::Phase(
+                child.to_vec(),
+                "has rules that are not known here yet",
+            ));
         }
         self.refuse_leftovers(child, &super::Delegations::default())?;
         self.begin_to_serve(child, epoch);

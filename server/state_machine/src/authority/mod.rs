@@ -71,7 +71,7 @@ use bailiwick_keyspace::{PrefixMap, RangeMap, SlotRange};
 
 use crate::policy::Policies;
 use crate::transactions::Transactions;
-pub use children::{ChildChange, ChildHome, ChildRecord, ChildTally};
+pub use children::{Adoption, ChildChange, ChildHome, ChildRecord, ChildTally};
 pub use codec::Delegations;
 pub use cordons::{GroupUse, UseKind};
 pub use coverage::{CopyFence, Coverage, KeySet};

@@ -12,7 +12,9 @@ use super::{
     Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
     spread,
 };
-use crate::authority::{CHILD_EPOCHS, ChildHome, Effect, FamilyStage, NotServed, Refusal};
+use crate::authority::{
+    Adoption, CHILD_EPOCHS, ChildHome, Effect, FamilyStage, NotServed, Refusal,
+};
 
 /// Maximum number of departed children that one entry forgets.
 const FORGOTTEN_AT_ONCE: usize = 4096;
@@ -26,9 +28,9 @@ pub(super) static COMMANDS: &[Command] = &[
     // prefix keys -> OK. Gives children to about so many keys from before the rule, or ends a
     // family that has gathered its children.
     write("_divide", 3, divide),
-    // child group -> its home.
-    write("_claim", 3, claim),
-    // child -> its home: `none`, `group`, or `group epoch` if it has yet to be adopted.
+    // child group policies -> its home. The group was chosen by this version of the policies.
+    write("_claim", 4, claim),
+    // child -> its home: `none`, `group`, or `group epoch policies` if it has yet to be adopted.
     read("_homeof", 2, home_of),
     // child epoch -> OK.
     write("_vacate", 3, vacate),
@@ -40,8 +42,8 @@ pub(super) static COMMANDS: &[Command] = &[
     read("_children", 4, children),
     // prefix -> the stage of its family, `none`, or an error if it could not have any.
     read("_family", 2, family),
-    // For the home: child epoch -> OK.
-    write("_adopt", 3, adopt),
+    // For the home: child epoch policies -> OK.
+    write("_adopt", 4, adopt),
     // child epoch -> 1 if it is still served, else 0.
     write("_releasechild", 3, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
@@ -143,6 +145,12 @@ fn claim(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         if ctx.authority.transactions.is_whole_group_locked() {
             return Err(Refusal::NotServed(NotServed::Locked { key: Vec::new() }).into());
         }
+        // The node may not know the rule that keeps the child out of its region.
+        if number::<u64>(args, 3)? < ctx.authority.binding_version(child) {
+            return Err(
+                Refusal::Phase(child.to_vec(), "has rules that are not known there yet").into(),
+            );
+        }
         let epoch = next_epoch(ctx, child);
         let effect = ctx.authority.claim(child, to, epoch)?;
         // Clients may have cached that its keys are absent.
@@ -156,7 +164,7 @@ fn home_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
     out.simple(&match ctx.authority.home_of(args.arg(1))? {
         ChildHome::None => "none".to_owned(),
         ChildHome::At(group) => group.0.to_string(),
-        ChildHome::Founded(group, epoch) => format!("{} {epoch}", group.0),
+        ChildHome::Founded(group, it) => format!("{} {} {}", group.0, it.epoch, it.policies),
     });
     Ok(())
 }
@@ -169,7 +177,11 @@ impl ChildHome {
         Some(match text.split_once(' ') {
             None if text == "none" => Self::None,
             None => Self::At(group(text)?),
-            Some((home, epoch)) => Self::Founded(group(home)?, epoch.parse().ok()?),
+            Some((home, terms)) => {
+                let (epoch, policies) = terms.split_once(' ')?;
+                let (epoch, policies) = (epoch.parse().ok()?, policies.parse().ok()?);
+                Self::Founded(group(home)?, Adoption { epoch, policies })
+            }
         })
     }
 }
@@ -234,7 +246,10 @@ fn family(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 }
 
 fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let effect = ctx.authority.adopt(args.arg(1), number(args, 2)?)?;
+    let (epoch, policies) = (number(args, 2)?, number(args, 3)?);
+    let effect = ctx
+        .authority
+        .adopt(args.arg(1), Adoption { epoch, policies })?;
     if effect != Effect::None {
         ctx.keyspace.drop_old_copies(args.arg(1));
     }

@@ -72,6 +72,13 @@ fn conflict(policies: &Policies, prefix: &[u8], own: &Policy) -> Option<String> 
             ));
         }
     }
+    if let Some((parent, _)) = own.within.as_ref().and(policies.each.parent(prefix)) {
+        return Some(format!(
+            "WITHIN of '{shown}' is below EACH of '{}', but children come and go, and have the rules \
+             of their parent; give such keys a parent of their own",
+            parent.escape_ascii()
+        ));
+    }
     let (above, _) = own.each.and(policies.each.parent(prefix))?;
     Some(format!(
         "EACH of '{shown}' is below EACH of '{}', but a child has no children of its own",

@@ -59,6 +59,11 @@ fn rules_that_do_not_go_together_are_refused_in_either_order() {
             "'us' is outside WITHIN eu of 'ab'",
         ),
         ("a EACH :", "ab EACH /", "EACH of 'ab' is below EACH of 'a'"),
+        (
+            "a EACH :",
+            "ab WITHIN eu",
+            "WITHIN of 'ab' is below EACH of 'a'",
+        ),
         ("a EACH :", "ab READERS us", "do not go together"),
         ("ab EACH :", "a READERS us", "do not go together"),
     ] {

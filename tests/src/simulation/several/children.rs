@@ -71,6 +71,7 @@ impl World {
             let rule = ChildRule {
                 delimiter: DELIMITER.into(),
                 groups: vec![near],
+                policies: 0,
             };
             view.children().limit_cache(1);
             (view.children()).set_rules(PrefixMap::from_iter(
