@@ -159,6 +159,10 @@ pub(super) fn handles_locks(command: &Command) -> bool {
 
 fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
+    if let Some(database) = part.head.database.filter(|_| part.keys.len() > 1) {
+        ctx.keyspace
+            .prefetch(part.keys.iter().map(|key| (database, key)));
+    }
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return report_only(&PartReport::Changed, start, out);
     }
