@@ -165,3 +165,28 @@ fn a_node_tells_what_there_is_to_know_of_a_prefix() {
         ["", "ap:", "eu:", "us:", "us:shop:"]
     );
 }
+
+#[test]
+fn changes_among_many_prefixes_reach_every_node() {
+    let mut layout = Layout::three(1);
+    layout.root = vec![1];
+    let world = World::start(&layout).unwrap();
+    let eu = &mut world.connect("eu").unwrap();
+    for number in 0..520 {
+        expect_on(
+            eu,
+            &format!("PREFIX CREATE many:{number}: GROUP root"),
+            &Value::ok(),
+        );
+    }
+    for order in [
+        "CREATE late: GROUP us",
+        "MOVE many:1: GROUP ap",
+        "DROP many:2:",
+    ] {
+        expect_on(eu, &format!("PREFIX {order}"), &Value::ok());
+    }
+    world.wait_for_owner("late:", "us").unwrap();
+    world.wait_for_owner("many:1:", "ap").unwrap();
+    world.wait_until_gone("many:2:").unwrap();
+}

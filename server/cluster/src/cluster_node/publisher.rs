@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bailiwick_replication::consensus::{Configuration, GroupShape, Member as MemberId};
 use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::ROOT_NAME;
+use bailiwick_state_machine::authority::{Authority, Domain, ROOT_NAME};
 use bailiwick_state_machine::state::State;
 use bytes::Bytes;
 
@@ -31,8 +31,13 @@ const LOOK_AGAIN_NS: u64 = 1_000_000_000;
 /// Delay after which another member publishes what the leader has not, in nanoseconds.
 const STAND_IN_NS: u64 = 2_000_000_000;
 
+/// Number of prefixes from which a check looks only at those that have changed.
+const MANY_PREFIXES: usize = 512;
+/// Time after which it looks at all nevertheless, for records that a directory has dropped, in
+/// nanoseconds.
+const WALK_NS: u64 = 10_000_000_000;
+
 /// The last known state of a group's authority.
-#[derive(Clone, Copy, PartialEq, Eq)]
 struct SeenAuthority {
     changes: u64,
     leads: bool,
@@ -40,6 +45,10 @@ struct SeenAuthority {
     behind_since_ns: Option<u64>,
     /// Time of the next check even if nothing has changed.
     looks_again_ns: Option<u64>,
+    /// The prefixes whose records the directory lacked.
+    lacking: Vec<Vec<u8>>,
+    /// Time from which a check looks at all prefixes.
+    walks_at_ns: u64,
 }
 
 /// Publishes a node's records in the directory.
@@ -141,32 +150,44 @@ impl RecordPublisher {
             self.led.remove(&group);
         }
         let (now_ns, changes) = (self.now_ns, state.authority.changes());
-        let before = self.seen.get(&group).copied();
-        let is_same = |seen: SeenAuthority| {
+        let before = self.seen.get(&group);
+        let is_same = |seen: &SeenAuthority| {
             let is_quiet = seen.looks_again_ns.is_none_or(|at| now_ns < at);
             seen.changes == changes && seen.leads == leads && is_quiet
         };
         if before.is_some_and(is_same) || state.keyspace.databases() == 0 {
             return Vec::new();
         }
-        let published = state.authority.published_domains();
-        for (prefix, owned) in published.filter_map(|(prefix, it)| Some((prefix, it.owned?))) {
-            self.directory
-                .learn_prefix(prefix, owned.epoch, Some(group));
+        let authority = &state.authority;
+        let narrowed =
+            before.and_then(|seen| Some((seen.to_check(authority, now_ns)?, seen.walks_at_ns)));
+        let (only, walks_at_ns) = narrowed.unzip();
+        for (prefix, domain) in domains_among(authority, only.as_ref()) {
+            if let Some(owned) = domain.owned {
+                self.directory
+                    .learn_prefix(prefix, owned.epoch, Some(group));
+            }
         }
-        let records = self.unpublished(group, state);
+        let records = self.unpublished(group, state, only.as_ref());
         let behind_since_ns = before.and_then(|seen| seen.behind_since_ns);
         let behind_since_ns = (!records.is_empty()).then(|| behind_since_ns.unwrap_or(now_ns));
-        let pause_ns = if leads && records.len() >= MAX_PUBLISHED {
-            0
-        } else {
-            LOOK_AGAIN_NS
-        };
+        let is_cut = records.len() >= MAX_PUBLISHED;
+        let pause_ns = if leads && is_cut { 0 } else { LOOK_AGAIN_NS };
+        let lacking = records.iter().filter_map(|record| match record {
+            Record::Prefix(it) => Some(it.prefix.clone()),
+            _ => None,
+        });
         let seen = SeenAuthority {
             changes,
             leads,
             behind_since_ns,
-            looks_again_ns: behind_since_ns.map(|_| now_ns + pause_ns),
+            looks_again_ns: behind_since_ns.map(|_| now_ns + pause_ns).or(walks_at_ns),
+            lacking: lacking.collect(),
+            walks_at_ns: if is_cut {
+                0
+            } else {
+                walks_at_ns.unwrap_or(now_ns + WALK_NS)
+            },
         };
         self.seen.insert(group, seen);
         let stands_in = behind_since_ns.is_some_and(|since| now_ns >= since + STAND_IN_NS);
@@ -268,17 +289,26 @@ impl RecordPublisher {
     }
 
     /// The decisions of a group that the directory does not know yet.
-    fn unpublished(&self, id: GroupId, state: &State) -> Vec<Record> {
+    fn unpublished(
+        &self,
+        id: GroupId,
+        state: &State,
+        only: Option<&BTreeSet<&[u8]>>,
+    ) -> Vec<Record> {
         let authority = &state.authority;
-        let delegated = authority
-            .published_domains()
+        let delegated = domains_among(authority, only)
             .filter_map(|(prefix, domain)| Some((prefix, domain.delegated?)))
             .map(|(prefix, delegated)| PrefixRecord {
                 prefix: prefix.to_vec(),
                 epoch: delegated.epoch,
                 group: Some(delegated.group),
             });
-        let retired = authority.retired().map(|(prefix, epoch)| PrefixRecord {
+        let named = only
+            .into_iter()
+            .flatten()
+            .filter_map(|it| Some((*it, authority.retired_epoch(it)?)));
+        let retired = named.chain(authority.retired().take_while(|_| only.is_none()));
+        let retired = retired.map(|(prefix, epoch)| PrefixRecord {
             prefix: prefix.to_vec(),
             epoch,
             group: None,
@@ -315,6 +345,32 @@ impl RecordPublisher {
                 .collect()
         })
     }
+}
+
+impl SeenAuthority {
+    /// The prefixes that the next check has to look at; `None` for all.
+    fn to_check<'a>(&'a self, authority: &'a Authority, now_ns: u64) -> Option<BTreeSet<&'a [u8]>> {
+        let may_narrow = authority.published_count() >= MANY_PREFIXES && now_ns < self.walks_at_ns;
+        let mut prefixes = may_narrow.then(|| authority.changed_since(self.changes))??;
+        prefixes.extend(self.lacking.iter().map(Vec::as_slice));
+        Some(prefixes)
+    }
+}
+
+/// The domains of `only` these prefixes, or else all of which the directory has records.
+fn domains_among<'a>(
+    authority: &'a Authority,
+    only: Option<&'a BTreeSet<&'a [u8]>>,
+) -> impl Iterator<Item = (&'a [u8], &'a Domain)> {
+    let named = only
+        .into_iter()
+        .flatten()
+        .filter_map(|it| Some((*it, authority.published_domain(it)?)));
+    named.chain(
+        authority
+            .published_domains()
+            .take_while(move |_| only.is_none()),
+    )
 }
 
 /// The initial members of a group that is known by this record: those of its first configuration.

@@ -30,6 +30,7 @@ use std::ops::Bound;
 
 use bailiwick_keyspace::{PrefixMap, SlotRange};
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::is_reclaimed;
 
 use super::digest::DigestTree;
 use super::keys::{Introduced, KeyPins};
@@ -129,6 +130,8 @@ pub struct Store {
     topics: BTreeMap<(u64, Topic), Stored>,
     /// The prefixes among the topics, with the claims to them, tombstones included.
     prefixes: PrefixMap<OwnerClaim>,
+    /// Those whose epochs show that they were reclaimed at some time.
+    leapt: BTreeSet<Vec<u8>>,
     groups: BTreeSet<GroupId>,
     /// The topics of open prefixes.
     opened: BTreeSet<Topic>,
@@ -155,6 +158,7 @@ impl Store {
             history: Vec::new(),
             topics: BTreeMap::new(),
             prefixes: PrefixMap::new(),
+            leapt: BTreeSet::new(),
             groups: BTreeSet::new(),
             opened: BTreeSet::new(),
             ranges: BTreeSet::new(),
@@ -228,6 +232,9 @@ impl Store {
                 self.opened.insert(topic.clone());
             }
             Record::Prefix(prefix) => {
+                if is_reclaimed(0, prefix.epoch) {
+                    self.leapt.insert(prefix.prefix.clone());
+                }
                 match SlotRange::parse(&prefix.prefix) {
                     Some(_) => self.ranges.insert(prefix.prefix.clone()),
                     None => self.lengths.insert(prefix.prefix.len()),
@@ -271,6 +278,13 @@ impl Store {
     /// The believed claim to a prefix.
     pub fn claim(&self, prefix: &[u8]) -> Option<OwnerClaim> {
         self.prefixes.get(prefix).copied()
+    }
+
+    /// The claims to the prefixes that were ever reclaimed.
+    pub fn reclaimed(&self) -> impl Iterator<Item = (&[u8], OwnerClaim)> {
+        self.leapt
+            .iter()
+            .filter_map(|it| Some((it.as_slice(), self.claim(it)?)))
     }
 
     /// The record about a topic.

@@ -412,12 +412,11 @@ fn lost(handoffs: &Handoffs, node: &NodeCore, group: &Group) -> Vec<Vec<u8>> {
     let now = (state.authority.changes(), view.generation());
     let mut known = handoffs.lost.lock();
     let lost = known.entry(group.id()).or_default();
-    // Checking all prefixes takes long if there are many.
     if lost.seen != now {
         let owner = |prefix: &[u8]| view.home(prefix).1.group;
         lost.prefixes = cluster_node
             .directory
-            .with_store(|store| reclaimed(&state.authority, |prefix| store.claim(prefix), owner));
+            .with_store(|store| reclaimed(&state.authority, store.reclaimed(), owner));
         lost.seen = now;
     }
     lost.prefixes

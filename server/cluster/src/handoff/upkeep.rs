@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::GroupId;
-use bailiwick_state_machine::authority::{Authority, FamilyStage, Phase, is_reclaimed};
+use bailiwick_state_machine::authority::{Authority, FamilyStage, LEAP, Phase, is_reclaimed};
 use bailiwick_state_machine::commands::lookup_logged;
 use bailiwick_state_machine::state::State;
 use xxhash_rust::xxh3::xxh3_64;
@@ -28,6 +28,8 @@ use crate::routing::steps::pack;
 
 /// A child disappears when it has been empty at two looks that are this far apart.
 const SWEEP_EVERY: Duration = Duration::from_secs(5);
+/// A floor is logged when it has risen this far, so that usual changes do not add up to a leap.
+const FLOOR_STEP: u64 = LEAP / 16;
 /// Maximum number of empty children in one look.
 const SWEPT_MAX: usize = 16 * LOCATED_MAX;
 /// Number of slices for which a survey with too many children keeps to the same share of them.
@@ -277,7 +279,7 @@ fn raise_floors(node: &NodeCore, group: &Group, view: &View) {
                 ),
                 Err(_) => continue,
             }
-        } else if !departed.contains_key(&head) {
+        } else if !departed.contains_key(&head) && floor < logged + FLOOR_STEP {
             continue;
         }
         let raise = Order::new("_FLOOR", &head).number(floor).into_command();

@@ -34,26 +34,23 @@ pub struct Reclaimed {
 }
 
 /// The prefixes of which a group with this authority has keys, and which others have taken over.
-/// `claim` looks up a prefix in the directory, and `owner` the group that serves a key.
-pub fn reclaimed(
+/// `claims` are the directory's, and `owner` looks up the group that serves a key.
+pub fn reclaimed<'a>(
     authority: &Authority,
-    claim: impl Fn(&[u8]) -> Option<OwnerClaim>,
+    claims: impl Iterator<Item = (&'a [u8], OwnerClaim)>,
     owner: impl Fn(&[u8]) -> GroupId,
 ) -> Vec<Reclaimed> {
-    let found = authority
-        .published_domains()
-        .filter_map(|(prefix, domain)| {
-            let present = epoch_of(domain)?;
-            let (epoch, group) = claim(prefix)?;
-            if !is_reclaimed(present, epoch) || group == Some(authority.group()) {
-                return None;
-            }
-            Some(Reclaimed {
-                prefix: prefix.to_vec(),
-                epoch,
-                group: group.unwrap_or_else(|| owner(prefix)),
-            })
-        });
+    let found = claims.filter_map(|(prefix, (epoch, group))| {
+        let present = epoch_of(authority.published_domain(prefix)?)?;
+        if !is_reclaimed(present, epoch) || group == Some(authority.group()) {
+            return None;
+        }
+        Some(Reclaimed {
+            prefix: prefix.to_vec(),
+            epoch,
+            group: group.unwrap_or_else(|| owner(prefix)),
+        })
+    });
     found.collect()
 }
 

@@ -49,6 +49,7 @@ mod owner;
 mod place;
 mod placement;
 mod presence;
+mod recent;
 mod reclaim;
 mod records;
 mod refusal;
@@ -147,6 +148,7 @@ pub struct Authority {
     pub transactions: Transactions,
     /// Counter that rises with each change. Not part of the replicated state.
     changes: u64,
+    recent: recent::RecentChanges,
 }
 
 /// A group of the cluster, as the root group knows it.
@@ -248,6 +250,7 @@ impl Authority {
     /// Records that the authority was installed from a checkpoint at this index.
     pub fn note_installed(&mut self, index: LogIndex) {
         self.changes = index.0 << 20;
+        self.recent = recent::RecentChanges::beginning_at(self.changes);
     }
 
     /// Returns the newest policies of the cluster that this group has logged.
@@ -271,6 +274,24 @@ impl Authority {
     /// Like [`Authority::domains`], without children: those of which the directory has records.
     pub fn published_domains(&self) -> impl Iterator<Item = (&[u8], &Domain)> {
         self.domains.ordinary.iter()
+    }
+
+    /// Returns one of the [`Authority::published_domains`].
+    #[must_use]
+    pub fn published_domain(&self, prefix: &[u8]) -> Option<&Domain> {
+        self.domains.ordinary.get(prefix)
+    }
+
+    /// Returns the number of those, and of the dropped delegations.
+    #[must_use]
+    pub fn published_count(&self) -> usize {
+        self.domains.ordinary.len() + self.retired.len()
+    }
+
+    /// Returns the epoch of one of the [`Authority::retired`] delegations.
+    #[must_use]
+    pub fn retired_epoch(&self, prefix: &[u8]) -> Option<u64> {
+        self.retired.get(prefix).copied()
     }
 
     /// Returns the prefixes that the group serves, frozen ones included.
@@ -421,6 +442,7 @@ impl Authority {
             fence: Fence::Domains,
             transactions: Transactions::default(),
             changes: 0,
+            recent: recent::RecentChanges::default(),
         }
     }
 

@@ -37,6 +37,9 @@ impl Authority {
             self.unsettled.remove(prefix);
         }
         let before = self.domains.set(prefix, domain);
+        if !domain.is_empty() && !domain.is_child() {
+            self.recent.note(self.changes, prefix);
+        }
         self.children.count(&domain, 1);
         self.children.count(&before.unwrap_or_default(), -1);
         if domain.owned.is_none() && self.family(prefix).is_some() {
@@ -138,6 +141,9 @@ impl Authority {
 
     /// Replaces the last epoch of a dropped prefix.
     pub(super) fn set_retired(&mut self, prefix: &[u8], epoch: Option<u64>) {
+        if epoch.is_some() {
+            self.recent.note(self.changes, prefix);
+        }
         let before = match epoch {
             Some(epoch) => self.retired.insert(prefix.into(), epoch),
             None => self.retired.remove(prefix),

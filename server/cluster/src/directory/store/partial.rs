@@ -151,6 +151,7 @@ impl Store {
         let topic = Topic::Prefix(prefix.to_vec());
         self.remove_hash(&topic);
         self.prefixes.remove(prefix);
+        self.leapt.remove(prefix);
         self.orphans.remove(&topic);
         self.topics.remove(&(topic.hash(), topic.clone()));
         self.judge_dependents(&topic, true);

@@ -171,7 +171,9 @@ impl World {
         let (view, claims) = self.directory();
         reclaimed(
             &self.groups[group][0].authority,
-            |prefix| claims.get(prefix).copied(),
+            claims
+                .iter()
+                .map(|(prefix, claim)| (prefix.as_slice(), *claim)),
             |prefix| view.owner(prefix).1.group,
         )
     }
