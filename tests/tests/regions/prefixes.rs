@@ -7,7 +7,7 @@ use std::thread;
 use bailiwick_harness::client::Value;
 use bailiwick_harness::regions::{Layout, World, in_map};
 
-use super::{expect, expect_error};
+use super::{expect, expect_error, expect_on};
 
 #[test]
 fn prefixes_are_created_moved_and_dropped_from_any_node_and_keys_go_along() {
