@@ -6,7 +6,7 @@
 //! no record of any group or prefix would ever be believed. So each node keeps the records that they
 //! signed in their time.
 //!
-//! They are offered only to a directory that is still behind after [`RECALL_NS`]. A word of the
+//! They are offered only to a directory that is still behind after `RECALL_NS`. A word of the
 //! running nodes comes first, because it may skip members that are gone.
 //!
 //! ```text
