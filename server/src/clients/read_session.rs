@@ -4,23 +4,19 @@
 //! positions: its own, the last entry that this node has applied, and, while it is *vague*, the last
 //! that any proxied reply to this node has named.
 
-use std::sync::LazyLock;
-
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::near::Positions;
 use bailiwick_cluster::proposal::{Freshness, ReadBound};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const NO_TOKEN: CommandError = CommandError::text(
     "ERR this is no sync token; pass one on exactly as ROUTE TOKEN or upstash-sync-token gave it",
 );
 const BAD_MAX_AGE: CommandError =
     CommandError::text("ERR the maximum age is a number of milliseconds from 0 to 4294967295");
-
-/// Marks the tokens of this process, which end with `~process-time`.
-static PROCESS: LazyLock<String> = LazyLock::new(|| format!("{:x}", fastrand::u64(..1 << 48)));
 
 /// Part of a client, so that HTTP can reach it.
 #[derive(Clone, Debug, Default)]
@@ -51,18 +47,18 @@ impl ReadSession {
     ///
     /// # Errors
     /// This is no token.
-    pub fn adopt(&mut self, token: &[u8]) -> Result<(), CommandError> {
+    pub fn adopt(&mut self, core: &NodeCore, token: &[u8]) -> Result<(), CommandError> {
         let mut parts = token.splitn(2, |it| *it == b'~');
         let positions = parts.next().unwrap_or_default();
         self.positions
             .adopt(positions)
             .then_some(())
             .ok_or(NO_TOKEN)?;
-        // A token of this process continues a connection that has routed keys as this one does.
+        // A token of this node continues a connection that has routed keys as this one does.
         let own = parts.next().and_then(|it| {
             let time = str::from_utf8(it)
                 .ok()?
-                .strip_prefix(&**PROCESS)?
+                .strip_prefix(&format!("{:x}", issuer(core)))?
                 .strip_prefix('-')?;
             u64::from_str_radix(time, 16)
                 .ok()
@@ -76,9 +72,9 @@ impl ReadSession {
     pub fn token(&mut self, core: &NodeCore) -> String {
         self.settle(core, None);
         format!(
-            "{}~{}-{:x}",
+            "{}~{:x}-{:x}",
             self.positions.token(),
-            *PROCESS,
+            issuer(core),
             self.token_ns
         )
     }
@@ -102,4 +98,11 @@ impl ReadSession {
         }
         core.near.add_own_positions(&mut self.positions, only);
     }
+}
+
+/// Marks the tokens of this run of this node, which end with `~issuer-time`.
+fn issuer(core: &NodeCore) -> u64 {
+    core.host().map_or(0, |host| {
+        xxh3_64_with_seed(&host.incarnation().to_le_bytes(), host.me().node.0) >> 16
+    })
 }

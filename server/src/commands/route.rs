@@ -222,7 +222,7 @@ pub(super) fn token(context: &mut NodeContext<'_>) -> NodeOutcome {
     let mut reads = context.session.client.reads.lock();
     match context.args.len() {
         2 => {}
-        3 => reads.adopt(context.args.arg(2))?,
+        3 => reads.adopt(&context.node.core, context.args.arg(2))?,
         _ => return Err(CommandError::arity("route|token")),
     }
     let token = reads.token(&context.node.core);

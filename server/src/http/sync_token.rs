@@ -21,7 +21,7 @@ impl RequestReads {
         // Upstash's library sends an empty one until it has got one.
         let token = header(request, TOKEN).filter(|it| !it.is_empty());
         if let Some(token) = token {
-            reads.adopt(token.as_bytes()).map_err(refusal)?;
+            reads.adopt(&node.core, token.as_bytes()).map_err(refusal)?;
         }
         if let Some(age) = header(request, "bailiwick-max-age") {
             reads.max_age_ms = Some(ReadSession::parse_max_age(age.as_bytes()).map_err(refusal)?);
