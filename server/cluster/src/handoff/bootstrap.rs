@@ -127,7 +127,9 @@ fn spread(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Comman
                 .1
                 .group;
             if home != order::group_named(node, entry.group.as_bytes())? {
-                residency::check_group(node, &node.policies(), prefix, home)?;
+                // The node's own copy of the rules may be behind the entry that has just set them.
+                let policies = root.state().authority.policies().clone();
+                residency::check_group(node, &policies, prefix, home)?;
             }
             ranges::spread_by(node, prefix, rule)?;
         }
