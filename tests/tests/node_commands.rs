@@ -188,13 +188,16 @@ fn clients_are_killed_by_what_is_known_of_them() {
     let node = start(&[]).unwrap();
     let (mut client, mut other, mut third) = (node.lines(), node.lines(), node.lines());
     let other_id = other.call("CLIENT ID")[1..].to_owned();
+    third.call("PING");
+    // The node may not have noticed yet that the connection which has waited for its start is closed.
+    let has_three = || client.info("clients", "connected_clients") == "3";
+    wait_until("three clients", has_three).unwrap();
     assert_eq!(
         client.call(&format!("CLIENT KILL ID {other_id} TYPE normal")),
         ":1"
     );
     assert_eq!(other.read_to_end(), "");
     assert_eq!(client.call(&format!("CLIENT KILL ID {other_id}")), ":0");
-    third.call("PING");
     assert_eq!(client.call("CLIENT KILL USER default"), ":1");
     assert_eq!(third.read_to_end(), "");
     let info = client.call("CLIENT INFO");
