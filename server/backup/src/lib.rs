@@ -1,0 +1,3 @@
+//! Backups: their format, their targets, and the way back to a moment.
+
+#![forbid(unsafe_code)]
