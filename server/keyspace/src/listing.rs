@@ -23,6 +23,8 @@ const SEGMENTS_PER_KEY: usize = 10;
 pub struct FrozenKeyspace {
     /// Tables of all visible partitions.
     pub visible: Vec<(usize, Frozen)>,
+    /// Their tables in the shadow databases.
+    pub shadows: Vec<(usize, Frozen)>,
     /// Tables of each arriving partition, by prefix.
     pub staged: Vec<FrozenPartition>,
 }
@@ -35,7 +37,7 @@ impl FrozenKeyspace {
     #[must_use]
     pub fn len(&self) -> usize {
         let staged = self.staged.iter().flat_map(|(_, tables)| tables);
-        let tables = self.visible.iter().chain(staged);
+        let tables = self.visible.iter().chain(&self.shadows).chain(staged);
         tables.map(|(_, table)| table.len()).sum()
     }
 
@@ -116,8 +118,11 @@ impl Keyspace {
             tables.map(|(database, table)| (database, table.freeze()))
         };
         let staged = self.staged.iter();
+        let tables = self.visible_slots().flat_map(freeze);
+        let (visible, shadows) = tables.partition(|(database, _)| *database < self.databases());
         FrozenKeyspace {
-            visible: self.visible_slots().flat_map(freeze).collect(),
+            visible,
+            shadows,
             staged: staged
                 .map(|(prefix, &slot)| (prefix.clone(), freeze(slot as usize).collect()))
                 .collect(),

@@ -12,6 +12,7 @@ mod flush;
 mod observers;
 mod operating;
 mod order;
+mod staging;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};

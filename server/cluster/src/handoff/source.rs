@@ -340,7 +340,10 @@ impl Source {
             .bytes(payload)
             .number(sent.count())
             .number(sent.digest());
-        order.number(state.keyspace.fence()).ask(self.target().to)
+        let order = order.number(state.keyspace.fence());
+        order
+            .number(state.keyspace.stage_id())
+            .ask(self.target().to)
     }
 
     /// Sends the keys written before the freeze, then asks the destination to commit.
@@ -381,10 +384,11 @@ impl Source {
         let order = order.number(self.target().epoch).number(self.attempt);
         let order = order.number(count).number(digest).bytes(delegations);
         // A frozen prefix gets no more tokens. If there are none the argument is omitted, because
-        // nodes of an earlier version do not take it.
-        let order = match state.keyspace.fence() {
-            0 => order,
-            fence => order.number(fence),
+        // nodes of an earlier version do not take it. The same goes for the stage id.
+        let order = match (state.keyspace.fence(), state.keyspace.stage_id()) {
+            (0, 0) => order,
+            (fence, 0) => order.number(fence),
+            (fence, stage_id) => order.number(fence).number(stage_id),
         };
         order.ask(self.target().to)
     }

@@ -47,9 +47,10 @@ fn copy(job: &mut OpenJob) -> Outcome {
             copying.next_piece(&state)
         };
         let (seed, keys) = (state.keyspace.seed(), state.keyspace.partition_len(&prefix));
+        let databases = state.keyspace.databases();
         drop(state);
         match piece {
-            CopyPiece::Chunk(chunk) => import(&replica, &chunk, seed)?,
+            CopyPiece::Chunk(chunk) => import(&replica, &chunk, seed, databases)?,
             CopyPiece::Settled if !is_frozen => job.log(job.record.next(OpenStage::Frozen))?,
             CopyPiece::Settled if copying.total().0 == keys as u64 => return Ok(()),
             CopyPiece::Settled | CopyPiece::Lost(_) => {
@@ -61,8 +62,13 @@ fn copy(job: &mut OpenJob) -> Outcome {
     }
 }
 
-fn import(replica: &OpenReplica, chunk: &[u8], seed: u64) -> Outcome {
+fn import(replica: &OpenReplica, chunk: &[u8], seed: u64, databases: usize) -> Outcome {
     let keys = MovedKey::all_of(chunk, seed).expect("this node has just encoded the chunk");
+    if keys.iter().any(|key| key.database >= databases) {
+        return Err(CommandError::text(
+            "ERR the prefix has staged keys; finish or cancel the restore first",
+        ));
+    }
     let convert = |key: &MovedKey| {
         key.entry
             .as_ref()

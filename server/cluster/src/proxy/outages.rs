@@ -76,7 +76,10 @@ impl Outages {
 pub(super) fn is_of_client(proposal: &Proposal) -> bool {
     proposal.request.items.iter().all(|item| match item {
         Item::Command { command, .. } => {
-            let is_listing = matches!(command.name, "_scan" | "_count" | "_randomkey" | "_flush");
+            let is_listing = matches!(
+                command.name,
+                "_scan" | "_count" | "_randomkey" | "_flush" | "_staged"
+            );
             !command.has(Flag::Internal) || command.keys != Keys::None || is_listing
         }
         _ => true,

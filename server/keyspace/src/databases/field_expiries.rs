@@ -18,10 +18,13 @@ impl Keyspace {
     /// in the same order on every replica. Frozen and arriving partitions are left out.
     #[must_use]
     pub fn with_expired_fields(&self, now_ms: i64, limit: usize) -> Vec<(usize, Box<[u8]>)> {
-        let tables = self
-            .due_slots(now_ms)
-            .into_iter()
-            .flat_map(|slot| self.partitions[slot].tables.iter().enumerate());
+        let tables = self.due_slots(now_ms).into_iter().flat_map(|slot| {
+            self.partitions[slot]
+                .tables
+                .iter()
+                .take(self.databases())
+                .enumerate()
+        });
         let keys = tables.flat_map(|(database, table)| {
             table
                 .with_expired_fields(now_ms)

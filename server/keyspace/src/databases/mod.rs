@@ -16,6 +16,7 @@ mod field_expiries;
 mod partitions;
 mod patches;
 mod read_log;
+mod shadows;
 mod shares;
 mod sorting;
 mod taps;
@@ -63,7 +64,7 @@ pub struct Keyspace {
     pub(super) partitions: Vec<Partition>,
     vacant: Vec<u32>,
     only: Option<usize>,
-    /// Totals of the visible partitions, by database.
+    /// Totals of the visible partitions, by database; then those of their shadows.
     pub(super) totals: Vec<Totals>,
     /// Memory used by all partitions.
     memory_bytes: usize,
@@ -76,6 +77,8 @@ pub struct Keyspace {
     /// at the time when the source stopped serving the prefix. So the tokens of a key increase,
     /// wherever it is served.
     fence: u64,
+    /// Number of the latest restore. Like `fence`, it never falls and follows the prefixes.
+    stage_id: u64,
     creations: Box<[u32]>,
     /// How often each database was swapped, for WATCH; empty until one is.
     swaps: Vec<u32>,
@@ -120,10 +123,11 @@ impl Keyspace {
             partitions: Vec::new(),
             vacant: Vec::new(),
             only: None,
-            totals: vec![Totals::default(); databases],
+            totals: vec![Totals::default(); 2 * databases],
             memory_bytes: 0,
             version: 0,
             fence: 0,
+            stage_id: 0,
             creations: vec![0; CREATION_SLOTS].into(),
             swaps: Vec::new(),
             garbage: Vec::new(),
@@ -161,13 +165,14 @@ impl Keyspace {
     /// Number of databases.
     #[must_use]
     pub fn databases(&self) -> usize {
-        self.totals.len()
+        self.totals.len() / 2
     }
 
     /// Returns the number of keys in all databases, excluding those that are still arriving.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.totals.iter().map(|totals| totals.len).sum()
+        let visible = &self.totals[..self.databases()];
+        visible.iter().map(|totals| totals.len).sum()
     }
 
     /// Whether all databases are empty.
@@ -401,7 +406,7 @@ impl Keyspace {
 
     /// Panics if an invariant of the type does not hold. Slow; for tests.
     pub fn check_invariants(&self) {
-        let mut totals = vec![Totals::default(); self.databases()];
+        let mut totals = vec![Totals::default(); self.databases_with_shadows()];
         let mut memory_bytes = 0;
         let slots = self.visible().count() + self.staged.len() + self.vacant.len();
         assert_eq!(slots, self.partitions.len());
@@ -411,7 +416,7 @@ impl Keyspace {
         for (prefix, &slot, is_visible) in visible.chain(staged) {
             let partition = &self.partitions[slot as usize];
             assert_eq!(partition.is_visible(), is_visible);
-            assert!(partition.tables.len() <= self.databases());
+            assert!(partition.tables.len() <= self.databases_with_shadows());
             for (table, totals) in partition.tables.iter().zip(&mut totals) {
                 table.check_invariants();
                 memory_bytes += table.memory_bytes();

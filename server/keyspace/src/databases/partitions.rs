@@ -150,7 +150,7 @@ impl Keyspace {
             .map_or(&[], |slot| &self.partitions[slot].tables)
     }
 
-    /// Returns the number of keys of a partition in all databases.
+    /// Returns the number of keys of a partition in all databases and their shadows.
     #[must_use]
     pub fn partition_len(&self, prefix: &[u8]) -> usize {
         self.partition_tables(prefix).iter().map(Table::len).sum()
@@ -263,7 +263,7 @@ impl Keyspace {
     }
 
     /// Changes a partition as a whole, and updates the totals.
-    fn update<R>(&mut self, slot: usize, change: impl FnOnce(&mut Partition) -> R) -> R {
+    pub(super) fn update<R>(&mut self, slot: usize, change: impl FnOnce(&mut Partition) -> R) -> R {
         self.discount(slot);
         self.unlist(slot);
         let result = change(&mut self.partitions[slot]);

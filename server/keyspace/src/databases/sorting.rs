@@ -138,7 +138,8 @@ impl Keyspace {
         // The keys are evenly distributed, though those behind the pass may have gone.
         let left = u128::from(POSITION_END - from);
         let width = left * keys as u128 / self.len_in(&sources).max(1) as u128;
-        let least = u128::from(POSITION_END) * keys as u128 / self.len().max(1) as u128;
+        let all = self.len() + self.shadow_len();
+        let least = u128::from(POSITION_END) * keys as u128 / all.max(1) as u128;
         let until = from + width.max(least).clamp(1, left) as u64;
         self.sorting.position = until;
         for source in sources {

@@ -47,9 +47,10 @@ impl Keyspace {
 
     /// Brings the lists up to date with a partition.
     pub(super) fn list(&mut self, slot: usize) {
+        let databases = self.databases();
         let (partition, number) = (&mut self.partitions[slot], slot as u32);
         self.shares.note_size(number, partition);
-        let (due_ms, is_empty) = needs_of(partition);
+        let (due_ms, is_empty) = needs_of(partition, databases);
         let listed_ms = std::mem::replace(&mut partition.due_ms, due_ms);
         if listed_ms != due_ms {
             self.upkeep.due.remove(&(listed_ms, number));
@@ -70,7 +71,11 @@ impl Keyspace {
     }
 
     pub(super) fn check_lists(&self) {
-        let needs = (0..).zip(self.partitions.iter().map(needs_of));
+        let needs = (0..).zip(
+            self.partitions
+                .iter()
+                .map(|it| needs_of(it, self.databases())),
+        );
         let due = needs.clone().map(|(slot, (due_ms, _))| (due_ms, slot));
         assert_eq!(self.upkeep.due, due.filter(|it| it.0 != NEVER).collect());
         let empty = needs.filter_map(|(slot, (_, is_empty))| is_empty.then_some(slot));
@@ -79,11 +84,12 @@ impl Keyspace {
 }
 
 /// The time by which a partition is listed, and whether it is listed as empty.
-fn needs_of(partition: &Partition) -> (i64, bool) {
+fn needs_of(partition: &Partition, databases: usize) -> (i64, bool) {
     if partition.visibility != Visibility::Served {
         return (NEVER, false);
     }
-    let tables = partition.tables.iter();
+    // Shadow keys do not expire, but they keep their partition in use.
+    let tables = partition.tables.iter().take(databases);
     let times = tables.flat_map(|table| [table.next_expiry_ms(), table.next_field_expiry_ms()]);
     let is_empty = partition.tables.iter().all(Table::is_empty);
     (times.flatten().min().unwrap_or(NEVER), is_empty)

@@ -11,7 +11,14 @@ impl Table {
     /// all keys, segment by segment, but looks up none of those that it moves.
     #[must_use]
     pub fn extract(&mut self, prefix: &[u8]) -> Option<Self> {
-        let is_below = |entry: &Entry| covers(prefix, entry.key());
+        self.extract_where(|entry| covers(prefix, entry.key()))
+    }
+
+    /// Like [`Table::extract`], for any test of what is below the prefix.
+    pub(crate) fn extract_where(
+        &mut self,
+        is_below: impl Fn(&Entry) -> bool + Copy,
+    ) -> Option<Self> {
         if !self.is_empty() && self.iter().all(is_below) {
             let all = Self::new(self.seed);
             return Some(std::mem::replace(self, all));

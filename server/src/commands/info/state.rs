@@ -271,12 +271,20 @@ pub(super) fn persistence(node: &Node, overview: &Overview<'_>, lines: &mut Line
         lines.field("async_loading", 0);
     }
     download(overview, lines);
+    lines.field("restore_staged_keys", staged_keys(node));
     let Some(group) = node.core.group() else {
         return;
     };
     checkpoints(node, group, lines);
     log(node, group, lines);
     redis::persistence(node, lines);
+}
+
+/// Counts the keys of a restore in this node's groups. One is left out while a script keeps it busy.
+fn staged_keys(node: &Node) -> usize {
+    let groups = node.core.group_replicas.all();
+    let states = groups.values().filter_map(|group| group.glance());
+    states.map(|state| state.keyspace.shadow_len()).sum()
 }
 
 /// Writes the progress of a checkpoint that another member is sending, if there is one.

@@ -9,7 +9,7 @@ use bailiwick_cluster::transaction::{self, Conclusion, Effort, locks_whole_group
 use bailiwick_frame::Args;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{
-    CommandRef, FanOut, Keys, check_flush_options, needs_whole_groups,
+    CommandRef, FanOut, Keys, changes_stage, check_flush_options, needs_whole_groups,
 };
 
 use super::ask::prepared;
@@ -61,9 +61,16 @@ fn can_span_all(worker: &Worker) -> bool {
     can_span(worker, std::iter::once(&b""[..]))
 }
 
+/// Whether a command is a transaction of a restore. That is atomic whatever the connection prefers.
+fn is_stage_transaction(worker: &Worker, command: CommandRef) -> bool {
+    changes_stage(&command) && can_span(worker, std::iter::empty())
+}
+
 /// Whether the only item of a proposal is to be [run] as a transaction about all keys.
 pub(super) fn applies_to_all_keys(worker: &Worker, request: &ProposalRequest) -> bool {
     request.is_atomic && concerns_all_keys(request) && can_span_all(worker)
+        || matches!(request.items[0], Item::Command { command, .. }
+            if is_stage_transaction(worker, command))
 }
 
 /// Whether the only item of a proposal, which no single group can run, is to be [run] as a transaction.
@@ -130,6 +137,7 @@ impl Connection {
         let keys = command.keys.indexes(args).map(|at| args.arg(at));
         self.session.is_atomic && is_transactional(command) && can_span(&self.guard.worker, keys)
             || changes_all_keys(command, args) && self.may_lock_whole_groups()
+            || is_stage_transaction(&self.guard.worker, command)
     }
 
     /// Whether requests about all keys run as transactions. On the cluster port they mean this node's

@@ -34,7 +34,19 @@ pub(super) async fn run<G: GroupAccess>(
         _ => None,
     };
     let has_flushed = Cell::new(false);
-    let take_census = async || asking.census(flush, &has_flushed).await;
+    let stage = match proposal.request.items[0] {
+        Item::Command {
+            command, request, ..
+        } if command.fan_out == FanOut::Stage => Some((
+            command,
+            RequestBuf::of(proposal.request.args(request).iter()),
+        )),
+        _ => None,
+    };
+    let take_census = async || match &stage {
+        Some((command, words)) => asking.stage_census(*command, words.get(0)).await,
+        None => asking.census(flush, &has_flushed).await,
+    };
     let mut conclusion = transaction::run_on_all_keys(groups, proposal, None, take_census).await;
     if has_flushed.get()
         && let Some((_, error)) = proposal.outcome.failures.pop()

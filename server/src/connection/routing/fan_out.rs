@@ -131,6 +131,8 @@ impl FanOutRequest {
             .is_for_clusters()
             .then(|| worker.node.topology());
         let only = topology.flatten().map(|topology| topology.share());
+        // A restore is about the cluster, on whichever port.
+        let only = only.filter(|_| command.fan_out != FanOut::Stage);
         let timeout_ms = worker.node.settings.load().request_timeout_ms;
         Self {
             worker: worker.clone(),
@@ -185,6 +187,7 @@ impl FanOutRequest {
             FanOut::Count => self.count(out).await,
             FanOut::Random => self.random(out).await,
             FanOut::Flush => self.flush(command, args, out).await,
+            FanOut::Stage => self.stage_number(command, args, out).await,
             FanOut::Anywhere => Err(CommandError::CROSSSLOT),
             FanOut::Everywhere if self.has_earlier_builds() => {
                 self.everywhere(command, args, out).await

@@ -14,3 +14,4 @@ mod open_listing;
 mod redirect;
 pub(super) mod reroute;
 mod resolve;
+mod staging;

@@ -57,6 +57,8 @@ impl FanOutRequest {
         let ask = async |name: &[u8]| self.ask(Target::Open(route), &RequestBuf::of([name])).await;
         let rest = match (args.arg(0), args.get(1)) {
             (b"_SCAN", _) => self.open_page(route, args, seed).await,
+            // It has no staged keys, so only its share is needed.
+            (b"_STAGED", _) => Ok(Vec::new()),
             (b"_FLUSH", Some(b"ALL")) => ask(b"FLUSHALL").await,
             (b"_FLUSH", _) => ask(b"FLUSHDB").await,
             _ => ask(b"DBSIZE").await.and_then(|reply| {

@@ -9,8 +9,8 @@ use bailiwick_replication::Level;
 use super::RuleError;
 use crate::commands::docs::{KeyUse, key_uses};
 use crate::commands::{
-    Command, CommandRef, Flag, Handler, NodeCommand, by_id, categories_of, category_names, count,
-    glob_matches, sort_patterns,
+    Command, CommandRef, Flag, Handler, NodeCommand, by_id, categories_of, category_names,
+    changes_stage, count, glob_matches, sort_patterns,
 };
 
 /// Position of the prefix in `PREFIX CREATE` and similar commands.
@@ -226,6 +226,9 @@ impl Selector {
         {
             return Some(Denied::Key(PREFIX_AT));
         }
+        if changes_stage(&command) && !self.writes_all_keys() {
+            return Some(Denied::Key(args.len() - 1));
+        }
         let names_keys = level < Level::V6 || !names_shard_channels(command);
         if names_keys && !self.has_all_keys && !command.keys.are_hidden_at(level, args) {
             let uses = match command.name {
@@ -263,6 +266,11 @@ impl Selector {
                 *id == command.id()
                     && given.is_some_and(|given| given.eq_ignore_ascii_case(argument.as_bytes()))
             })
+    }
+
+    fn writes_all_keys(&self) -> bool {
+        let is_all = |held: &KeyPattern| held.allows.writes && held.pattern == b"*";
+        self.has_all_keys || self.keys.iter().any(is_all)
     }
 
     fn reads_all_keys(&self) -> bool {

@@ -15,9 +15,9 @@
 //!   `_RECLAIM prefix epoch group decider fence delegations`
 //! - Destination: `_ARRIVE prefix epoch from attempt`,
 //!   `_IMPORT prefix epoch attempt chunk payload`,
-//!   `_COMMIT prefix epoch attempt count digest delegations [fence]`,
+//!   `_COMMIT prefix epoch attempt count digest delegations [fence [stage-id]]`,
 //!   `_ABORT prefix epoch attempt`; for a small child all in one:
-//!   `_RECEIVE child epoch from attempt payload count digest fence`
+//!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id]`
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
@@ -138,7 +138,7 @@ pub(super) static COMMANDS: &[Command] = &[
     },
     Command {
         name: "_receive",
-        arity: 9,
+        arity: -9,
         flags: WRITE | INTERNAL | Flag::Level7 as u32,
         handler: Handler::Write(receive),
         ..ROW
@@ -315,6 +315,7 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         ..=7 => 0,
         _ => number(args, 7)?,
     };
+    let stage_id = args.get(8).map_or(Ok(0), |_| number(args, 8))?;
     // The source may have applied a flush and taken writes since, which this group's flush would hit.
     let domain = ctx.authority.domain(args.arg(1));
     if ctx.authority.transactions.is_whole_group_locked()
@@ -325,6 +326,7 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let effect = ctx
         .authority
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;
+    ctx.keyspace.raise_stage_id(stage_id);
     ctx.keyspace.raise_fence(fence);
     carry_out(ctx, args, effect, out)
 }
@@ -333,6 +335,7 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let [child, epoch, from, attempt, payload, count, digest, fence] =
         std::array::from_fn(|at| args.arg(at + 1));
+    let stage_id = args.get(9).unwrap_or(b"0");
     let (start, none) = (out.position(), Delegations::default().encode());
     let steps: [(WriteHandler, &[&[u8]]); 3] = [
         (arrive, &[b"_ARRIVE", child, epoch, from, attempt]),
@@ -340,7 +343,7 @@ fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         (
             commit,
             &[
-                b"_COMMIT", child, epoch, attempt, count, digest, &none, fence,
+                b"_COMMIT", child, epoch, attempt, count, digest, &none, fence, stage_id,
             ],
         ),
     ];

@@ -252,6 +252,9 @@ fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         .adopt(args.arg(1), Adoption { epoch, policies })?;
     if effect != Effect::None {
         ctx.keyspace.drop_old_copies(args.arg(1));
+        // The epoch tells the parent's fencing counter, which a restore may have raised.
+        ctx.keyspace
+            .raise_fence(epoch.saturating_sub(CHILD_EPOCHS) / 2);
     }
     apply_effect(ctx, args.arg(1), effect);
     out.ok();

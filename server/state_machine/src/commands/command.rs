@@ -125,6 +125,8 @@ pub enum FanOut {
     Random,
     /// Each group removes its keys.
     Flush,
+    /// A step of a restore, in the groups that have keys of its prefix.
+    Stage,
     /// Without keys, any group can run it, and the most suitable one depends on what it needs.
     Anywhere,
     /// Each group runs it, so that all have the same information.

@@ -170,7 +170,10 @@ pub fn restored_entry(args: Args<'_>, now_ms: i64) -> Result<(Entry, bool), Comm
 }
 
 /// Converts a value that is not a string to the keyspace's representation.
-fn object_of(value: Value, thresholds: &Thresholds) -> Result<NewValue<'static>, CommandError> {
+pub(super) fn object_of(
+    value: Value,
+    thresholds: &Thresholds,
+) -> Result<NewValue<'static>, CommandError> {
     match value {
         Value::Object(object) => Ok(NewValue::Object(object)),
         Value::Stream(parsed) => {

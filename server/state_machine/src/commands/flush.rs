@@ -107,6 +107,7 @@ pub(super) fn apply(ctx: &mut WriteContext<'_>, change: DatabaseChange) {
         DatabaseChange::ClearAll => (0..ctx.keyspace.databases()).for_each(|it| clear(ctx, it)),
         DatabaseChange::Clear(database) => clear(ctx, database),
         DatabaseChange::Swap(first, second) => swap(ctx, first, second),
+        DatabaseChange::Stage(change) => super::staging::apply(ctx, &change),
     }
 }
 

@@ -14,7 +14,7 @@ use super::{CommandError, Outcome, WriteContext, find};
 
 /// The commands that claim, beside those that run scripts. A leader lets only one entry with any of
 /// them be in flight, since each entry's budget is all the memory that is free.
-const CLAIMING: [&str; 18] = [
+const CLAIMING: [&str; 19] = [
     "bitfield",
     "bitop",
     "copy",
@@ -28,6 +28,7 @@ const CLAIMING: [&str; 18] = [
     "setrange",
     "sinterstore",
     "sort",
+    "stagekey",
     "sunionstore",
     "zdiffstore",
     "zinterstore",

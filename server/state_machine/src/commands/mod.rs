@@ -97,6 +97,7 @@ mod sort;
 mod sorted_set;
 mod sources;
 mod spread;
+mod staging;
 mod steps;
 mod stream;
 mod string;
@@ -151,6 +152,7 @@ pub use script::{
 };
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
 pub use sources::{SourceUse, Sources};
+pub use staging::{StageRequest, changes_stage};
 pub use steps::{carrier_of, step_replies};
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};

@@ -60,6 +60,7 @@ static TABLES: &[&[Command]] = &[
     super::expire::COMMANDS,
     super::listing::COMMANDS,
     super::flush::COMMANDS,
+    super::staging::COMMANDS,
     super::follow::COMMANDS,
     super::object::COMMANDS,
     super::connection::COMMANDS,

@@ -118,7 +118,7 @@ pub struct ListingLocks {
 }
 
 impl ListingLocks {
-    fn of(ctx: &ReadContext<'_>, is_listed: impl Fn(&[u8]) -> bool) -> Option<Self> {
+    pub(super) fn of(ctx: &ReadContext<'_>, is_listed: impl Fn(&[u8]) -> bool) -> Option<Self> {
         let parts = || ctx.authority.transactions.prepared().map(|it| it.1);
         let found = parts().filter_map(|it| Some((it.since_ms, it.find_key(&is_listed)?)));
         let (oldest_ms, key) = found.min()?;
@@ -129,7 +129,7 @@ impl ListingLocks {
         })
     }
 
-    fn put(&self, out: &mut Vec<u8>) {
+    pub(super) fn put(&self, out: &mut Vec<u8>) {
         put_varint(out, self.oldest_ms);
         put_bytes(out, &self.key);
         put_varint(out, self.newest_ms);

@@ -42,7 +42,8 @@ pub(crate) fn import_chunk(
         let malformed = DecodeError::Malformed(chunk.len() - rest.len());
         let change = take_change(&mut rest, layout, patches).map_err(|_| malformed)?;
         let (database, key) = change.place();
-        if database >= keyspace.databases() || !bailiwick_keyspace::slot_range::covers(prefix, key)
+        if database >= keyspace.databases_with_shadows()
+            || !bailiwick_keyspace::slot_range::covers(prefix, key)
         {
             return Err(malformed);
         }

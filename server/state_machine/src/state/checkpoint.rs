@@ -9,7 +9,7 @@
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
-//!         | record* | staged*
+//!         | [STAGE_ID u8 | id u64] | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -75,6 +75,9 @@ const TRANSACTIONS: u8 = 0x6f;
 /// First byte of the item that says how often each database was swapped. No record begins with it.
 const SWAPS: u8 = 0x6e;
 
+/// First byte of the item with the number of the latest restore. No record begins with it.
+const STAGE_ID: u8 = 0x6a;
+
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
 /// The last version without authority: everything belongs to the root group.
@@ -97,6 +100,7 @@ pub struct FrozenState {
     version: u32,
     creations: Vec<u32>,
     fence: u64,
+    stage_id: u64,
     thresholds: Thresholds,
     /// Origins and configuration, encoded.
     group: Vec<u8>,
@@ -130,6 +134,7 @@ impl FrozenState {
             version,
             creations: creations.to_vec(),
             fence: state.keyspace.fence(),
+            stage_id: state.keyspace.stage_id(),
             thresholds: state.keyspace.thresholds,
             group: group_part(state),
             databases: state.keyspace.databases(),
@@ -229,11 +234,16 @@ impl FrozenState {
             out.push(SWAPS);
             put_bytes(&mut out, &self.swaps);
         }
+        if self.stage_id > 0 {
+            out.push(STAGE_ID);
+            out.extend_from_slice(&self.stage_id.to_le_bytes());
+        }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
             std::iter::once(Part::Partition(prefix)).chain(segments)
         });
-        let visible = self.tables.visible.into_iter().flat_map(segments);
+        let visible = self.tables.visible.into_iter().chain(self.tables.shadows);
+        let visible = visible.flat_map(segments);
         let mut writer = ContentWriter::new(Box::new(visible.chain(staged)), out);
         if let Some(part) = oversized {
             writer.refuse(part);
@@ -557,6 +567,11 @@ fn read_record(
         let restored = keyspace.restore_partitions(take_bytes(rest)?);
         return restored.map_err(|_| Stop::Malformed);
     }
+    if rest.first() == Some(&STAGE_ID) {
+        let [_] = take(rest)?;
+        keyspace.raise_stage_id(u64::from_le_bytes(take(rest)?));
+        return Ok(());
+    }
     if rest.first() == Some(&SWAPS) {
         let [_] = take(rest)?;
         let is_fit = keyspace.restore_swaps(take_bytes(rest)?);
@@ -591,7 +606,7 @@ fn read_record(
         return Ok(());
     }
     let record = take_record(rest, &Layout::of_anything(keyspace.seed()))?;
-    if record.database >= keyspace.databases() {
+    if record.database >= keyspace.databases_with_shadows() {
         return Err(Stop::Malformed);
     }
     let (database, key) = (record.database, record.key);

@@ -97,7 +97,8 @@ pub(super) fn digest(state: &State) -> u64 {
         };
         of(large, round).wrapping_add(of(small, round >> bits))
     } else {
-        digest_slice(keyspace.all_tables(), keyspace.len(), round)
+        let keys = keyspace.len() + keyspace.shadow_len();
+        digest_slice(keyspace.all_tables(), keys, round)
     };
     let mut frame = Vec::new();
     put_frame(&mut frame, state);
@@ -158,6 +159,10 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
         out.extend_from_slice(&slot.to_le_bytes());
     }
     out.extend(state.keyspace.encode_swaps());
+    if state.keyspace.stage_id() > 0 {
+        put_varint(out, state.keyspace.stage_id());
+        put_varint(out, state.keyspace.shadow_len() as u64);
+    }
     state.origins.put(out);
     // Without waiters, digests are the same as in versions that did not have waiters.
     if !state.waiters.is_empty() {

@@ -22,6 +22,8 @@ pub fn removes(command: &Command) -> bool {
             | "flushdb"
             | "flushall"
             | "_flush"
+            | "stagebegin"
+            | "stagecommit"
             | "_prepareremoval"
             | "_decideremoval"
             | "_reserve"

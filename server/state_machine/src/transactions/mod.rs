@@ -30,7 +30,7 @@ pub use ids::{Priority, TransactionId};
 pub use lost::Remnant;
 pub use messages::{Loan, MAX_LOAN_BYTES, PartReport, TransactionPart, Verdict, delivery};
 pub use summary::{AttemptList, AttemptState, AttemptSummary, LockCounts, MAX_LISTED_ATTEMPTS};
-pub(crate) use write_set::{DatabaseChange, KeyWrite, WriteSet};
+pub(crate) use write_set::{DatabaseChange, KeyWrite, StageChange, WriteSet};
 
 /// Time for which a reservation outlasts the attempt that made it. It exceeds two round trips
 /// between any regions, within which the next attempt comes.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! write set = fence | events | count change* | (record | GONE u8 database key)*
-//! change    = 0 | 1 database | 2 database database
+//! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix
 //! ```
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
@@ -21,20 +21,53 @@ pub(crate) struct KeyWrite {
     pub(crate) entry: Option<Entry>,
 }
 
-/// What FLUSHALL, FLUSHDB or SWAPDB does.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What STAGEBEGIN or STAGECOMMIT does, with the id of the restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum StageChange {
+    /// With the least value of the fencing counter.
+    Begin(u64, u64),
+    /// With the prefix that is replaced.
+    Commit(u64, Box<[u8]>),
+}
+
+impl StageChange {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Self::Begin(id, fence) => [3, *id, *fence].iter().for_each(|it| put_varint(out, *it)),
+            Self::Commit(id, prefix) => {
+                put_varint(out, 4);
+                put_varint(out, *id);
+                put_bytes(out, prefix);
+            }
+        }
+    }
+
+    fn take(kind: u64, rest: &mut &[u8]) -> Option<Self> {
+        let id = take_varint(rest).ok()?;
+        match kind {
+            3 => Some(Self::Begin(id, take_varint(rest).ok()?)),
+            4 => Some(Self::Commit(id, take_bytes(rest).ok()?.into())),
+            _ => None,
+        }
+    }
+}
+
+/// What a command does to whole databases.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DatabaseChange {
     ClearAll,
     Clear(usize),
     Swap(usize, usize),
+    Stage(StageChange),
 }
 
 impl DatabaseChange {
-    fn put(self, out: &mut Vec<u8>) {
-        let numbers: &[usize] = match self {
+    fn put(&self, out: &mut Vec<u8>) {
+        let numbers: &[usize] = match *self {
             Self::ClearAll => &[0],
             Self::Clear(database) => &[1, database],
             Self::Swap(first, second) => &[2, first, second],
+            Self::Stage(ref change) => return change.put(out),
         };
         numbers.iter().for_each(|it| put_varint(out, *it as u64));
     }
@@ -49,7 +82,7 @@ impl DatabaseChange {
             0 => Some(Self::ClearAll),
             1 => database().map(Self::Clear),
             2 => Some(Self::Swap(database()?, database()?)),
-            _ => None,
+            _ => StageChange::take(kind, rest).map(Self::Stage),
         }
     }
 }

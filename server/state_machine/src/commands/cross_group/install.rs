@@ -71,9 +71,9 @@ fn take_event(reader: &mut Reader<'_>) -> Option<KeyChange> {
 pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
     let selected = ctx.database;
     ctx.keyspace.raise_fence(set.fence);
-    for &change in &set.databases {
-        flush::apply(ctx, change);
-        if let DatabaseChange::Swap(first, second) = change {
+    for change in &set.databases {
+        flush::apply(ctx, change.clone());
+        if let DatabaseChange::Swap(first, second) = *change {
             effects::swapped(ctx, first, second);
         }
     }

@@ -215,7 +215,7 @@ fn obstacle<'a>(
     takes_locks: bool,
 ) -> Result<Option<PartReport<'a>>, CommandError> {
     let share = part.head.whole_group;
-    if share.is_some_and(|it| it != Share::of(ctx.authority, b"").encode()) {
+    if share.is_some_and(|it| it != Share::of(ctx.authority, part.census_head()).encode()) {
         return Ok(Some(PartReport::Outdated));
     }
     let (transactions, priority) = (&mut ctx.authority.transactions, part.head.priority);

@@ -9,7 +9,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{handles_locks, needs_whole_groups};
 use crate::commands::authority::{MALFORMED, number};
-use crate::commands::{CommandError, CommandRef, Flag, Handler, Outcome, lookup_logged};
+use crate::commands::{
+    CommandError, CommandRef, Flag, Handler, Outcome, StageRequest, changes_stage, lookup_logged,
+};
 use crate::transactions::{KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet};
 
 /// Index of the first key.
@@ -77,6 +79,13 @@ impl<'a> ParsedPart<'a> {
             steps,
             databases,
         })
+    }
+
+    /// The beginning of the keys that the census was about, for a part that locks the whole group.
+    pub(super) fn census_head(&self) -> &'a [u8] {
+        let step = self.steps.first().filter(|it| changes_stage(&it.command));
+        let request = step.and_then(|it| StageRequest::parse(it.command.name, it.args).ok());
+        request.map_or(&[], |it| it.prefix)
     }
 
     /// The keys that stay in this group.
@@ -164,6 +173,8 @@ impl<'a> ParsedPart<'a> {
                 // It starts again on another thread.
                 Err(CommandError::StepBudget) => return Err(CommandError::StepBudget),
                 Err(error) if self.head.is_one_command => return Err(error),
+                // What one group refuses must not happen in the others.
+                Err(error) if changes_stage(&step.command) => return Err(error),
                 // A script has a question, and runs again with the answer.
                 Err(asks @ CommandError::NotServed(_)) => return Err(asks),
                 Err(error) => {

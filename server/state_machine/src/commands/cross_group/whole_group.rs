@@ -1,4 +1,5 @@
-//! Steps about all keys of a group: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE and KEYS.
+//! Steps about all keys of a group: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE, KEYS, STAGEBEGIN and
+//! STAGECOMMIT.
 //!
 //! The scratch keyspace has only the keys that the transaction names. No other step touches the rest,
 //! so it stays where it is, and [`WholeGroup`] knows in which database the steps see it.
@@ -10,7 +11,7 @@ use bailiwick_keyspace::{Entry, Keyspace};
 
 use super::part::PartStep;
 use crate::commands::glob::Glob;
-use crate::commands::{Command, Outcome, WriteContext, check_writable, flush};
+use crate::commands::{Command, Outcome, StageRequest, WriteContext, check_writable, flush};
 use crate::transactions::DatabaseChange;
 
 /// Keys with their databases.
@@ -22,7 +23,7 @@ pub fn needs_whole_groups(command: &Command) -> bool {
     command.concerns_all_keys()
         && matches!(
             command.name,
-            "flushall" | "flushdb" | "swapdb" | "dbsize" | "keys"
+            "flushall" | "flushdb" | "swapdb" | "dbsize" | "keys" | "stagebegin" | "stagecommit"
         )
 }
 
@@ -65,10 +66,16 @@ impl<'a> WholeGroup<'a> {
         match step.command.name {
             "dbsize" => out.integer(self.count(ctx, group) as i64),
             "keys" => self.list(ctx, group, step.args.arg(1), out),
+            // These are the only step of their transaction, so no other has to see their effect.
+            name @ ("stagebegin" | "stagecommit") => {
+                let change = StageRequest::parse(name, step.args)?.change(ctx, group.stage_id())?;
+                self.changes.push(DatabaseChange::Stage(change));
+                out.ok();
+            }
             name => {
                 check_writable(ctx.upstream.mode, &step.command)?;
                 let change = flush::change_of(name, ctx, step.args)?;
-                self.note(change, take_written(ctx.keyspace));
+                self.note(change.clone(), take_written(ctx.keyspace));
                 flush::apply(ctx, change);
                 ctx.keyspace.track_changes(b"");
                 out.ok();
@@ -111,6 +118,7 @@ impl<'a> WholeGroup<'a> {
             DatabaseChange::ClearAll => self.origins.fill(None),
             DatabaseChange::Clear(database) => self.origins[database] = None,
             DatabaseChange::Swap(first, second) => self.origins.swap(first, second),
+            DatabaseChange::Stage(_) => {}
         }
         let follow = |(database, key): (usize, Box<[u8]>)| match change {
             DatabaseChange::ClearAll => None,

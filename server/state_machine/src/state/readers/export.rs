@@ -113,7 +113,9 @@ impl CopyExport {
         loop {
             let changes = state.keyspace.take_tapped(&self.tap, STEP_KEYS);
             let mut changes = changes.filter(|it| !it.restart)?;
-            changes.keys.retain(|(_, key)| coverage.covers(key));
+            // An arriving prefix also brings keys of the shadow databases.
+            let databases = state.keyspace.databases();
+            (changes.keys).retain(|(database, key)| *database < databases && coverage.covers(key));
             self.taken = changes.keys;
             if changes.left == 0 || !self.taken.is_empty() {
                 break;

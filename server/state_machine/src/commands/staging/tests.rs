@@ -1,0 +1,100 @@
+use bailiwick_keyspace::{Entry, NewValue, Stamp, rdb};
+
+use crate::commands::testing::{Fixture, check, run};
+use crate::transactions::{DatabaseChange, StageChange, WriteSet};
+use crate::upstream::FollowMode;
+
+/// The request that stages the number 2, with these arguments before the value.
+fn staging(arguments: &str) -> String {
+    let entry = Entry::new(b"", NewValue::from_bytes(b"2"), None, Stamp::default());
+    let bytes = rdb::dump(&entry).into_iter();
+    let escaped = Vec::from_iter(bytes.map(|it| format!("\\x{it:02x}")));
+    format!("STAGEKEY {arguments} \"{}\"", escaped.concat())
+}
+
+#[track_caller]
+fn refuses(fixture: &mut Fixture, lines: &[&str], start: &str) {
+    for line in lines {
+        let reply = run(fixture, line);
+        assert!(reply.starts_with(start), "{line}: {reply}");
+    }
+}
+
+#[test]
+fn a_commit_replaces_its_prefix_once() {
+    let fixture = &mut Fixture::default();
+    check(fixture, &[("MSET a:old 1 z 1", "+OK")]);
+    refuses(fixture, &["STAGECOMMIT 2 a:"], "-STALE");
+    fixture.counters.key_changes.switch_on();
+    let steps = [
+        ("STAGEBEGIN 2 70 a:", "+OK"),
+        (&staging("2 a:new 0"), "+OK"),
+        (&staging("2 a:expired 1"), "+OK"),
+        (&staging("2 outside 0"), "+OK"),
+        ("STAGECOUNT", "3"),
+        ("STAGECOUNT a:", "2"),
+        ("DBSIZE", "2"),
+    ];
+    check(fixture, &steps);
+    assert!(fixture.counters.key_changes.is_empty());
+    assert_eq!(fixture.keyspace.fence(), 70);
+    check(fixture, &[("STAGECOMMIT 2 a:", "+OK"), ("STAGEID", "3")]);
+    let late = ["STAGECOMMIT 2 a:", "STAGEBEGIN 2 0", &staging("2 a:b 0")];
+    refuses(fixture, &late, "-STALE");
+    let left = [
+        ("EXISTS a:old a:expired outside", "0"),
+        ("INCR a:new", "3"),
+        ("INCR z", "2"),
+        ("STAGECOUNT", "0"),
+    ];
+    check(fixture, &left);
+}
+
+#[test]
+fn a_watched_absent_key_changes_with_the_commit_and_not_before() {
+    let fixture = &mut Fixture::default();
+    let state = |it: &Fixture| it.keyspace.watch_state(0, b"a", it.now_ms);
+    let before = state(fixture);
+    check(
+        fixture,
+        &[("STAGEBEGIN 2 0", "+OK"), (&staging("2 a 0"), "+OK")],
+    );
+    assert_eq!(state(fixture), before);
+    check(fixture, &[("STAGECOMMIT 2 a", "+OK"), ("DEL a", "1")]);
+    assert_ne!(state(fixture), before);
+}
+
+#[test]
+fn bad_arguments_and_followers_of_redis_are_refused() {
+    let fixture = &mut Fixture::default();
+    let bad = [
+        "STAGECOMMIT 0 a",
+        "STAGEBEGIN 3 0",
+        "STAGEBEGIN -2 0",
+        "STAGEBEGIN 2 -1",
+        "STAGEBEGIN 2 9223372036854775807",
+        "STAGEBEGIN 2 0 a b",
+        "STAGEID a b",
+        "STAGEKEY 2 a 0 junk",
+        &staging("2 a -1"),
+    ];
+    refuses(fixture, &bad, "-ERR");
+    fixture.upstream.mode = FollowMode::Writable;
+    let writes = ["STAGEBEGIN 2 0", &staging("2 a 0"), "STAGECOMMIT 2 a"];
+    refuses(fixture, &writes, "-READONLY");
+    check(fixture, &[("STAGEID", "0"), ("STAGECOUNT", "0")]);
+}
+
+#[test]
+fn prepared_changes_are_decoded_as_they_were_encoded() {
+    let changes = [
+        StageChange::Begin(2, 9),
+        StageChange::Commit(2, b"a:"[..].into()),
+    ];
+    let set = WriteSet {
+        databases: changes.map(DatabaseChange::Stage).into(),
+        ..WriteSet::default()
+    };
+    let decoded = WriteSet::decode(&set.encode(99).unwrap(), 0, 1).unwrap();
+    assert_eq!(decoded.databases, set.databases);
+}
