@@ -76,6 +76,8 @@ fn a_node_alone_keeps_its_level_until_it_is_told_or_the_time_is_over() {
         assert_eq!(client.info("server", "upgrade_level"), "6");
         let left = client.info("server", "upgrade_finishes_in_seconds");
         assert!((80_000..=86_400).contains(&left.parse().unwrap()), "{left}");
+        let refusal = client.call("STAGEBEGIN 2 0");
+        assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
         assert_eq!(client.call("CLUSTER UPGRADE NOW"), "-ERR syntax error");
         assert_eq!(client.call(order), "+OK");
         if !is_at_once {
@@ -104,6 +106,10 @@ fn nodes_and_groups_that_are_added_keep_the_level_until_any_node_finishes() {
     let refusal = third.lines().call(spread);
     assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
     assert!(!third.lines().call("PREFIX LIST").contains("s:"));
+    for line in ["STAGEID", "STAGEBEGIN 2 0", "STAGEKEY 2 eu:k 0 x"] {
+        let refusal = third.lines().call(line);
+        assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
+    }
 
     second.kill().unwrap();
     let refusal = third.lines().call("CLUSTER UPGRADE FINISH");

@@ -158,6 +158,8 @@ fn children_and_ranges_are_restored_and_open_prefixes_are_left_alone() {
     stage(client, 2, "room:1:a room:2:a s:a s:b s:c");
     refuses(client, &staging(2, "o:b"), "open");
     refuses(client, "STAGEBEGIN 4 0 o:", "open");
+    stage(client, 2, "p:a");
+    refuses(client, "PREFIX CREATE p: OPEN", "staged keys");
     accepts(client, &["PREFIX CREATE s: SPREAD GROUPS us ap"]);
     await_reply(client, "PREFIX MOVE room:2: GROUP ap", "+OK");
     for key in ["room:2:a", "s:a", "s:b", "s:c"] {
@@ -167,7 +169,7 @@ fn children_and_ranges_are_restored_and_open_prefixes_are_left_alone() {
         })
         .unwrap();
     }
-    await_reply(client, "STAGECOUNT", ":5");
+    await_reply(client, "STAGECOUNT", ":6");
     let steps = [
         ("STAGECOUNT room:2:", ":1"),
         ("STAGECOUNT s:a", ":1"),

@@ -26,7 +26,7 @@ const MAX_FENCE: u64 = 1 << 61;
 const BAD_ID: CommandError = CommandError::text("ERR the stage id must be even and positive");
 const BAD_FENCE: CommandError = CommandError::text("ERR the fencing token is out of range");
 const BAD_EXPIRY: CommandError = CommandError::text("ERR the expiry must not be negative");
-const FOLLOWING: CommandError = CommandError::text(
+const HAS_MASTER: CommandError = CommandError::text(
     "READONLY Keys cannot be restored while following Redis; see REPLICAOF NO ONE",
 );
 
@@ -166,7 +166,7 @@ impl<'a> StageRequest<'a> {
         ctx: &WriteContext<'_>,
         present: u64,
     ) -> Result<StageChange, CommandError> {
-        check_not_following(ctx)?;
+        check_no_master(ctx)?;
         self.check_group(present)?;
         Ok(match self.is_commit {
             true => StageChange::Commit(self.id, self.prefix.into()),
@@ -214,7 +214,7 @@ fn run_alone(
 }
 
 fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    check_not_following(ctx)?;
+    check_no_master(ctx)?;
     let (id, key, payload) = (parse_id(args)?, args.arg(2), args.arg(4));
     if ctx.keyspace.stage_id() > id {
         return Err(stale(id, ctx.keyspace.stage_id()));
@@ -272,9 +272,9 @@ fn parse_id(args: Args<'_>) -> Result<u64, CommandError> {
 }
 
 /// Even a writable replica refuses: its master's commands rely on the keys that it has sent.
-fn check_not_following(ctx: &WriteContext<'_>) -> Outcome {
+fn check_no_master(ctx: &WriteContext<'_>) -> Outcome {
     match ctx.upstream.is_following() {
-        true => Err(FOLLOWING),
+        true => Err(HAS_MASTER),
         false => Ok(()),
     }
 }

@@ -556,3 +556,18 @@ fn users_and_settings_come_back_however_the_content_is_cut() {
         (state.users, state.settings)
     );
 }
+
+#[test]
+fn shadow_keys_and_the_stage_id_are_restored() {
+    let (mut state, mut restorer) = (state(5), Restorer::new());
+    state.keyspace.raise_stage_id(8);
+    (state.keyspace).set_shadow(2, b"a", NewValue::from_bytes(b"x"), Expiry::At(1), 0);
+    restorer.block(&content(&state)).unwrap();
+    let restored = restorer.finish().unwrap();
+    restored.keyspace.check_invariants();
+    assert_eq!(listing(&restored), listing(&state));
+    assert_eq!(
+        (restored.keyspace.stage_id(), restored.keyspace.shadow_len()),
+        (8, 1)
+    );
+}

@@ -252,6 +252,42 @@ fn no_prefix_leaves_or_enters_a_locked_group() {
     assert_eq!(call(destination, &words), OK);
 }
 
+#[test]
+fn a_restore_waits_for_its_verdict_and_a_stale_one_fails_as_a_whole_part() {
+    let fixture = &mut Fixture::default();
+    check(fixture, &[("SET a 1", "+OK"), ("STAGEBEGIN 2 0", "+OK")]);
+    let (share, steps) = (share(fixture), [(0, "STAGECOMMIT 2 a")]);
+    assert_eq!(
+        send(fixture, ("_PREPARE", 1), Some(&share), &[], &steps).1,
+        "Ready"
+    );
+    restore(fixture);
+    assert_eq!(
+        (fixture.keyspace.len(), fixture.keyspace.stage_id()),
+        (1, 2)
+    );
+    commit(fixture, 1);
+    assert_eq!(
+        (fixture.keyspace.len(), fixture.keyspace.stage_id()),
+        (0, 3)
+    );
+
+    let part = TransactionPart {
+        id: priority(2).first,
+        steps: vec![(0, 3)],
+        whole_group: Some(&share),
+        ..TransactionPart::default()
+    };
+    for name in [&b"_PREPARE"[..], b"_DECIDE"] {
+        let reply = call(
+            fixture,
+            &[name, &part.encode(), b"0", b"STAGECOMMIT", b"2", b"a"],
+        );
+        assert!(reply.starts_with(b"-STALE"), "{}", show(&reply));
+        assert!(!fixture.authority.transactions.has_locks());
+    }
+}
+
 const STEPS: [&str; 14] = [
     "SET a 7",
     "INCR b",
