@@ -31,6 +31,7 @@
     )
 )]
 
+mod causal_clock;
 pub mod checkpoint;
 pub mod consensus;
 mod data_dir;
@@ -40,12 +41,14 @@ mod identity;
 mod ids;
 mod level;
 pub mod link;
+pub mod log_tap;
 mod memory_dir;
 mod place;
 mod sys;
 mod version;
 mod wal;
 
+pub use causal_clock::CausalClock;
 pub use checkpoint::{CheckpointHeader, CheckpointReader, CheckpointWriter, MAX_BLOCK_BYTES};
 pub use data_dir::DataDir;
 pub use error::{Error, WalError};

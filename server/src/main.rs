@@ -41,6 +41,8 @@ fn main() -> ExitCode {
         Ok(Startup::Import(args)) => report("import", import_export::import(&args)),
         Ok(Startup::Follow(args)) => report("follow", import_export::follow(&args)),
         Ok(Startup::Export(args)) => report("export", import_export::export(&args)),
+        Ok(Startup::Backup(args)) => report("backup", import_export::backup(&args)),
+        Ok(Startup::Restore(args)) => report("restore", import_export::restore(&args)),
         Ok(Startup::Status(args)) => match status_command::run(&args) {
             Ok(Verdict::Healthy) => ExitCode::SUCCESS,
             Ok(Verdict::Degraded) => ExitCode::from(EXIT_DEGRADED),

@@ -10,7 +10,7 @@ use bailiwick_frame::put_request;
 use bailiwick_frame::reply::Resp2Frame;
 use rustls::ClientConnection;
 
-use crate::config::TlsArgs;
+use crate::config::{NodeLogin, TlsArgs};
 use crate::redis_client::RedisClient;
 use crate::tls::{TlsError, client};
 
@@ -88,6 +88,11 @@ impl Requests {
 }
 
 impl NodeClient {
+    /// See [`Self::connect`].
+    pub(crate) fn log_in(login: &NodeLogin) -> Result<Self, NodeError> {
+        Self::connect(&login.address, login.user.as_deref(), login.tls.as_ref())
+    }
+
     /// Connects like [`Self::open`], and finds out early whether the other side answers as a node
     /// does.
     pub(crate) fn connect(
@@ -175,6 +180,19 @@ impl NodeClient {
         match self.call(words)? {
             Resp2Frame::Error(reply) => Err(self.refused(doing, reply)),
             _ => Ok(()),
+        }
+    }
+
+    /// Sends one request whose reply is a string.
+    pub(crate) fn expect_bulk(
+        &mut self,
+        doing: &str,
+        words: &[&[u8]],
+    ) -> Result<Vec<u8>, NodeError> {
+        match self.call(words)? {
+            Resp2Frame::BulkString(bytes) => Ok(bytes),
+            Resp2Frame::Error(reply) => Err(self.refused(doing, reply)),
+            _ => Err(self.refused(doing, "something other than a string")),
         }
     }
 

@@ -73,6 +73,9 @@ pub enum StartError {
         "storage memory: {0}; name another tmpfs with --memory-dir, or enlarge it (docker run --shm-size)"
     )]
     MemoryDir(bailiwick_replication::Error),
+    /// The data directory has only a part of a restore.
+    #[error("the restore into {0} is not complete; run bailiwick restore again")]
+    Restoring(String),
     /// The data cannot be loaded.
     #[error(transparent)]
     Recover(#[from] RecoverError),
@@ -265,6 +268,12 @@ impl Running {
         if is_member {
             self.node.start_following()?;
         }
+        let (node, weak) = (&self.node, Arc::downgrade(&self.node));
+        let settings = move || weak.upgrade().map(|it| it.settings.load().backup.clone());
+        node.backups
+            .start(node.core.clone(), node.users.clone(), move || {
+                settings().unwrap_or_default()
+            });
         // CONFIG SET may have changed something during the load.
         self.node.apply_settings();
         Ok(())
@@ -291,6 +300,9 @@ impl Running {
 
 /// Opens the directory of the log; a node that runs alone with `storage memory` has none.
 fn open_data(now: &Settings, host: Option<&HostConfig>) -> Result<Option<DataDir>, StartError> {
+    if now.data.join(crate::backup::RESTORE_FOLDER).exists() {
+        return Err(StartError::Restoring(now.data.display().to_string()));
+    }
     let membership = host.map(HostConfig::membership);
     Ok(Some(match now.storage {
         Storage::Memory if host.is_none() && !now.joining.is_on() => return Ok(None),
@@ -558,6 +570,7 @@ fn finish(node: &Node) {
         // A socket that stays is removed at the next start, unless it is another process's by then.
         let _ = listener::remove_socket(Path::new(socket));
     }
+    node.backups.close();
     // From here on, nothing waits for nodes that may be unreachable.
     node.attention.set(Condition::Ended, true);
     node.following.close();

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! length of the payload  u32   <= FRAGMENT_BYTES
-//! kind                   u8    0 urgent, 1 ordered, 2 bulk, 3 ping, 4 pong
+//! kind                   u8    0 urgent, 1 ordered, 2 bulk, 3 ping, 4 pong, 5 clock
 //! flags                  u8    bit 0: more fragments of this message follow
 //! group                  u32
 //! configuration          u32
@@ -15,7 +15,8 @@
 //!
 //! A message longer than a fragment is sent as several frames of its class, without frames of other
 //! messages of that class in between. So the decoder has to keep only one unfinished message per
-//! class. A ping carries an opaque number which its pong repeats.
+//! class. A ping carries an opaque number which its pong repeats. A clock has the sender's
+//! [`CausalClock`](crate::CausalClock), and goes only to nodes from level 7 on.
 //!
 //! Decoding fails with [`CodecError`], after which the stream is useless. Memory grows only with
 //! the bytes that have arrived: a length beyond the limit is refused before any memory is reserved
@@ -38,6 +39,7 @@ pub(super) const HEADER_BYTES: usize = 18;
 const CRC_AT: usize = 14;
 const PING: u8 = 3;
 const PONG: u8 = 4;
+const CLOCK: u8 = 5;
 const MORE: u8 = 1;
 const READ_BYTES: usize = 64 << 10;
 /// Number of fragments that are joined in one step. A long message takes a second or more, and its
@@ -55,6 +57,8 @@ pub(super) enum Item {
     Ping(u64),
     /// The answer to a probe.
     Pong(u64),
+    /// The causal clock of the peer, ahead of the messages that it has sent by then.
+    Clock(i64),
 }
 
 /// The reason why bytes are not valid frames.
@@ -107,6 +111,11 @@ pub(super) fn encode_ping(out: &mut Vec<u8>, number: u64) {
 /// Appends the answer to a probe.
 pub(super) fn encode_pong(out: &mut Vec<u8>, number: u64) {
     put(out, PONG, 0, Default::default(), &number.to_le_bytes());
+}
+
+/// Appends a reading of the causal clock.
+pub(super) fn encode_clock(out: &mut Vec<u8>, moment_ms: i64) {
+    put(out, CLOCK, 0, Default::default(), &moment_ms.to_le_bytes());
 }
 
 /// Extracts messages from a stream of bytes.
@@ -213,6 +222,7 @@ impl Decoder {
             let number = number.map_err(|_| CodecError::Malformed("a probe of a wrong length"))?;
             return Ok(Some(match header.kind {
                 PING => Item::Ping(number),
+                CLOCK => Item::Clock(number.cast_signed()),
                 _ => Item::Pong(number),
             }));
         };
@@ -299,7 +309,7 @@ impl Header {
                 most: FRAGMENT_BYTES,
             });
         }
-        if self.kind > PONG || self.flags & !MORE != 0 {
+        if self.kind > CLOCK || self.flags & !MORE != 0 {
             return Err(CodecError::Malformed("a frame of an unknown kind"));
         }
         let fragment = self.flags & MORE != 0;

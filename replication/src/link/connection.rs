@@ -26,6 +26,7 @@ use super::session::{Signal, Slot};
 use super::status::{Cause, Ended};
 use super::tls;
 use super::types::{Class, Frame, LinkEvents, LinkLimits};
+use crate::CausalClock;
 
 /// Factor by which the probes of a link that is not busy are slower.
 const CALM_FACTOR: u32 = 20;
@@ -273,6 +274,7 @@ impl<'a> ConnectionIo<'a> {
             {
                 self.frames.push(frame);
             }
+            Item::Clock(moment_ms) if !slot.is_out() => CausalClock::of_process().hear(moment_ms),
             Item::Ping(number) if !slot.is_out() => self.take_probe(number)?,
             Item::Pong(number) if slot.is_out() => {
                 let (need, micros) = Need::of_probe(number);

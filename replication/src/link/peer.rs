@@ -18,7 +18,7 @@ use super::queue::Queue;
 use super::session::{Change, Session, Signal, Slot, Stamp};
 use super::status::{Cause, Cuts, Ended, LinkState, LinkStatus, Traffic};
 use super::types::{Frame, Hello, LinkEvents};
-use crate::{Level, NodeId};
+use crate::{CausalClock, Level, NodeId};
 
 /// State of the link to one peer.
 pub(super) struct PeerLink {
@@ -414,7 +414,10 @@ impl PeerLink {
         };
         state.hello = Some(hello);
         drop(state);
-        self.queue.lock().open(session);
+        let mut queue = self.queue.lock();
+        queue.open(session);
+        queue.clock = (hello.level >= Level::V7).then(CausalClock::of_process);
+        drop(queue);
         events.up(self.node, &hello);
         self.state.lock().session.go();
         if !self.demand.lock().is_meshed {

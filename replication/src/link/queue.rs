@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use super::codec::{self, HEADER_BYTES};
 use super::session::{Signal, Slot};
 use super::types::{Class, Frame, LinkLimits};
+use crate::CausalClock;
 
 /// Approximate size of one write of a connection, so that urgent frames need not wait for more.
 const FLUSH_BYTES: usize = 256 << 10;
@@ -49,6 +50,8 @@ pub(super) struct Queue {
     frames: [usize; 3],
     /// Whether the consensus and the bulk connection have been told that frames wait.
     signaled: [bool; 2],
+    /// The clock that goes ahead of the frames; `None` if the peer would not understand it.
+    pub(super) clock: Option<&'static CausalClock>,
 }
 
 impl Queue {
@@ -121,6 +124,8 @@ pub(super) struct Outbox {
     pieces: VecDeque<Bytes>,
     out: Vec<u8>,
     written: usize,
+    /// The last reading of the causal clock that was sent.
+    told_ms: i64,
 }
 
 impl Outbox {
@@ -137,6 +142,7 @@ impl Outbox {
             pieces: VecDeque::new(),
             out: Vec::new(),
             written: 0,
+            told_ms: 0,
         }
     }
 
@@ -189,7 +195,13 @@ impl Outbox {
             return [(0, 0); 3];
         }
         self.take(&mut queue);
+        // It is read after the frames were taken, so it is not behind what they tell.
+        let moment_ms = queue.clock.map_or(0, CausalClock::latest_ms);
         drop(queue);
+        if moment_ms > self.told_ms && self.taken.iter().any(|it| !it.is_empty()) {
+            codec::encode_clock(&mut self.out, moment_ms);
+            self.told_ms = moment_ms;
+        }
         for class in self.classes {
             self.encode(*class as usize);
         }

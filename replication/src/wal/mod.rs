@@ -323,6 +323,26 @@ impl Wal {
         Ok(next)
     }
 
+    /// Like [`Wal::read`], for a thread under which the log may be trimmed. So a failure only means
+    /// that `visit` gets no entries.
+    pub fn read_beside_trimming(
+        &self,
+        (group, configuration): (GroupId, ConfigurationId),
+        wanted: std::ops::RangeInclusive<LogIndex>,
+        max_bytes: usize,
+        visit: &mut dyn FnMut(&[u8]),
+    ) {
+        let (region, (from, to)) = (region_id(group, configuration), wanted.into_inner());
+        let _nobody_purges = self.purging.lock();
+        if let Some((first, last)) = self.present(region, self.floor(region))
+            && (first..=last.min(to)).contains(&from)
+        {
+            let end = last.min(to).next().0.min(from.0 + MAX_READ_ENTRIES);
+            let records = self.fetch_once(region, from.0, end, Some(max_bytes));
+            records.iter().flatten().for_each(|it| visit(&it.payload));
+        }
+    }
+
     /// Drops the entries up to and including `up_to`, which are no longer needed. Then calls
     /// [`Wal::purge`] and returns its result.
     ///
@@ -518,6 +538,21 @@ impl Wal {
         }
     }
 
+    fn fetch_once(
+        &self,
+        region: u64,
+        begin: u64,
+        end: u64,
+        max_bytes: Option<usize>,
+    ) -> Result<Vec<Record>, raft_engine::Error> {
+        let mut records = Vec::new();
+        self.with_block_cache(|| {
+            self.engine
+                .fetch_entries_to::<Extension>(region, begin, end, max_bytes, &mut records)
+        })?;
+        Ok(records)
+    }
+
     /// Reads entries. The engine looks up their places and then reads there; a purge may have moved
     /// them in between, which looks like damage. So an error of a read counts only if it persists
     /// while no purge runs.
@@ -528,19 +563,7 @@ impl Wal {
         end: u64,
         max_bytes: Option<usize>,
     ) -> Result<Vec<Record>, WalError> {
-        let fetch = || {
-            let mut records = Vec::new();
-            self.with_block_cache(|| {
-                self.engine.fetch_entries_to::<Extension>(
-                    region,
-                    begin,
-                    end,
-                    max_bytes,
-                    &mut records,
-                )
-            })?;
-            Ok::<_, raft_engine::Error>(records)
-        };
+        let fetch = || self.fetch_once(region, begin, end, max_bytes);
         fetch().or_else(|_| {
             let _nobody_purges = self.purging.lock();
             fetch().map_err(|error| self.damage(&error.to_string()))

@@ -1,3 +1,35 @@
 //! Backups: their format, their targets, and the way back to a moment.
+//!
+//! A backup has a *stream* for each group, and one for each node of an open prefix. A stream is
+//! snapshots and a log whose entries have *moments*. No entry has an earlier moment than its causes,
+//! so the entries up to a moment are a consistent cut of all groups. `docs/internals/backups.md` has
+//! the reasons.
+//!
+//! From the bottom: `store` has objects, `object` protects each, `repository` joins the two, and
+//! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
+//! `generation` and `catalog` read it, for `restore` and `verify`.
+//!
+//! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
 #![forbid(unsafe_code)]
+
+pub mod catalog;
+mod error;
+mod generation;
+pub mod layout;
+pub mod moment;
+mod object;
+mod repository;
+pub mod restore;
+pub mod retention;
+mod store;
+pub mod target;
+#[cfg(test)]
+mod tests;
+pub mod upload;
+pub mod verify;
+pub mod writer;
+
+pub use error::Error;
+pub use object::{BackupKey, FORMAT_VERSION};
+pub use repository::Repository;

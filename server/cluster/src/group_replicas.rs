@@ -96,6 +96,7 @@ impl GroupReplicas {
                 disk_space: Arc::default(),
                 memory: Arc::default(),
                 cluster_level: Arc::default(),
+                causal_clock: Some(bailiwick_replication::CausalClock::of_process()),
                 regions: Arc::default(),
                 threads: GroupThreads::default(),
                 observer: Some(observer.clone()),

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod archive;
 mod clock;
 mod codec;
 mod commands;
@@ -32,6 +33,7 @@ mod status;
 mod store;
 mod wire;
 
+pub use archive::{Archive, ArchivedKey};
 pub use commands::{check_step, command_names};
 pub use config::{Config, Conflicts, Link, MAX_COPIES, Member, NodeId, Now, Options};
 pub use engine::{Engine, Listing};

@@ -9,8 +9,10 @@ use std::hint::black_box;
 use bailiwick_keyspace::LOOK_AHEAD;
 use hashbrown::HashTable;
 
+use crate::codec::Input;
+use crate::journal::Record;
 use crate::key::{Key, mix};
-use crate::state::State;
+use crate::state::{Delta, State};
 
 pub(crate) struct Entry {
     pub key: Key,
@@ -89,6 +91,26 @@ pub(crate) struct Store {
 }
 
 impl Store {
+    /// Applies a record about a key. Returns the number of damaged versions that it has left out.
+    pub(crate) fn replay(
+        &mut self,
+        record: Record,
+        mut body: Input<'_>,
+        seed: u64,
+    ) -> Option<usize> {
+        let key = Key::decode(&mut body, seed)?;
+        if let Record::Replace = record {
+            self.remove(&key);
+        }
+        if body.is_done() {
+            return Some(0);
+        }
+        let mut delta = Delta::decode(&mut body)?;
+        let damaged = delta.drop_damaged();
+        self.update(&key, |entry| entry.state.merge(delta));
+        Some(damaged)
+    }
+
     pub(crate) fn new(digits: u32) -> Self {
         assert!((1..=4).contains(&digits), "{digits} digits for a range");
         let ranges = (0..1 << (4 * digits)).map(|_| Range::default()).collect();

@@ -32,7 +32,7 @@ pub(super) fn encode(definitions: &Definitions) -> Bytes {
 }
 
 /// Reverses [`encode`]; `None` for any other bytes.
-pub(super) fn decode(bytes: &[u8]) -> Option<Definitions> {
+pub(crate) fn decode(bytes: &[u8]) -> Option<Definitions> {
     let (mut reader, mut definitions) = (Reader::new(bytes), Definitions::new());
     while !reader.is_done() {
         let mut text = || String::from_utf8(reader.string().ok()?.to_vec()).ok();

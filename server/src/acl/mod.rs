@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 pub use change::UserChange;
 pub use cluster::ClusterUsers;
+pub(crate) use definitions::decode as decode_definitions;
 pub use definitions::{Definitions, of as definitions_of};
 pub use file::{AclFileError, read as read_file};
 pub use log::{AclLog, AclLogContext, AclLogEntry};
@@ -160,7 +161,7 @@ impl Users {
         }
     }
 
-    fn definitions(&self) -> Definitions {
+    pub(crate) fn definitions(&self) -> Definitions {
         let all = self.all().into_iter();
         all.map(|user| (user.name.clone(), user.rules().to_string()))
             .collect()

@@ -1,17 +1,28 @@
-//! The node's keys as an RDB file: in the data directory for backup scripts made for Redis, and
-//! over a connection for replicas and `redis-cli --rdb`.
+//! Copies of the node's data for elsewhere.
 //!
-//! `snapshot` has the content, `saves` decides when a file is due and keeps the status, and `file`
-//! replaces the previous one. The node does not need the file: it starts from its checkpoints and
-//! its log.
+//! **Backups** in the format of `bailiwick-backup` are made of `streams`, whose snapshots are in
+//! `content`. `continuous` uploads them, and `capture` hands one moment of them to a tool.
 //!
-//! `bailiwick export` asks for the keys of all groups, wherever they live, and does not show a
-//! single moment.
+//! **RDB files** have the keys of this node: in the data directory for scripts made for Redis, and over
+//! a connection for replicas and `redis-cli --rdb`. `snapshot` has their content, `saves` decides when
+//! one is due and keeps the status, and `file` replaces the previous one. The node does not need the
+//! file: it starts from its checkpoints and its log.
 
+pub(crate) mod capture;
+mod content;
+mod continuous;
 mod file;
+mod key_file;
 mod saves;
 mod snapshot;
+mod streams;
 
+pub(crate) use continuous::{BackupReport, Backups, StreamReport};
 pub use file::is_foreign;
+pub(crate) use key_file::read_key;
 pub use saves::{Saves, Saving, check_open_keys};
 pub use snapshot::{Snapshot, at_one_instant, catch_up, own_groups};
+pub(crate) use streams::undo_moment;
+
+/// The folder in a data directory that shows that a restore into it is not complete.
+pub(crate) const RESTORE_FOLDER: &str = "RESTORING";

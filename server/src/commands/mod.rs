@@ -23,6 +23,7 @@ mod replicaof;
 mod route;
 mod sentinel;
 mod server;
+mod snapshot;
 
 use std::sync::Arc;
 
@@ -287,6 +288,9 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::Sync => Ok(Flow::Pending(Pending::Sync { next: None })),
         C::Psync => server::partial_sync(context),
         C::Replconf => server::replica_options(context),
+        C::SnapshotCall => snapshot::call(context),
+        C::SnapshotMoment => snapshot::moment(context),
+        C::SnapshotPlan => snapshot::plan(context),
         C::Save => server::save(context),
         C::Bgsave => server::background_save(context),
         C::Bgrewriteaof => server::rewrite_log(context),

@@ -76,6 +76,12 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             order,
             bailiwick_cluster::group::clock::boot_ns() / 1_000_000,
         )),
+        RemoteRequest::Backup => {
+            if let Some(report) = node.backups.report() {
+                out.bulk(&serde_json::to_vec(&*report).unwrap_or_default());
+            }
+        }
+        RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -211,6 +211,8 @@ fn command() -> Command {
              bailiwick demo [--nodes N] [--data DIR]\n       \
              bailiwick demo --regions NAMES [--nodes-per-region N] [--latency TIME] [--data DIR]\n       \
              bailiwick status [--from [HOST:]PORT] [--all] [--json]\n       \
+             bailiwick backup list|verify|now [TARGET]\n       \
+             bailiwick restore TARGET [--at TIME] [--prefix PREFIX] --data DIR | --rdb FILE | --to [HOST:]PORT\n       \
              bailiwick follow HOST:PORT --to [HOST:]PORT\n       \
              bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]\n       \
              bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] [--db N,N...]",

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use bailiwick_state_machine::commands::matches_pattern;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use super::Startup;
@@ -26,9 +27,9 @@ Writes the keys of a running node or cluster, with their expiries, into an RDB f
 7.0 and later load; libraries of functions, too, unless --match asks for some keys only. The file
 takes its name when it is complete and on disk.
 
-This is not a snapshot of one instant: the keys are read one after the other while clients go on
-writing, each as it is at its turn. A key that comes or goes meanwhile may be in the file or not;
-one that is there all the time is in it, once.
+The file is of one instant, for which this program takes as much memory as all keys. With --scan, and
+with a warning if the server gives no snapshot, the keys are read one after the other while clients
+go on writing: one that is there all the time is in the file once, as it is at its turn.
 
 With --from-data, the data directory of a node is read that does not run, of a cluster or alone: for
 when too few nodes are left to answer. The file then has what this node had.";
@@ -81,10 +82,21 @@ pub struct ExportArgs {
     pub from_data: Option<PathBuf>,
     /// Pattern that the keys must match; all keys if there is none.
     pub pattern: Option<String>,
+    /// True if the keys are read one after the other.
+    pub scans: bool,
     /// Version of the file; `None` for the oldest that can hold the data.
     pub rdb_version: Option<u16>,
     /// Databases to export; all if empty.
     pub databases: Vec<u64>,
+}
+
+impl ExportArgs {
+    /// Whether a key belongs into the file.
+    #[must_use]
+    pub fn wants(&self, database: usize, key: &[u8]) -> bool {
+        (self.databases.is_empty() || self.databases.contains(&(database as u64)))
+            && (self.pattern.as_ref()).is_none_or(|it| matches_pattern(it.as_bytes(), key))
+    }
 }
 
 /// Arguments of `bailiwick follow`.
@@ -123,6 +135,7 @@ pub(super) fn read_export(given: &ArgMatches) -> Result<Startup, ConfigError> {
         user: text(given, "user"),
         tls: TlsArgs::given(given)?,
         from_data: given.get_one::<PathBuf>("from-data").cloned(),
+        scans: given.get_flag("scan"),
         pattern: text(given, "match"),
         rdb_version: text(given, "rdb-version").and_then(|version| version.parse().ok()),
     }))
@@ -178,6 +191,10 @@ pub(super) fn export() -> Command {
                     for Valkey 9 [default: 10, or 12 if fields expire]";
     with_file(subcommand("export", ABOUT_EXPORT, usage)).args([
         node("from"),
+        switch(
+            "scan",
+            "Reads key by key, with little memory, but not of one instant",
+        ),
         flag("rdb-version", "VERSION", versions).value_parser(["10", "12", "80"]),
         directory(
             "from-data",
@@ -276,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_says_that_it_is_no_snapshot() {
+    fn an_export_says_when_it_is_of_one_instant() {
         let Ok(Startup::Export(args)) = asked(&["export", "x.rdb", "--match", "a*"]) else {
             panic!("an export")
         };
@@ -287,7 +304,7 @@ mod tests {
         let Ok(Startup::Print(help)) = asked(&["export", "--help"]) else {
             panic!("help")
         };
-        assert!(help.contains("not a snapshot of one instant"), "{help}");
+        assert!(help.contains("is of one instant"), "{help}");
         assert!(help.contains("Exit codes"), "{help}");
     }
 

@@ -10,6 +10,8 @@
 //!
 //! The file can be read again while the node runs ([`Store::reload`]).
 
+mod backup;
+mod backup_tools;
 mod client_memory;
 mod cluster_flags;
 mod compound;
@@ -46,6 +48,8 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
+pub use backup::BackupSettings;
+pub use backup_tools::{BackupArgs, BackupPlace, NodeLogin, RestoreArgs, RestoreInto};
 pub use demo::{DemoArgs, DemoShape, Regions};
 pub use encodings::Encodings;
 pub use error::ConfigError;
@@ -87,6 +91,10 @@ pub enum Startup {
     Follow(FollowArgs),
     /// Export the data of a running node into a file.
     Export(ExportArgs),
+    /// List, verify or take a backup.
+    Backup(BackupArgs),
+    /// Bring back the data of a moment.
+    Restore(RestoreArgs),
     /// Describe the cluster of a running node.
     Status(StatusArgs),
     /// Print this on standard output and stop.
@@ -104,6 +112,16 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     match arguments.peek().and_then(|word| word.to_str()) {
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
         Some("status") => return subcommand::parse(status::command(), arguments, status::read),
+        Some("backup") => {
+            return subcommand::parse(backup_tools::backup(), arguments, backup_tools::read_backup);
+        }
+        Some("restore") => {
+            return subcommand::parse(
+                backup_tools::restore(),
+                arguments,
+                backup_tools::read_restore,
+            );
+        }
         Some("import") => {
             return subcommand::parse(
                 import_export::import(),
@@ -205,12 +223,8 @@ mod tests {
             .map(OsString::from);
         match load(words) {
             Ok(Startup::Run(store)) => Ok(store),
-            Ok(Startup::Demo(asked)) => Err(format!("{asked:?}")),
-            Ok(Startup::Import(asked)) => Err(format!("{asked:?}")),
-            Ok(Startup::Follow(asked)) => Err(format!("{asked:?}")),
-            Ok(Startup::Export(asked)) => Err(format!("{asked:?}")),
-            Ok(Startup::Status(asked)) => Err(format!("{asked:?}")),
             Ok(Startup::Print(text)) => Err(text),
+            Ok(asked) => Err(format!("{asked:?}")),
             Err(error) => Err(error.to_string()),
         }
     }

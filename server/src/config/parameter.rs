@@ -122,6 +122,7 @@ pub enum Section {
     Http,
     Joining,
     Data,
+    Backup,
     Migration,
     Replication,
     Memory,
@@ -163,6 +164,7 @@ impl Section {
             Self::Http => "HTTP",
             Self::Joining => "A cluster without a file",
             Self::Data => "Data and durability",
+            Self::Backup => "Continuous backup",
             Self::Migration => "Moving from Redis",
             Self::Replication => "Replication",
             Self::Memory => "Memory",
@@ -259,6 +261,7 @@ fn declared() -> impl Iterator<Item = &'static Parameter> {
     table::WORKING
         .iter()
         .chain(process::PROCESS)
+        .chain(super::backup::BACKUP)
         .chain(super::sentinel::SENTINEL)
         .chain(tls::TLS)
         .chain(follow::FOLLOW)

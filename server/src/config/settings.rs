@@ -13,6 +13,7 @@ pub use bailiwick_replication::link::PeerEncryption;
 
 use bailiwick_state_machine::acl::DefaultChannels;
 
+use super::backup::BackupSettings;
 use super::client_memory::ClientsLimit;
 use super::encodings::Encodings;
 use super::follow::FollowSettings;
@@ -67,6 +68,8 @@ pub struct Settings {
     pub process: ProcessSettings,
     /// What a `redis.conf` says beyond the parameters.
     pub directives: Directives,
+    /// The continuous backup.
+    pub backup: BackupSettings,
     /// Clients of Redis Sentinel.
     pub sentinel: SentinelSettings,
 
@@ -256,6 +259,7 @@ impl Settings {
             default_channels: DefaultChannels::None,
             process: ProcessSettings::default(),
             directives: Directives::default(),
+            backup: BackupSettings::default(),
             sentinel: SentinelSettings::default(),
             enable_debug_command: DebugAccess::No,
             tls: TlsSettings::default(),

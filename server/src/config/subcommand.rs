@@ -1,4 +1,4 @@
-//! What the command lines of `demo`, `status`, `import`, `export` and `follow` have in common.
+//! What the command lines of the subcommands have in common.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

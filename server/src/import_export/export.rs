@@ -1,4 +1,4 @@
-//! Export from a running node into an RDB file.
+//! Export from a running server into an RDB file, key by key unless `instant` can do it.
 //!
 //! SCAN lists the keys, a page at a time, and their values and expiries are then requested in
 //! batches. So each value is one that its key had, but values of different keys may be from
@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::export_file::{ExportFile, put_head};
 use super::progress::{Progress, size};
-use super::{Completion, Error, ExportArgs, from_data, shown_key};
-use crate::node_client::{NodeClient, Requests};
+use super::{Completion, Error, ExportArgs, from_data, instant, shown_key};
+use crate::node_client::{NodeClient, NodeError, Requests};
 
 /// Number of keys in a page.
 const PAGE_KEYS: &[u8] = b"256";
@@ -47,13 +47,21 @@ pub(super) fn run(args: &ExportArgs) -> Result<Completion, Error> {
     };
     let opening = format!("exporting from {} to {}", args.from, args.file.display());
     export.progress.say(&opening);
+    if !args.scans {
+        let Err(reason) = instant::export(args, &mut export.node, &mut export.out)? else {
+            return Ok(Completion::Whole);
+        };
+        export.progress.say(&format!(
+            "warning: the keys are read one by one, and are not of one instant: {reason}"
+        ));
+    }
     put_head(&mut export.out)?;
     // An export with a pattern is for certain keys, and leaves out the functions.
     if args.pattern.is_none() {
         export.write_functions()?;
     }
     let mut database = 0;
-    while export.select(database)? {
+    while select(&mut export.node, database)? {
         if args.databases.is_empty() || args.databases.contains(&database) {
             export.write_database(database)?;
         }
@@ -98,30 +106,14 @@ impl Export<'_> {
         }
     }
 
-    /// Selects a database; false if the node does not have it.
-    fn select(&mut self, database: u64) -> Result<bool, Error> {
-        let number = database.to_string();
-        match self.node.call(&[b"SELECT", number.as_bytes()])? {
-            // Other errors, such as LOADING and BUSY, do not mean that the databases end here.
-            Resp2Frame::Error(reply)
-                if database > 0 && (reply.starts_with("ERR") || reply.starts_with("NOPERM")) =>
-            {
-                Ok(false)
-            }
-            Resp2Frame::Error(reply) => {
-                Err(self.node.refused(&format!("SELECT {number}"), reply).into())
-            }
-            _ => Ok(true),
-        }
-    }
-
     fn write_database(&mut self, database: u64) -> Result<(), Error> {
         // Redis may list a key twice, and a file with a repeated key does not load.
         let mut seen = HashSet::new();
         let mut cursor = b"0".to_vec();
         let mut has_keys = false;
         loop {
-            let (next, mut keys) = self.scan(&cursor)?;
+            let pattern = self.args.pattern.as_deref().map(str::as_bytes);
+            let (next, mut keys) = scan_page(&mut self.node, &cursor, pattern)?;
             keys.retain(|key| seen.insert(xxh3_128(key)));
             if !keys.is_empty() && !has_keys {
                 has_keys = true;
@@ -137,19 +129,6 @@ impl Export<'_> {
             }
             cursor = next;
         }
-    }
-
-    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), Error> {
-        let mut words: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", PAGE_KEYS];
-        if let Some(pattern) = &self.args.pattern {
-            words.extend([&b"MATCH"[..], pattern.as_bytes()]);
-        }
-        let reply = self.node.call(&words)?;
-        let complaint = match &reply {
-            Resp2Frame::Error(reply) => reply.clone(),
-            _ => "something other than a page of keys".to_owned(),
-        };
-        page_of(reply).ok_or_else(|| self.node.refused("SCAN", complaint).into())
     }
 
     /// Requests the values of keys, and writes those that still exist.
@@ -226,6 +205,37 @@ impl Export<'_> {
             Completion::Partial
         })
     }
+}
+
+/// Selects a database; false if the node does not have it.
+pub(super) fn select(node: &mut NodeClient, database: u64) -> Result<bool, NodeError> {
+    let number = database.to_string();
+    match node.call(&[b"SELECT", number.as_bytes()])? {
+        // Other errors, such as LOADING and BUSY, do not mean that the databases end here.
+        Resp2Frame::Error(reply)
+            if database > 0 && (reply.starts_with("ERR") || reply.starts_with("NOPERM")) =>
+        {
+            Ok(false)
+        }
+        Resp2Frame::Error(reply) => Err(node.refused(&format!("SELECT {number}"), reply)),
+        _ => Ok(true),
+    }
+}
+
+/// Returns the next cursor and a page of keys.
+pub(super) fn scan_page(
+    node: &mut NodeClient,
+    cursor: &[u8],
+    pattern: Option<&[u8]>,
+) -> Result<(Vec<u8>, Vec<Vec<u8>>), NodeError> {
+    let mut words: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", PAGE_KEYS];
+    words.extend(pattern.into_iter().flat_map(|it| [&b"MATCH"[..], it]));
+    let reply = node.call(&words)?;
+    let complaint = match &reply {
+        Resp2Frame::Error(reply) => reply.clone(),
+        _ => "something other than a page of keys".to_owned(),
+    };
+    page_of(reply).ok_or_else(|| node.refused("SCAN", complaint))
 }
 
 /// Parses cursor and keys from a reply to SCAN.

@@ -13,8 +13,10 @@ use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::{self, Crc};
 use bailiwick_replication::durable;
+use bailiwick_state_machine::commands::{Scripts, dump_libraries};
 
 use super::Error;
+use super::progress::Progress;
 
 /// A file that is written under a temporary name.
 pub(super) struct ExportFile {
@@ -68,6 +70,36 @@ impl ExportFile {
             );
         }
         value
+    }
+
+    /// Writes and finishes the file, and returns the number of keys. They come by database.
+    pub(super) fn write_whole<'a>(
+        &mut self,
+        scripts: Option<&Scripts>,
+        keys: impl Iterator<Item = (usize, &'a Entry)>,
+        now_ms: i64,
+        progress: &mut Progress,
+    ) -> Result<u64, Error> {
+        put_head(self)?;
+        let libraries = scripts.map(dump_libraries).unwrap_or_default();
+        self.write(rdb::without_footer(&libraries).unwrap_or_default())?;
+        progress.begin("written");
+        let (mut selected, mut count, mut bytes) = (None, 0, Vec::new());
+        for (database, entry) in keys {
+            let value = self.value_of(entry, now_ms);
+            if value.is_empty() {
+                continue;
+            }
+            bytes.clear();
+            if selected.replace(database) != Some(database) {
+                put::select(database as u64, &mut bytes);
+            }
+            put::entry(entry.key(), &value, entry.expires_at_ms(), &mut bytes);
+            self.write(&bytes)?;
+            count += 1;
+            progress.show(count, self.len, None);
+        }
+        self.finish().map(|_| count)
     }
 
     /// Replaces the head, and computes the checksum again, which covers it.

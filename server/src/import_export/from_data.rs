@@ -8,14 +8,10 @@ use std::path::Path;
 
 use bailiwick_cluster::group::read_states;
 use bailiwick_cluster::open;
-use bailiwick_keyspace::Entry;
-use bailiwick_keyspace::rdb;
-use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
 use bailiwick_state_machine::authority::Authority;
-use bailiwick_state_machine::commands::{dump_libraries, matches_pattern};
 
-use super::export_file::{ExportFile, put_head};
+use super::export_file::ExportFile;
 use super::progress::{Progress, size};
 use super::{Completion, Error, ExportArgs};
 use crate::clock::now_ms;
@@ -40,48 +36,25 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion, Error> {
         ));
     }
     let mut out = ExportFile::create(&args.file, args.rdb_version)?;
-    put_head(&mut out)?;
-    if args.pattern.is_none()
-        && let Some((_, state)) = states.first()
-    {
-        // All groups have the same libraries.
-        let dump = dump_libraries(&state.scripts);
-        let libraries = rdb::without_footer(&dump).unwrap_or_default();
-        out.write(libraries)?;
-    }
+    // All groups have the same libraries.
+    let scripts = states.first().filter(|_| args.pattern.is_none());
     let databases = states.iter().map(|(_, state)| state.keyspace.databases());
-    let mut keys = 0;
-    for database in 0..databases.max().unwrap_or(0) {
-        if !args.databases.is_empty() && !args.databases.contains(&(database as u64)) {
-            continue;
-        }
-        let is_wanted = |entry: &&Entry| {
-            let pattern = args.pattern.as_deref();
-            !entry.is_expired(now_ms)
-                && pattern.is_none_or(|pattern| matches_pattern(pattern.as_bytes(), entry.key()))
-        };
+    let keys = (0..databases.max().unwrap_or(0)).flat_map(|database| {
         let present = states
             .iter()
-            .filter(|(_, state)| database < state.keyspace.databases());
-        let entries = present.flat_map(|(_, state)| state.keyspace.iter(database));
-        let mut has_keys = false;
-        for entry in entries.filter(is_wanted) {
-            let mut bytes = Vec::new();
-            if !std::mem::replace(&mut has_keys, true) {
-                put::select(database as u64, &mut bytes);
-            }
-            let value = out.value_of(entry, now_ms);
-            put::entry(entry.key(), &value, entry.expires_at_ms(), &mut bytes);
-            out.write(&bytes)?;
-            keys += 1;
-            progress.show(keys, out.len, None);
-        }
-    }
-    let len = out.finish()?;
+            .filter(move |it| database < it.1.keyspace.databases());
+        present.flat_map(move |it| {
+            it.1.keyspace
+                .iter(database)
+                .map(move |entry| (database, entry))
+        })
+    });
+    let keys = keys.filter(|(database, entry)| args.wants(*database, entry.key()));
+    let keys = out.write_whole(scripts.map(|it| &it.1.scripts), keys, now_ms, &mut progress)?;
     progress.say(&format!(
         "{keys} keys exported to {} ({}) in {:.1} s",
         args.file.display(),
-        size(len as f64),
+        size(out.len as f64),
         progress.elapsed().as_secs_f64()
     ));
     let open = open::stored_prefixes(data).map_err(Error::file(data))?;

@@ -1,11 +1,10 @@
-//! Import and export of data as files: `bailiwick import` and `bailiwick export`.
+//! The tools that bring data in and out: `bailiwick import`, `export`, `backup` and `restore`.
 //!
-//! Both are clients of a running node, or of any other server that speaks Redis's protocol, over an
-//! ordinary connection. An import splits an RDB file into its keys and sends each as a RESTORE; an
-//! export lists the keys with SCAN and writes the output of DUMP. Libraries of functions are
-//! transferred by FUNCTION LOAD and FUNCTION DUMP. So both are independent of how a node stores its
-//! data, a cluster is no special case, and every value passes the checks of RESTORE. Only if there
-//! is no running node left, an export reads the data directory of a stopped one.
+//! They are clients of a running node over an ordinary connection. An import splits an RDB file into
+//! its keys and sends each as a RESTORE, so a cluster is no special case, and every value passes the
+//! checks of that command. An export restores a snapshot (`capture`, `instant`), or reads any server
+//! that speaks Redis's protocol key by key (`export`). Only if there is no running node left, it reads
+//! the data directory of a stopped one.
 //!
 //! Failures stop the run with an [`Error`]. A key that the node refuses does not: it is counted,
 //! and the first ones are reported with their place in the file. The exit code distinguishes all
@@ -13,12 +12,17 @@
 //!
 //! There are no parallel connections, since a single one saturates a node's log with pipelines.
 
+mod backup_tool;
+mod capture;
 mod export;
 mod export_file;
 mod follow;
 mod from_data;
 mod import;
+mod instant;
 mod progress;
+mod reading;
+mod restore;
 mod source;
 
 use std::io;
@@ -27,11 +31,12 @@ use std::path::{Path, PathBuf};
 use bailiwick_keyspace::rdb::file::FileError;
 
 use bailiwick_cluster::group::RecoverError;
+use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 pub use follow::follow;
 pub(crate) use source::Source;
 
-use crate::config::{ExportArgs, ImportArgs};
+use crate::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs};
 use crate::node_client::NodeError;
 
 /// Result of a run that was completed.
@@ -77,6 +82,12 @@ pub enum Error {
     /// A data directory cannot be read.
     #[error(transparent)]
     Data(Box<RecoverError>),
+    /// A backup cannot be read or written.
+    #[error(transparent)]
+    Backup(#[from] bailiwick_backup::Error),
+    /// Something else stands in the way; the text says what to do.
+    #[error("{0}")]
+    Refused(String),
 }
 
 impl Error {
@@ -99,7 +110,36 @@ pub fn import(args: &ImportArgs) -> Result<Completion, Error> {
 /// # Errors
 /// See [`Error`]. The file is then unchanged.
 pub fn export(args: &ExportArgs) -> Result<Completion, Error> {
-    export::run(args)
+    with_stack_for_scripts(|| export::run(args))
+}
+
+/// Lists, verifies or takes a backup.
+///
+/// # Errors
+/// See [`Error`].
+pub fn backup(args: &BackupArgs) -> Result<Completion, Error> {
+    with_stack_for_scripts(|| backup_tool::run(args))
+}
+
+/// Restores a moment and reports on standard error.
+///
+/// # Errors
+/// See [`Error`].
+pub fn restore(args: &RestoreArgs) -> Result<Completion, Error> {
+    with_stack_for_scripts(|| restore::run(args))
+}
+
+/// Replaying a log runs its scripts.
+fn with_stack_for_scripts(
+    run: impl FnOnce() -> Result<Completion, Error> + Send,
+) -> Result<Completion, Error> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(SCRIPT_STACK_BYTES);
+        let thread = thread
+            .spawn_scoped(scope, run)
+            .map_err(|it| Error::Refused(it.to_string()))?;
+        thread.join().expect("a panic ends the process")
+    })
 }
 
 /// Formats a key for a report.

@@ -17,6 +17,8 @@ const BAR_COLUMNS: usize = 30;
 pub(super) struct Progress {
     verb: &'static str,
     started: Instant,
+    /// Start of the action that `verb` names.
+    began: Instant,
     shown: Instant,
     is_terminal: bool,
     has_bar: bool,
@@ -29,10 +31,16 @@ impl Progress {
         Self {
             verb,
             started: now,
+            began: now,
             shown: now,
             is_terminal: io::stderr().is_terminal(),
             has_bar: false,
         }
+    }
+
+    /// Goes on with another action, whose counts begin at 0.
+    pub(super) fn begin(&mut self, verb: &'static str) {
+        (self.verb, self.began) = (verb, Instant::now());
     }
 
     /// Updates the display if it is due: the number of keys and bytes, and the completed part of
@@ -77,7 +85,7 @@ impl Progress {
     }
 
     fn line(&self, keys: u64, bytes: u64, part: Option<f64>) -> String {
-        let seconds = self.started.elapsed().as_secs_f64().max(0.001);
+        let seconds = self.began.elapsed().as_secs_f64().max(0.001);
         let mut line = String::new();
         if let Some(part) = part.filter(|_| self.is_terminal) {
             let full = (part * BAR_COLUMNS as f64) as usize;
@@ -90,10 +98,12 @@ impl Progress {
         if let Some(part) = part {
             let _ = write!(line, "{:.0}%, ", 100.0 * part);
         }
+        if keys > 0 {
+            let _ = write!(line, "{keys} keys {}, ", self.verb);
+        }
         let _ = write!(
             line,
-            "{keys} keys {}, {} at {}/s",
-            self.verb,
+            "{} at {}/s",
             size(bytes as f64),
             size(bytes as f64 / seconds)
         );

@@ -7,6 +7,7 @@
 //! A scrape never fails, because it is needed most when the node is in trouble. A figure that
 //! cannot be read, during a long script or while the disk hangs, is left out.
 
+mod backup;
 mod cluster;
 mod commands;
 mod exposition;
@@ -58,6 +59,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     cluster::write(node, &mut out);
     transactions::write(node, &mut out);
     readers::write(node, &mut out);
+    backup::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(RESIDENCY, node);

@@ -4,6 +4,7 @@
 //! and latency events, and the order to shut down. It does not own sockets (`worker`), commands
 //! (`commands`) or data (`group`).
 
+mod audit;
 mod cluster_policies;
 mod cluster_settings;
 mod diagnostics;
@@ -58,7 +59,7 @@ pub use monitor::Monitors;
 pub use pause::{Pause, PauseMode};
 
 use crate::acl::{ClusterUsers, Users};
-use crate::backup::Saves;
+use crate::backup::{Backups, Saves};
 use crate::clients::{Client, Clients, bump};
 use crate::clock::{now_ms, now_us};
 use crate::config;
@@ -153,6 +154,7 @@ pub struct Node {
     pub errors: Mutex<BTreeMap<String, u64>>,
     /// Requested RDB files.
     pub saves: Arc<Saves>,
+    pub(crate) backups: Arc<Backups>,
     /// Redis servers and tools that follow this node.
     pub replicas: Replicas,
     /// Highest observed memory use.
@@ -332,6 +334,7 @@ impl Node {
             latency: Mutex::default(),
             errors: Mutex::default(),
             saves: Arc::default(),
+            backups: Arc::default(),
             replicas: Replicas::default(),
             peak_memory_bytes: AtomicU64::new(0),
             peak_memory_ms: AtomicI64::new(now_ms()),
@@ -361,6 +364,7 @@ impl Node {
     /// Applies a change to everything that keeps a copy of a setting. All other code reads the
     /// settings when needed.
     pub fn apply_settings(&self) {
+        self.backups.wake();
         loop {
             // A concurrent change must not be undone by an older one that is applied after it.
             let version = self.settings.version();
@@ -442,6 +446,9 @@ impl Node {
         let stats = self.script_stats.lock();
         for (&command, runs) in &called.commands {
             stats.ran(command, runs.calls, runs.nanos);
+            if runs.calls > runs.failed {
+                self.audit_script(command);
+            }
             bump(&stats.commands[command].failed, runs.failed);
             bump(&stats.commands[command].rejected, runs.rejected);
         }

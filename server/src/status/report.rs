@@ -15,6 +15,7 @@ use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
 use super::spread::{self, RangesReport};
 use super::text::prefix_id;
+use crate::backup::BackupReport;
 use crate::config::EvictionPolicy;
 use crate::node::{Node, system};
 use crate::residency::breaches;
@@ -54,6 +55,8 @@ pub(crate) struct NodeReport {
     /// The rules of spread prefixes; only from members of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) spread_rules: Option<ByPrefix<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<BackupReport>,
     /// Only from the root group's leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<PlanReport>,
@@ -173,6 +176,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         uptime_ms: node.started.elapsed().as_millis() as u64,
         resident_bytes: system::resident_bytes(),
         clients: node.clients.len(),
+        backup: node.backups.report().as_deref().cloned(),
         commands: commands.sum(),
         not_ready: node.readiness().err().map(str::to_owned),
         memory: Some(MemoryReport {

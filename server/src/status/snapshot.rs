@@ -43,6 +43,9 @@ pub(crate) struct ClusterStatus {
     pub(crate) plan: Option<PlanReport>,
     /// `None` unless the cluster is held at the level of an older version.
     pub(crate) upgrade: Option<HeldUpgrade>,
+    /// A line about the continuous backup, if a node has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backup: Option<String>,
 }
 
 /// An upgrade that can still be taken back.

@@ -19,13 +19,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 8] = [
+const CRATES: [&str; 9] = [
     "frame",
     "replication",
     "server/keyspace",
     "server/state_machine",
     "server/open",
     "server/ring",
+    "server/backup",
     "server/cluster",
     "server",
 ];

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bailiwick_replication::CausalClock;
+
 use super::wakeups::Wakeups;
 use super::{ClusterLevel, DiskSpace, NodeMemory, Observer, ProposalForwarder};
 use crate::group::NodeRegions;
@@ -32,6 +34,8 @@ pub struct GroupHooks {
     pub memory: Arc<NodeMemory>,
     /// The highest level that the node's groups may use.
     pub cluster_level: Arc<ClusterLevel>,
+    /// Gives entries their moments.
+    pub causal_clock: Option<&'static CausalClock>,
     /// Where the nodes are.
     pub regions: Arc<NodeRegions>,
     pub threads: GroupThreads,

@@ -39,6 +39,7 @@ pub(crate) mod script;
 mod shared;
 pub mod standby;
 mod state_lock;
+mod tapping;
 mod tuning;
 pub mod wakeups;
 mod write;
@@ -53,7 +54,7 @@ use bytes::Bytes;
 use parking_lot::RwLockReadGuard;
 
 pub use checkpoint::checkpointer::{CheckpointStatus, Checkpoints};
-pub use checkpoint::offline::read_states;
+pub use checkpoint::offline::{StoppedNode, read_states};
 pub use checkpoint::purging::purge_files;
 pub use checkpoint::recovery::{LoadProgress, RecoverError};
 pub use checkpoint::reload::ReloadError;

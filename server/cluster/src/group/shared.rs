@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::consensus::{Configuration, GroupShape};
+use bailiwick_replication::log_tap::LogTaps;
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex, NodeId};
 use bailiwick_state_machine::commands::{CommandError, ScriptObserver, ScriptView};
 use bailiwick_state_machine::copies::Copies;
@@ -69,6 +70,8 @@ pub struct Shared {
     pub(super) hooks: GroupHooks,
     pub(super) standby: Arc<Standby>,
     pub(super) readers: ReaderPort,
+    /// They get each entry after it is executed, under the lock of the state.
+    pub(super) taps: LogTaps,
 }
 
 impl Shared {
@@ -100,6 +103,7 @@ impl Shared {
             retired: RwLock::default(),
             hooks,
             standby: Arc::default(),
+            taps: LogTaps::default(),
         }
     }
 

@@ -5,11 +5,13 @@
 //! and ends the replicas, and writes their files.
 
 mod batch;
+mod copies;
 mod replica;
 mod replica_state;
 mod report;
 mod service;
 
+pub use copies::OpenCopies;
 pub(crate) use replica::{OpenReplica, now};
 pub use report::{Figure, OpenReport};
 pub use service::OpenService;

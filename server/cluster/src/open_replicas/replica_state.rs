@@ -7,6 +7,7 @@ use std::sync::{Arc, mpsc};
 
 use bailiwick_open::{Engine, Failure};
 use bailiwick_replication::NodeId;
+use bailiwick_replication::log_tap::LogTaps;
 use bailiwick_state_machine::authority::{OpenRecord, OpenStage};
 use bailiwick_state_machine::commands::CommandError;
 
@@ -46,6 +47,9 @@ pub(crate) struct OpenState {
     pub(crate) reports: BTreeMap<NodeId, (u64, OpenReport)>,
     /// Time when messages were last sent, in nanoseconds.
     pub(crate) sent_ns: u64,
+    /// The taps of backups, and the index of the last entry that they got.
+    pub(super) taps: LogTaps,
+    pub(super) tapped: u64,
     /// Bounded by the number of connections and jobs, each of which waits for its replies.
     waiters: Vec<Option<OpenWaiter>>,
     vacant: Vec<usize>,
@@ -71,6 +75,8 @@ impl OpenState {
             snapshots_done: 0,
             reports: BTreeMap::new(),
             sent_ns: 0,
+            taps: LogTaps::default(),
+            tapped: 0,
             waiters: Vec::new(),
             vacant: Vec::new(),
             answered: Vec::new(),
@@ -123,7 +129,13 @@ impl OpenState {
     pub(crate) fn collect(&mut self) -> Vec<Box<Proposal>> {
         let limits = self.tuning.reply_limits;
         (self.engine).set_reply_limits(limits.each_bytes, limits.total_bytes);
+        let before = self.unwritten.len();
         let flush = self.engine.take_journal(&mut self.unwritten);
+        if self.taps.is_used() && self.unwritten.len() > before {
+            self.tapped += 1;
+            self.taps
+                .push(self.tapped, self.moment_ms(), &[&self.unwritten[before..]]);
+        }
         self.position = flush.position;
         self.must_sync |= flush.must_sync;
         self.engine.drain_replies(&mut |ticket, reply| {
@@ -161,6 +173,12 @@ impl OpenState {
             false => Some(DISK_FULL),
         };
         self.engine.set_refusal(error, self.is_writable);
+    }
+
+    /// The moment of the changes of this turn.
+    pub(super) fn moment_ms(&self) -> i64 {
+        bailiwick_replication::CausalClock::of_process()
+            .moment_at(self.engine.unix_ms().cast_signed())
     }
 
     pub(crate) fn has_unwritten(&self) -> bool {

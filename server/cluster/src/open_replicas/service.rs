@@ -54,6 +54,14 @@ impl OpenService {
         counts
     }
 
+    /// Returns the copies that this node keeps.
+    pub fn own_copies(&self) -> Vec<super::OpenCopies> {
+        let replicas = self.table.lock().replicas.clone().into_values();
+        replicas
+            .filter_map(|it| super::OpenCopies::of(it.1))
+            .collect()
+    }
+
     /// Returns this node's report on each prefix.
     pub fn own_reports(&self) -> BTreeMap<Vec<u8>, OpenReport> {
         let replicas = self.table.lock().replicas.clone();

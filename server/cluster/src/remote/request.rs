@@ -39,6 +39,10 @@ pub enum RemoteRequest {
     Purge(Vec<u8>),
     /// The counts of a node's requests.
     Survey(SurveyOrder),
+    /// The state of a node's continuous backup.
+    Backup,
+    /// A step of a single snapshot.
+    Capture(Vec<u8>),
 }
 
 impl RemoteRequest {
@@ -46,7 +50,7 @@ impl RemoteRequest {
     pub(super) fn is_long(&self) -> bool {
         matches!(
             self,
-            Self::Change(..) | Self::Recover { .. } | Self::Purge(_)
+            Self::Change(..) | Self::Recover { .. } | Self::Purge(_) | Self::Capture(_)
         )
     }
 
@@ -65,6 +69,8 @@ impl RemoteRequest {
             Self::Readers(group) => (20, vec![group.0.into()]),
             Self::Check(_) => (16, Vec::new()),
             Self::Purge(_) => (17, Vec::new()),
+            Self::Backup => (50, Vec::new()),
+            Self::Capture(_) => (51, Vec::new()),
             Self::Survey(it) => (40, vec![it.id, it.parent, it.salt, it.keep_ms]),
         };
         out.push(kind);
@@ -73,7 +79,7 @@ impl RemoteRequest {
             .for_each(|number| put_varint(out, number));
         match self {
             Self::Change(_, change, guard) => change.put(*guard, out),
-            Self::Check(prefix) | Self::Purge(prefix) => put_bytes(out, prefix),
+            Self::Check(it) | Self::Purge(it) | Self::Capture(it) => put_bytes(out, it),
             _ => {}
         }
     }
@@ -104,6 +110,8 @@ impl RemoteRequest {
             [20] => Self::Readers(group(reader)?),
             [16] => Self::Check(reader.string()?.to_vec()),
             [17] => Self::Purge(reader.string()?.to_vec()),
+            [50] => Self::Backup,
+            [51] => Self::Capture(reader.string()?.to_vec()),
             [40] => Self::Survey(SurveyOrder {
                 id: reader.varint()?,
                 parent: reader.varint()?,

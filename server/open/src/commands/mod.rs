@@ -23,7 +23,7 @@ use bailiwick_state_machine::commands::{self as table, CommandError, CommandRef}
 
 use crate::edit::{Edit, Refusal};
 use crate::state::Kind;
-pub(crate) use moves::{EXPORT, IMPORT, RESTORE};
+pub(crate) use moves::{EXPORT, IMPORT, RESTORE, resolve};
 pub(crate) use split::Split;
 
 pub(crate) type Outcome = Result<(), Refusal>;

@@ -77,14 +77,17 @@ pub(super) fn export(edit: &mut Edit<'_>, args: Args<'_>, out: &mut Encoder<'_>)
         return Ok(());
     };
     edit.expect(kind)?;
-    let resolved = ResolvedKey {
+    out.bulk(&resolve(edit, kind)?.encode());
+    Ok(())
+}
+
+pub(crate) fn resolve(edit: &Edit<'_>, kind: Kind) -> Result<ResolvedKey, Refusal> {
+    Ok(ResolvedKey {
         db: edit.key().db,
         key: edit.key().name.to_vec(),
         expires_at_ms: edit.expires_at_ms(),
         value: resolved_value(edit, kind)?,
-    };
-    out.bulk(&resolved.encode());
-    Ok(())
+    })
 }
 
 fn resolved_value(edit: &Edit<'_>, kind: Kind) -> Result<ResolvedValue, Refusal> {

@@ -49,7 +49,8 @@ impl Engine {
         self.update_report();
     }
 
-    pub(super) fn may_have_lost(&self) -> bool {
+    /// Whether the node may lack writes that it has confirmed, until it has fetched them again.
+    pub fn may_have_lost(&self) -> bool {
         self.has_lost != Some(false)
     }
 

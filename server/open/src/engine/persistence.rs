@@ -10,7 +10,7 @@ use crate::config::NodeId;
 use crate::injected_bug::Bug;
 use crate::journal::{Flush, NOTE, Record, put_record, read_records};
 use crate::key::Key;
-use crate::state::{Delta, Slot, Version};
+use crate::state::{Slot, Version};
 use crate::status::Counters;
 use crate::wire::Message;
 
@@ -49,6 +49,11 @@ impl Engine {
         self.outbox.fences.clear();
         self.note_loss();
         self.record_node();
+    }
+
+    /// The time by the clocks of all members, in milliseconds since 1970.
+    pub fn unix_ms(&self) -> u64 {
+        self.now.unix_ms
     }
 
     /// The events since the start.
@@ -262,15 +267,7 @@ impl Engine {
             self.set_complete(is_complete && epoch == self.config.epoch);
             return Some(());
         }
-        let key = Key::decode(&mut body, self.config.id)?;
-        if let Record::Replace = record {
-            self.store.remove(&key);
-        }
-        if !body.is_done() {
-            let mut delta = Delta::decode(&mut body)?;
-            self.counters.damaged += delta.drop_damaged() as u64;
-            self.store.update(&key, |entry| entry.state.merge(delta));
-        }
+        self.counters.damaged += self.store.replay(record, body, self.config.id)? as u64;
         Some(())
     }
 }

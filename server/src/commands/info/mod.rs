@@ -5,6 +5,7 @@
 //! Sections about the group are written on a thread that may wait for the group's replica, the
 //! others at once.
 
+mod backup;
 pub(super) mod keyspace;
 mod master;
 mod newer;
@@ -158,6 +159,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Transactions",
         by_default: false,
         content: Content::Node(transactions::section),
+    },
+    InfoSection {
+        title: "Backup",
+        by_default: false,
+        content: Content::Node(backup::section),
     },
     InfoSection {
         title: "Readers",

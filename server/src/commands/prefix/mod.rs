@@ -232,8 +232,12 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
 pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
     let prefix = context.args.arg(2).to_vec();
     let keeps_newest = OpenOptions::parse_rule(&context.args.from(3).iter().collect::<Vec<_>>())?;
-    tell(context, "");
     let node = context.node.clone();
+    node.audit(
+        &context.session.client,
+        context.command,
+        &prefix.escape_ascii().to_string(),
+    );
     context.blocking(move |out| {
         children::check_drop(&node, &prefix)?;
         let was_spread = is_spread(&node, &prefix);

@@ -497,7 +497,15 @@ impl Connection {
                     Disposition::Refused(self.deny(denied, command, args))
                 }
                 Some(_) => Disposition::Later,
-                None => self.course(run.routes.as_ref(), command, args),
+                // The writes before it must have an earlier moment, or its undoing would lose them.
+                None if command.fan_out == FanOut::Flush && gathered.is_some() => {
+                    Disposition::Later
+                }
+                None => {
+                    let (node, client) = (&self.guard.worker.node, &self.guard.client);
+                    node.audit_flush(client, command, self.session.database);
+                    self.course(run.routes.as_ref(), command, args)
+                }
             },
             Err(error) => Disposition::Refused(error),
         };

@@ -189,6 +189,13 @@ impl Connection {
             }
         };
         if is_unchanged {
+            for step in &queued.steps {
+                (self.guard.worker.node).audit_flush(
+                    &self.guard.client,
+                    step.command,
+                    self.session.database,
+                );
+            }
             self.show_queued(&queued.steps, &transaction.arguments);
             self.remember_steps(only, &queued.steps, &transaction.arguments);
             self.session.runs_transaction = true;

@@ -103,6 +103,7 @@ impl Connection {
             }
             let bytes: usize = args.iter().map(<[u8]>::len).sum();
             if transaction.arguments.bytes_len() + bytes > MAX_BYTES
+                || command.fan_out == commands::FanOut::Flush
                 || !self.is_gathered_step(command, args)
                 || command.may_grow()
                     && *run.lacks_memory.get_or_insert_with(|| self.lacks_memory())

@@ -10,6 +10,7 @@ const NEARLY_FULL = 0.9;
 
 export function showNodes(model) {
   render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "Actions"], model.nodes.map((node) => row(node, model))));
+  Object.assign(byId("backup"), { hidden: !model.backup, textContent: model.backup ?? "" });
   byId("finish-upgrade").hidden = !model.upgrade;
   byId("finish-upgrade").onclick = () => finishUpgrade(model.upgrade);
 }

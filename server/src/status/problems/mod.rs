@@ -1,6 +1,7 @@
 //! What an operator should know about a status. The console's alerts and the exit code of
 //! `bailiwick status` both come from here.
 
+mod backup;
 mod maintenance;
 mod readers;
 
@@ -81,6 +82,8 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         }
     }
     found.extend(readers::problems(status));
+    found.extend(backup::problems(status));
+    status.backup = backup::summary(status);
     found.extend(gaps);
     found.extend(maintenance::problems(status));
     found.sort_by_key(|problem| problem.severity);

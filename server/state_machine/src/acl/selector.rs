@@ -273,7 +273,7 @@ impl Selector {
         self.has_all_keys || self.keys.iter().any(is_all)
     }
 
-    fn reads_all_keys(&self) -> bool {
+    pub(super) fn reads_all_keys(&self) -> bool {
         let is_all = |held: &KeyPattern| held.allows.reads && held.pattern == b"*";
         self.has_all_keys || self.keys.iter().any(is_all)
     }

@@ -220,6 +220,12 @@ impl Rules {
         denied
     }
 
+    /// Whether a pattern lets the user read every key.
+    #[must_use]
+    pub fn may_read_everything(&self) -> bool {
+        self.selectors.iter().any(Selector::reads_all_keys)
+    }
+
     /// Whether a pattern lets the user read this key, with whichever commands.
     #[must_use]
     pub fn may_read(&self, key: &[u8]) -> bool {

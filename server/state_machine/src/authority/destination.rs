@@ -182,6 +182,12 @@ impl Authority {
         }
     }
 
+    /// Whether the move of a prefix to this group at this epoch has taken effect.
+    #[must_use]
+    pub fn has_committed(&self, prefix: &[u8], epoch: u64) -> bool {
+        self.refuse_committed(prefix, epoch).is_err()
+    }
+
     /// Refuses if the prefix was committed here at this epoch or a later one, even if it has moved
     /// on or was dropped since.
     pub(super) fn refuse_committed(&self, prefix: &[u8], epoch: u64) -> Result<(), Refusal> {

@@ -93,6 +93,7 @@ mod set_algebra;
 mod set_options;
 mod set_random;
 mod share;
+mod snapshot;
 mod sort;
 mod sorted_set;
 mod sources;

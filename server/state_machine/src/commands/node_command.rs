@@ -53,6 +53,10 @@ pub enum NodeCommand {
     // Replication.
     Wait,
     Waitaof,
+    // Backups.
+    SnapshotCall,
+    SnapshotMoment,
+    SnapshotPlan,
     // Channels.
     Subscribe,
     Unsubscribe,

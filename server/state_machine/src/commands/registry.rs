@@ -73,6 +73,7 @@ static TABLES: &[&[Command]] = &[
     super::cluster::COMMANDS,
     super::share::COMMANDS,
     super::prefix::COMMANDS,
+    super::snapshot::COMMANDS,
     super::open::COMMANDS,
     super::script::eval::COMMANDS,
     super::script::functions::COMMANDS,

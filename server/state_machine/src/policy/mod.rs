@@ -197,6 +197,31 @@ impl Policies {
     }
 }
 
+impl Policy {
+    /// The arguments of `PREFIX SET` that set each of its rules.
+    #[must_use]
+    pub fn rules(&self) -> Vec<Vec<Vec<u8>>> {
+        let words = |text: String| Vec::from_iter(text.split_whitespace().map(Vec::from));
+        let within = self
+            .within
+            .iter()
+            .map(|it| words(format!("WITHIN {}", it.join(" "))));
+        let readers = self.readers.iter().map(|it| {
+            let fresh = if it.is_fresh { "FRESH" } else { "" };
+            words(format!("READERS {} {fresh}", it.regions.join(" ")))
+        });
+        let each = self.each.iter().map(|it| {
+            let follow = it.follow_seconds.map(|it| words(format!("FOLLOW {it}")));
+            [
+                vec!["EACH".into(), vec![it.delimiter]],
+                follow.unwrap_or_default(),
+            ]
+            .concat()
+        });
+        within.chain(readers).chain(each).collect()
+    }
+}
+
 /// The options of `PREFIX SET` that set it.
 impl fmt::Display for Policy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -25,6 +25,7 @@ mod outlet;
 mod read_view;
 pub mod readers;
 mod removals;
+mod restoring;
 mod serve;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -46,7 +47,7 @@ pub use entry::{
     ENTRY_VERSION, EntryBytes, EntryHead, EntryWriter, MAX_PENDING_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED, PipelineHead, ProposalHead, ProposalWriter, Proposals,
     ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    may_move_keys, proposals_of, split_proposals,
+    may_move_keys, moment_of, proposals_of, split_proposals,
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};
@@ -60,6 +61,7 @@ pub use origins::{Admission, Origins};
 pub use outlet::{EffectSink, Outlet};
 pub use read_view::{ReadView, TransactionRefusal, as_step};
 pub use removals::{is_removal, removes};
+pub use restoring::put_restored_key;
 
 use crate::authority::{Authority, NotServed};
 use crate::cluster_table::ClusterTable;

@@ -1,96 +1,226 @@
 //! Reads the data directory of a stopped node, without starting it.
 //!
-//! Loads every group's newest usable checkpoint, and all log entries after it. In a cluster the
-//! last of these may never have been decided; no node can tell by itself, and they may well have
-//! been acknowledged, so they are included. Entries after the end of a configuration are void.
-//! Nothing on disk is changed, except that a torn tail of the log is cut off, as by a start.
+//! A state is a usable checkpoint and the log entries after it. In a cluster the last of these may
+//! never have been decided; no node can tell by itself, and they may well have been acknowledged, so
+//! they are included. Entries after the end of a configuration are void. Nothing on disk is changed,
+//! except that a torn tail of the log is cut off, as by a start.
 
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 
 use bailiwick_keyspace::AccessPolicy;
-use bailiwick_replication::consensus::{LogSource, Meta};
-use bailiwick_replication::{DataDir, GroupId, LogIndex, Wal, WalOptions, WalSource};
+use bailiwick_replication::consensus::Meta;
+use bailiwick_replication::{
+    CheckpointReader, DataDir, GroupId, LogIndex, Wal, WalOptions, checkpoint,
+};
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::state::{Executor, State};
+use bailiwick_state_machine::state::{Executor, State, moment_of};
 
-use super::recovery::{load_checkpoint, replay, report_cuts};
-use crate::group::{LoadProgress, ROOT_GROUP, RecoverError, stop_process};
+use super::recovery::{read_checkpoint, report_cuts};
+use crate::group::{FIRST_CONFIGURATION, LoadProgress, ROOT_GROUP, RecoverError};
 
 /// Number of bytes of the log that are read at once.
 const READ_BYTES: usize = 4 << 20;
 
-/// Reads the states of all groups that a stopped node has data of.
+/// The files of a node that does not run.
+pub struct StoppedNode {
+    data: DataDir,
+    wal: Wal,
+    /// The groups with their records of consensus, which a node that runs alone does not have.
+    groups: BTreeMap<GroupId, Option<Meta>>,
+}
+
+/// A state that the log continues: a checkpoint, or the empty one.
+struct StartingPoint {
+    moment_ms: i64,
+    path: Option<PathBuf>,
+}
+
+/// Reads the latest states of all groups that a stopped node has data of.
 ///
 /// # Errors
 /// The directory is in use, or its data cannot be used.
 pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
-    let data = DataDir::open_existing(path)?;
-    let (wal, recovery) = Wal::open(&data, WalOptions::default())?;
-    report_cuts(&recovery);
-    let progress = LoadProgress::default();
-    if data.identity().membership().is_none() {
-        let (state, _, refused) = load_checkpoint(&data, ROOT_GROUP, &progress)?;
-        let state = replay(
-            &data,
-            &wal,
-            state,
-            &refused,
-            &crate::group::Tuning::default(),
-            &progress,
-        )?;
-        return Ok(vec![(ROOT_GROUP, state)]);
-    }
-    let wal = Arc::new(wal);
-    let mut groups: Vec<GroupId> = wal.regions().iter().map(|(group, _)| *group).collect();
-    groups.sort_unstable();
-    groups.dedup();
-    let mut states = Vec::new();
-    for group in groups {
-        let Some(record) = wal.group_meta(group) else {
-            continue;
-        };
-        let meta = Meta::decode(&record).map_err(|error| RecoverError::Record {
-            path: data.log_path(),
-            reason: error.to_string(),
-        })?;
-        if meta.retired().is_some() {
-            continue;
-        }
-        let (mut state, _, refused) = load_checkpoint(&data, group, &progress)?;
-        if state.applied < meta.trimmed() {
-            return Err(RecoverError::Gap {
-                path: data.log_path(),
-                first: meta.trimmed().0 + 1,
-                checkpoint: state.applied.0,
-                refused: refused.iter().map(|error| format!("; {error}")).collect(),
-            });
-        }
-        let stop = |reason: &str| stop_process(reason);
-        let source = WalSource::new(wal.clone(), group, stop);
-        apply_rest(&mut state, &source, &meta)?;
-        states.push((group, state));
-    }
-    Ok(states)
+    let node = StoppedNode::open(path)?;
+    node.groups()
+        .map(|id| Ok((id, node.state_at(id, i64::MAX)?)))
+        .collect()
 }
 
-/// Applies the log entries after the checkpoint.
-fn apply_rest(state: &mut State, source: &WalSource, meta: &Meta) -> Result<(), RecoverError> {
-    let (mut executor, counters) = (Executor::default(), Counters::default());
-    while state.applied < meta.end() {
-        let entries = source.read(state.applied.next(), meta.end(), READ_BYTES);
-        for entry in &entries {
-            let index = LogIndex(state.applied.0 + 1);
-            let policy = AccessPolicy::default();
-            executor.replay(state, index, entry, policy, &counters)?;
-            drop(state.keyspace.take_garbage());
-            drop(state.waiters.take_woken());
-            let sealed = state.configuration.as_ref();
-            let is_end = sealed.is_some_and(|next| next.id > meta.configuration().id);
-            if is_end && index >= meta.decided() {
-                return Ok(());
+impl StoppedNode {
+    /// Opens a data directory.
+    ///
+    /// # Errors
+    /// It is in use, or its log cannot be used.
+    pub fn open(path: &Path) -> Result<Self, RecoverError> {
+        let data = DataDir::open_existing(path)?;
+        let (wal, recovery) = Wal::open(&data, WalOptions::default())?;
+        report_cuts(&recovery);
+        let mut groups = BTreeMap::from([(ROOT_GROUP, None)]);
+        if data.identity().membership().is_some() {
+            groups.clear();
+            for (group, record) in
+                (wal.regions().iter()).filter_map(|it| Some((it.0, wal.group_meta(it.0)?)))
+            {
+                let meta = Meta::decode(&record).map_err(|error| RecoverError::Record {
+                    path: data.log_path(),
+                    reason: error.to_string(),
+                })?;
+                if meta.retired().is_none() {
+                    groups.insert(group, Some(meta));
+                }
             }
         }
+        Ok(Self { data, wal, groups })
     }
-    Ok(())
+
+    /// The groups that it has data of.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> {
+        self.groups.keys().copied()
+    }
+
+    /// The earliest moment to which the files of one of these reach back.
+    #[must_use]
+    pub fn earliest_ms(&self, group: GroupId) -> Option<i64> {
+        Some(
+            self.starting_points(group, &mut String::new())
+                .last()?
+                .moment_ms,
+        )
+    }
+
+    /// The moment of the last entry of one of them.
+    #[must_use]
+    pub fn latest_ms(&self, group: GroupId) -> Option<i64> {
+        let newest = || {
+            Some(
+                self.starting_points(group, &mut String::new())
+                    .first()?
+                    .moment_ms,
+            )
+        };
+        self.bounds(group)
+            .and_then(|it| self.moment_at(group, it.1))
+            .max(newest())
+    }
+
+    /// The state of one of them after the entries up to a moment.
+    ///
+    /// # Errors
+    /// The files do not reach back so far, or cannot be used.
+    pub fn state_at(&self, group: GroupId, moment_ms: i64) -> Result<State, RecoverError> {
+        let (mut refused, progress) = (String::new(), LoadProgress::default());
+        let points = self.starting_points(group, &mut refused);
+        for point in points.iter().filter(|it| it.moment_ms <= moment_ms) {
+            let read = |path| read_checkpoint(path, &progress, &AtomicBool::new(false));
+            match point
+                .path
+                .as_deref()
+                .map_or(Ok(State::empty()), |it| read(it).map(|it| it.1))
+            {
+                Ok(state) => return self.apply_rest(group, state, moment_ms),
+                Err(error) => refused += &format!("; {error}"),
+            }
+        }
+        Err(RecoverError::Gap {
+            path: self.data.log_path(),
+            first: self.bounds(group).map_or(0, |it| it.0.0) + 1,
+            checkpoint: 0,
+            refused,
+        })
+    }
+
+    /// The entry after which the log begins, and its last one; `None` if it does not tell.
+    fn bounds(&self, group: GroupId) -> Option<(LogIndex, LogIndex)> {
+        if let Some(meta) = &self.groups[&group] {
+            return Some((meta.trimmed(), meta.end()));
+        }
+        let first = self.wal.first_index(group, FIRST_CONFIGURATION)?;
+        Some((
+            LogIndex(first.0 - 1),
+            self.wal.last_index(group, FIRST_CONFIGURATION)?,
+        ))
+    }
+
+    fn moment_at(&self, group: GroupId, index: LogIndex) -> Option<i64> {
+        let mut found = None;
+        let note = &mut |entry: &[u8]| found = Some(moment_of(entry));
+        self.wal
+            .read_beside_trimming((group, FIRST_CONFIGURATION), index..=index, 1, note);
+        found
+    }
+
+    /// The newest first. The errors of others are added to `refused`.
+    fn starting_points(&self, group: GroupId, refused: &mut String) -> Vec<StartingPoint> {
+        let listed = checkpoint::list(&self.data.group_checkpoint_path(group)).unwrap_or_default();
+        let newest = listed.first().map_or(LogIndex(0), |it| it.index);
+        let (trimmed, mut points) = (self.bounds(group).map_or(newest, |it| it.0), Vec::new());
+        for it in listed.into_iter().filter(|it| it.index >= trimmed) {
+            match CheckpointReader::open(&it.path) {
+                Ok((header, _)) => points.push(StartingPoint {
+                    moment_ms: self
+                        .moment_at(group, it.index)
+                        .unwrap_or(header.log_time_ms as i64),
+                    path: Some(it.path),
+                }),
+                Err(error) => *refused += &format!("; {error}"),
+            }
+        }
+        if trimmed == LogIndex(0) {
+            let born_ms = self
+                .moment_at(group, LogIndex(1))
+                .filter(|_| group == ROOT_GROUP);
+            points.push(StartingPoint {
+                moment_ms: born_ms.unwrap_or(0),
+                path: None,
+            });
+        }
+        points
+    }
+
+    fn apply_rest(
+        &self,
+        group: GroupId,
+        mut state: State,
+        moment_ms: i64,
+    ) -> Result<State, RecoverError> {
+        let (mut executor, counters) = (Executor::default(), Counters::default());
+        let mut last = self.bounds(group).map_or(LogIndex(0), |it| it.1);
+        while state.applied < last {
+            let from = state.applied.next();
+            let next = self.wal.read(
+                group,
+                FIRST_CONFIGURATION,
+                from,
+                READ_BYTES,
+                &mut |index, entry| {
+                    if index > last || moment_of(entry) > moment_ms {
+                        last = state.applied;
+                        return Ok(());
+                    }
+                    executor.replay(
+                        &mut state,
+                        index,
+                        entry,
+                        AccessPolicy::default(),
+                        &counters,
+                    )?;
+                    drop((state.keyspace.take_garbage(), state.waiters.take_woken()));
+                    if let (Some(next), Some(meta)) = (&state.configuration, &self.groups[&group])
+                        && next.id > meta.configuration().id
+                        && index >= meta.decided()
+                    {
+                        last = index;
+                    }
+                    Ok::<(), RecoverError>(())
+                },
+            )?;
+            if next == from {
+                let (path, reason) = (self.data.log_path(), format!("entry {from} is missing"));
+                return Err(RecoverError::Record { path, reason });
+            }
+        }
+        Ok(state)
+    }
 }

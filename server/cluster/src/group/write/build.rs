@@ -140,11 +140,20 @@ impl EntryBuilder {
         }
         let (origin, sequence, floor) = draft.own;
         let mut own = writer.proposal(origin, sequence, floor);
+        // A genesis or a seal must be the first item, and nothing of another group has led to it.
+        let Housekeeping { genesis, seal, .. } = draft.housekeeping;
+        let may_lead = head.level >= Level::V7 && genesis.is_none() && seal.is_none();
+        if let Some(clock) = shared.hooks.causal_clock.filter(|_| may_lead)
+            && let lead_ms @ 1.. = clock.moment_at(head.time_ms).abs_diff(head.time_ms)
+        {
+            own.moment(lead_ms);
+        }
+        let idle_items = own.items();
         draft.housekeeping.write(&mut own);
         for victim in &room.victims {
             own.evict(victim.database, &victim.key);
         }
-        let has_work = own.items() > 0;
+        let has_work = own.items() > idle_items;
         if room.short {
             own.refuse_growth();
         }

@@ -3,7 +3,9 @@
 use bailiwick_keyspace::codec::{DecodeError, Reader};
 use bailiwick_replication::Level;
 
-use super::{ENTRY_VERSION, EntryHead, MAX_PENDING_PROPOSALS, Origin, PROPOSAL_HEAD_BYTES, SEAL};
+use super::{
+    ENTRY_VERSION, EntryHead, MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, SEAL,
+};
 
 /// The last version without floors and lengths.
 pub(super) const VERSION_1: u8 = 1;
@@ -82,12 +84,28 @@ impl<'a> Iterator for Proposals<'a> {
     }
 }
 
+/// Position of the first item of an entry, from version 2 on.
+const FIRST_ITEM_AT: usize = 1 + 8 + 8 + PROPOSAL_HEAD_BYTES;
+
+/// Returns the moment by which a restore takes or leaves an entry: its time, or the later
+/// [causal clock](bailiwick_replication::CausalClock) of its leader. 0 for bytes that are no entry.
+#[must_use]
+pub fn moment_of(entry: &[u8]) -> i64 {
+    let Ok(head) = decode_head(entry) else {
+        return 0;
+    };
+    let lead_ms = match entry.get(FIRST_ITEM_AT..) {
+        Some([MOMENT, lead @ ..]) if head.level >= Level::V7 => Reader::new(lead).varint().ok(),
+        _ => None,
+    };
+    head.time_ms.saturating_add_unsigned(lead_ms.unwrap_or(0))
+}
+
 /// Whether an entry ends a configuration. A SEAL is the only item of its entry, so only the first
 /// one is checked.
 #[must_use]
 pub fn is_seal(entry: &[u8]) -> bool {
-    const ENTRY_HEAD_BYTES: usize = 1 + 8 + 8;
-    let first_item = entry.get(ENTRY_HEAD_BYTES + PROPOSAL_HEAD_BYTES);
+    let first_item = entry.get(FIRST_ITEM_AT);
     entry.first() > Some(&VERSION_1) && first_item == Some(&SEAL)
 }
 

@@ -17,6 +17,7 @@
 //!           | AUTHOR number                         client that makes the following changes
 //!           | AUTHOR 2^63 + 4 requests + flags      the following requests are one pipeline
 //!           | BUDGET growth script                  memory for the following items, in bytes
+//!           | MOMENT milliseconds                   lead of the entry's moment over its time
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -49,7 +50,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
-//! **Versions 5 and 6** had no BUDGET. **Version 4** had no AUTHOR. **Version 3** had no
+//! **Versions 5 and 6** had no BUDGET and no MOMENT. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
 //! reads out of transactions; it had no fencing. **Version 1**, which single nodes wrote, had
 //! neither floor nor length, counted sequences from 0 and never sent anything twice. Its sequence
@@ -68,7 +69,7 @@ mod write;
 
 pub use heads::{
     ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    may_move_keys, proposals_of, split_proposals,
+    may_move_keys, moment_of, proposals_of, split_proposals,
 };
 pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTransaction};
 pub use write::{EntryWriter, ProposalWriter};
@@ -99,6 +100,7 @@ const PROXIED_TRANSACTION: u8 = 9;
 const REFUSE_GROWTH: u8 = 10;
 const AUTHOR: u8 = 11;
 const BUDGET: u8 = 12;
+const MOMENT: u8 = 13;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

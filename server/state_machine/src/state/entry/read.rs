@@ -11,8 +11,8 @@ use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, GENESIS,
-    NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead, REFUSE_GROWTH, SEAL,
-    STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
+    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::MemoryBudget;
 use crate::configuration::take_members;
@@ -31,6 +31,8 @@ pub(crate) enum LoggedItem<'a> {
     Transaction(Box<LoggedTransaction<'a>>, Option<Protocol>),
     RefuseGrowth,
     Budget(MemoryBudget),
+    /// See [`moment_of`](super::moment_of). No state depends on it.
+    Moment,
     /// The client that makes the following changes; 0 for none.
     Author(u64),
     Pipeline(PipelineHead),
@@ -331,6 +333,7 @@ impl<'a> ItemReader<'a> {
                 growth_bytes: reader.varint()?,
                 script_bytes: reader.varint()?,
             }),
+            MOMENT => reader.varint().map(|_| LoggedItem::Moment)?,
             AUTHOR => match reader.varint()? {
                 number @ PIPELINE.. => LoggedItem::Pipeline(PipelineHead::of_number(number)),
                 number => LoggedItem::Author(number),

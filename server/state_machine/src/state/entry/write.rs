@@ -11,8 +11,8 @@ use bytes::Bytes;
 use super::super::Member;
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_PENDING_PROPOSALS,
-    Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead, ProxiedStep,
-    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
+    ProxiedStep, REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
@@ -200,6 +200,13 @@ impl<'a> ProposalWriter<'a> {
     /// Adds an item that refuses all later proxied commands of the entry that need memory.
     pub fn refuse_growth(&mut self) {
         self.item(REFUSE_GROWTH);
+    }
+
+    /// Adds the lead of the entry's [moment](super::moment_of) over its time, as its first item; from
+    /// level 7 on.
+    pub fn moment(&mut self, lead_ms: u64) {
+        self.item(MOMENT);
+        put_varint(self.out, lead_ms);
     }
 
     /// Adds the memory that the later commands of the entry may take; from level 7 on.

@@ -284,6 +284,7 @@ impl<'a> Execution<'a> {
                 self.applier.evict(database, key);
                 self.applier.serve();
             }
+            LoggedItem::Moment => {}
             LoggedItem::RefuseGrowth => applier.progress.refuses_growth = true,
             LoggedItem::Budget(budget) => {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);

@@ -281,6 +281,12 @@ impl LocalOrder {
             shared.state.hand_over(state);
             return Ok(Committed::Suspended);
         }
+        let moment_ms = shared.note_moment(&entry.built.bytes);
+        if shared.taps.is_used() {
+            shared
+                .taps
+                .push(entry.index.0, moment_ms, &entry.built.pieces());
+        }
         self.origin.node = ONLY_NODE;
         let applied = shared.note_applied(ROOT_GROUP, &mut state, &entry.counters);
         let now_ms = state.time_ms;

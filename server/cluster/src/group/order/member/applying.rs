@@ -90,8 +90,12 @@ impl Member {
             if injected_bug::is_on(InjectedBug::NoDeduplication) {
                 state.origins = Origins::default();
             }
+            let moment_ms = self.shared.note_moment(entry);
             self.executor
                 .execute(&mut state, index, entry, environment, &mut clients)?;
+            if self.shared.taps.is_used() {
+                self.shared.taps.push(index.0, moment_ms, &[entry]);
+            }
             proxied.append(&mut self.executor.take_proxied());
             sealed = state.configuration.clone().filter(|next| next.id > present);
             if sealed.is_some() {

@@ -1,0 +1,191 @@
+//! [`Catalog`]: the generations in some targets, and the moments that they cover together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::generation::Generation;
+use crate::layout::{Head, StreamId, USERS, Users, numbers};
+use crate::moment::Moment;
+use crate::repository::Repository;
+
+/// The stream of an open prefix that ends this long before the groups has lost its node, or is closed.
+const OPEN_LAG: Duration = Duration::from_secs(4);
+
+/// Ranges of moments, in order and apart from each other.
+pub type Spans = Vec<RangeInclusive<Moment>>;
+
+/// What a backup has.
+pub struct Catalog {
+    pub(crate) repositories: Vec<Repository>,
+    /// The generations of each stream, the oldest first.
+    pub(crate) streams: BTreeMap<StreamId, Vec<Generation>>,
+}
+
+impl Catalog {
+    /// Reads the heads, and the names of the snapshots.
+    ///
+    /// # Errors
+    /// A target fails, has no backup or one of another database, or needs another key.
+    pub fn read(repositories: &[Repository]) -> Result<Self, Error> {
+        let mut streams = BTreeMap::<_, Vec<_>>::new();
+        for repository in repositories {
+            for stream in repository
+                .list("")?
+                .iter()
+                .filter_map(|it| StreamId::parse(it))
+            {
+                for folder in Generation::folders(repository, stream)? {
+                    let generation = Generation::read(repository, folder)?;
+                    streams.entry(stream).or_default().push(generation);
+                }
+            }
+        }
+        (streams.values_mut()).for_each(|all| all.sort_by(|a, b| a.folder.cmp(&b.folder)));
+        let databases = streams.values().flatten().map(|it| it.head.database);
+        let places = Vec::from_iter(repositories.iter().map(Repository::place)).join(" and ");
+        if BTreeSet::from_iter(databases.filter(|it| *it != 0)).len() > 1 {
+            return Err(Error::Refused(format!(
+                "there are backups of different databases in {places}"
+            )));
+        }
+        if streams.is_empty() {
+            return Err(Error::Refused(format!(
+                "there is no backup in {places}; name the target as the setting backup-to does"
+            )));
+        }
+        let repositories = repositories.to_vec();
+        Ok(Self {
+            repositories,
+            streams,
+        })
+    }
+
+    /// The moments that each stream covers, unless it is damaged. Groups that are missing have none.
+    #[must_use]
+    pub fn spans(&self) -> BTreeMap<StreamId, Spans> {
+        let of = |id| {
+            (
+                id,
+                union(self.generations(id).iter().filter_map(Generation::span)),
+            )
+        };
+        self.streams
+            .keys()
+            .copied()
+            .chain(self.live_groups())
+            .map(of)
+            .collect()
+    }
+
+    /// The moments that all streams cover, if each has these spans.
+    #[must_use]
+    pub fn common(&self, spans: &BTreeMap<StreamId, Spans>) -> Spans {
+        let live = self.live_groups();
+        let mut common = vec![Moment(0)..=Moment::END];
+        for (id, own) in spans.iter().filter(|it| matches!(it.0, StreamId::Group(_))) {
+            // A group that was dropped is not needed after its end.
+            let after = self.head(*id).filter(|_| !live.contains(id));
+            let after = after.map(|head| head.sealed..=Moment::END);
+            common = intersection(&common, &union(own.iter().cloned().chain(after)));
+        }
+        if let Some(last) = common.last_mut() {
+            let open = spans
+                .iter()
+                .filter(|it| matches!(it.0, StreamId::Open { .. }));
+            let ends = open.filter_map(|it| Some(*it.1.last()?.end()));
+            let near = ends.filter(|it| last.contains(it) && last.end().since(*it) < OPEN_LAG);
+            *last = *last.start()..=near.min().unwrap_or(*last.end());
+        }
+        common
+    }
+
+    /// A stream's name for people.
+    #[must_use]
+    pub fn title(&self, id: StreamId) -> String {
+        let listed = || match id {
+            StreamId::Group(id) => self.head(StreamId::ROOT)?.groups.get(&id),
+            StreamId::Open { .. } => None,
+        };
+        match (self.head(id).filter(|it| !it.title.is_empty()), listed()) {
+            (Some(head), _) => head.title.clone(),
+            (None, Some(name)) => format!("group {name}"),
+            (None, None) if id == StreamId::ROOT => "the root group".to_owned(),
+            (None, None) => id.to_string(),
+        }
+    }
+
+    /// The damage that shows without reading snapshots and logs.
+    pub fn damage(&self) -> impl Iterator<Item = &Error> {
+        self.streams
+            .values()
+            .flatten()
+            .filter_map(|it| it.damage.as_ref())
+    }
+
+    /// The users that a node had at a moment, or else the first that were recorded.
+    ///
+    /// # Errors
+    /// The target fails, or the object is damaged.
+    pub fn users(&self, at: Moment) -> Result<Users, Error> {
+        let mut all = BTreeMap::new();
+        for repository in &self.repositories {
+            for name in repository.list(USERS)? {
+                all.extend(numbers(&name).map(|[ms]| (Moment(ms as i64), (repository, name))));
+            }
+        }
+        match all.range(..=at).next_back().or(all.first_key_value()) {
+            Some((_, (repository, name))) => repository.get_json(&format!("{USERS}/{name}")),
+            None => Err(self.repositories[0].damage(USERS, "is missing")),
+        }
+    }
+
+    /// The groups that existed when the root group was last backed up.
+    #[must_use]
+    pub fn live_groups(&self) -> BTreeSet<StreamId> {
+        let listed = self.head(StreamId::ROOT).map(|it| &it.groups);
+        let mut live = match listed.filter(|it| !it.is_empty()) {
+            Some(groups) => BTreeSet::from_iter(groups.keys().copied().map(StreamId::Group)),
+            None => (self
+                .streams
+                .keys()
+                .copied()
+                .filter(|it| matches!(it, StreamId::Group(_))))
+            .collect(),
+        };
+        live.insert(StreamId::ROOT);
+        live
+    }
+
+    pub(crate) fn generations(&self, id: StreamId) -> &[Generation] {
+        self.streams.get(&id).map_or(&[], Vec::as_slice)
+    }
+
+    fn head(&self, id: StreamId) -> Option<&Head> {
+        self.generations(id)
+            .iter()
+            .map(|it| &it.head)
+            .max_by_key(|it| it.sealed)
+    }
+}
+
+pub(crate) fn union(spans: impl Iterator<Item = RangeInclusive<Moment>>) -> Spans {
+    let mut all = Vec::from_iter(spans.filter(|it| !it.is_empty()));
+    all.sort_by_key(|it| *it.start());
+    all.dedup_by(|next, kept| {
+        let touches = next.start().0 - 1 <= kept.end().0;
+        if touches {
+            *kept = *kept.start()..=*kept.end().max(next.end());
+        }
+        touches
+    });
+    all
+}
+
+fn intersection(ones: &Spans, others: &Spans) -> Spans {
+    let pairs = ones
+        .iter()
+        .flat_map(|one| others.iter().map(move |other| (one, other)));
+    union(pairs.map(|(a, b)| *a.start().max(b.start())..=*a.end().min(b.end())))
+}

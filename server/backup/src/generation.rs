@@ -1,0 +1,141 @@
+//! [`Generation`]: reads the snapshots and the log of one run of a stream.
+
+use std::ops::RangeInclusive;
+
+use bailiwick_replication::log_tap::entries_in;
+
+use crate::error::Error;
+use crate::layout::{Head, Manifest, SegmentName, SnapshotName, StreamId, numbers};
+use crate::moment::Moment;
+use crate::repository::Repository;
+
+/// Takes a part of a snapshot with the version of its content, or says what is wrong with it.
+pub(crate) type TakePart<'a> = dyn FnMut(&Manifest, &[u8]) -> Result<(), String> + 'a;
+/// The same for an entry with its index and moment.
+pub(crate) type TakeEntry<'a> = dyn FnMut(u64, Moment, &[u8]) -> Result<(), String> + 'a;
+
+pub(crate) struct Generation {
+    pub(crate) repository: Repository,
+    pub(crate) folder: String,
+    pub(crate) head: Head,
+    /// The oldest first.
+    pub(crate) snapshots: Vec<SnapshotName>,
+    /// What shows without reading snapshots and log.
+    pub(crate) damage: Option<Error>,
+}
+
+impl Generation {
+    /// The folders of the generations of a stream, the oldest first.
+    pub(crate) fn folders(repository: &Repository, stream: StreamId) -> Result<Vec<String>, Error> {
+        let names = repository.list(&stream.to_string())?.into_iter();
+        let names = names.filter(|name| numbers::<2>(name).is_some());
+        Ok(names.map(|name| format!("{stream}/{name}")).collect())
+    }
+
+    pub(crate) fn read(repository: &Repository, folder: String) -> Result<Self, Error> {
+        // The head comes first, so that all that it claims is there by the time it is looked for.
+        let head = repository.get_json(&format!("{folder}/head"));
+        let snapshots = format!("{folder}/snapshots");
+        let names = repository.list(&snapshots)?;
+        let mut this = Self {
+            repository: repository.clone(),
+            folder,
+            head: Head::default(),
+            snapshots: names
+                .iter()
+                .filter_map(|it| SnapshotName::parse(it))
+                .collect(),
+            damage: None,
+        };
+        this.snapshots.sort_by_key(|it| (it.index, it.moment));
+        match head {
+            Ok(head) => this.head = head,
+            Err(error) if !error.is_damage() => return Err(error),
+            // It is being created or removed.
+            Err(_) if this.snapshots.is_empty() => {}
+            Err(error) => {
+                this.damage = Some(error);
+                if let Some(last) = this.segments_after(0)?.last() {
+                    (this.head.index, this.head.sealed) = (last.last, Moment(last.moment.0 - 1));
+                }
+            }
+        }
+        if this.head.has_snapshot && this.snapshots.is_empty() {
+            this.damage = Some(repository.damage(&snapshots, "is missing"));
+        }
+        Ok(this)
+    }
+
+    /// The moments to which it can be restored, unless it is damaged.
+    pub(crate) fn span(&self) -> Option<RangeInclusive<Moment>> {
+        let first = self.snapshots.iter().map(|it| it.moment).min()?;
+        Some(first..=self.head.sealed).filter(|it| !it.is_empty())
+    }
+
+    pub(crate) fn name(&self, object: impl std::fmt::Display) -> String {
+        format!("{}/{object}", self.folder)
+    }
+
+    /// The segments that have entries after this one, by their last entries.
+    pub(crate) fn segments_after(&self, index: u64) -> Result<Vec<SegmentName>, Error> {
+        let after = format!("{:020}", index.saturating_add(1));
+        let names = self.repository.list_after(&self.name("log"), &after)?;
+        Ok(names
+            .iter()
+            .filter_map(|it| SegmentName::parse(it))
+            .collect())
+    }
+
+    pub(crate) fn read_snapshot(
+        &self,
+        name: SnapshotName,
+        take: &mut TakePart<'_>,
+    ) -> Result<(), Error> {
+        let manifest: Manifest = self.repository.get_json(&self.name(name))?;
+        let parts = Vec::from_iter((0..manifest.parts).map(|it| self.name(name.part(it))));
+        self.repository.get_each(&parts, &mut |at, part| {
+            take(&manifest, part).map_err(|what| self.repository.damage(&parts[at], what))?;
+            Ok(true)
+        })
+    }
+
+    /// Passes on the entries in a range of indexes, up to the first that is later than `until`.
+    ///
+    /// *Invariant: it fails unless it has reached that entry, the end of the range, or the head.*
+    pub(crate) fn read_log(
+        &self,
+        indexes: RangeInclusive<u64>,
+        until: Moment,
+        take: &mut TakeEntry<'_>,
+    ) -> Result<(), Error> {
+        let (mut next, last) = indexes.into_inner();
+        let (mut chain, mut end) = (Vec::new(), next);
+        for segment in self.segments_after(next - 1)? {
+            if end <= last && (segment.first..=segment.last).contains(&end) {
+                chain.push(segment);
+                end = segment.last.saturating_add(1);
+            }
+        }
+        let names = Vec::from_iter(chain.iter().map(|it| self.name(it)));
+        let mut is_reached = false;
+        self.repository.get_each(&names, &mut |at, content| {
+            for (index, (moment, entry)) in (chain[at].first..).zip(entries_in(content)) {
+                is_reached = index > last || index >= next && Moment(moment) > until;
+                if is_reached {
+                    return Ok(false);
+                }
+                if index == next {
+                    let taken = take(index, Moment(moment), entry);
+                    taken.map_err(|what| self.repository.damage(&names[at], what))?;
+                    next += 1;
+                }
+            }
+            Ok(next > chain[at].last)
+        })?;
+        if is_reached || next > last.min(self.head.index) {
+            return Ok(());
+        }
+        let what = format!("is missing the object with entry {next}");
+        Err(self.repository.damage(&self.name("log"), what))
+    }
+}

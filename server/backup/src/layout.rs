@@ -1,0 +1,175 @@
+//! The names of the objects in a target, and their content.
+//!
+//! ```text
+//! OWNER                                  the database that may write here
+//! users/<moment>                         its users from then on
+//! <stream>/<moment>-<random>/            a generation: a run of a log without a gap
+//!     head                               how far it is complete; the only object that is replaced
+//!     log/<last>-<first>-<moment>        entries, as an `EntryRun` has them
+//!     parts/<index>-<random>-N           the content of a snapshot
+//!     snapshots/<index>-<moment>-<random>    written after its parts
+//! ```
+//!
+//! The other objects are JSON. The first number of a name has 20 digits, so names sort by it.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use aws_lc_rs::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::moment::Moment;
+
+pub(crate) const OWNER: &str = "OWNER";
+pub(crate) const USERS: &str = "users";
+
+/// The rules of each user, as `ACL LIST` shows them.
+pub type Users = BTreeMap<String, String>;
+
+/// Names a database by the hash seed of its groups, which is a secret.
+#[must_use]
+pub fn database_id(hash_seed: u64) -> u64 {
+    let digest = digest(&SHA256, &hash_seed.to_le_bytes());
+    xxh3_64_with_seed(digest.as_ref(), 0)
+}
+
+/// A part of a database that has one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum StreamId {
+    Group(u32),
+    /// A node's copies of one instance of an open prefix.
+    Open {
+        tag: u64,
+        node: u64,
+    },
+}
+
+impl StreamId {
+    /// The stream of the root group.
+    pub const ROOT: Self = Self::Group(0);
+
+    /// The stream of a node's copies of an open prefix.
+    #[must_use]
+    pub fn open(prefix: &[u8], instance: u64, node: u64) -> Self {
+        let tag = xxh3_64_with_seed(prefix, instance);
+        Self::Open { tag, node }
+    }
+
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        match name.split_once('-')? {
+            ("group", rest) => numbers(rest)
+                .and_then(|[id]| id.try_into().ok())
+                .map(Self::Group),
+            ("open", rest) => numbers(rest).map(|[tag, node]| Self::Open { tag, node }),
+            _ => None,
+        }
+    }
+}
+
+impl fmt::Display for StreamId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Group(id) => write!(f, "group-{id}"),
+            Self::Open { tag, node } => write!(f, "open-{tag}-{node}"),
+        }
+    }
+}
+
+/// The end of a generation.
+///
+/// Invariant: its log has the entries up to `index`. No later one was acknowledged by `sealed`, or is
+/// the cause of any entry up to that moment.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Head {
+    /// Tells the database from all others, also from one that was restored from it.
+    pub database: u64,
+    /// The stream's name for people.
+    pub title: String,
+    pub index: u64,
+    /// The log time of that entry, which tells it from one of another history.
+    pub time_ms: i64,
+    pub sealed: Moment,
+    /// True once the generation has had a snapshot.
+    pub has_snapshot: bool,
+    /// Indexes and seeds of the entries that an operator has had skipped.
+    pub skipped: Vec<(u64, u64)>,
+    /// The names of all groups; only from the root group.
+    pub groups: BTreeMap<u32, String>,
+}
+
+/// What a snapshot consists of. One without parts is the state before the first entry.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Manifest {
+    pub(crate) content_version: u32,
+    pub(crate) parts: usize,
+    pub(crate) bytes: u64,
+}
+
+/// The name of a snapshot. No entry in it is later than its moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SnapshotName {
+    pub(crate) index: u64,
+    pub(crate) moment: Moment,
+    pub(crate) random: u64,
+}
+
+impl SnapshotName {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let [index, moment, random] = numbers(name)?;
+        let moment = Moment(moment.try_into().ok()?);
+        Some(Self {
+            index,
+            moment,
+            random,
+        })
+    }
+
+    /// Parts do not have the moment, which is known only after the last.
+    pub(crate) fn part(self, number: usize) -> String {
+        format!("parts/{:020}-{}-{number}", self.index, self.random)
+    }
+}
+
+impl fmt::Display for SnapshotName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "snapshots/{:020}-{}-{}",
+            self.index, self.moment.0, self.random
+        )
+    }
+}
+
+/// The name of some entries of a log, with the latest of their moments. Segments may overlap.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SegmentName {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    pub(crate) moment: Moment,
+}
+
+impl SegmentName {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let [last, first, moment] = numbers(name)?;
+        let moment = Moment(moment.try_into().ok()?);
+        Some(Self {
+            first,
+            last,
+            moment,
+        })
+    }
+}
+
+impl fmt::Display for SegmentName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "log/{:020}-{}-{}", self.last, self.first, self.moment.0)
+    }
+}
+
+/// Parses a name that consists of numbers between dashes.
+pub(crate) fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
+    let all: Option<Vec<u64>> = name.split('-').map(|it| it.parse().ok()).collect();
+    all?.try_into().ok()
+}

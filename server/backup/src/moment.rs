@@ -1,0 +1,101 @@
+//! [`Moment`]: a point in a backup, as people read and write it.
+
+use std::fmt;
+use std::time::Duration;
+
+use chrono::DateTime;
+use serde::{Deserialize, Serialize};
+
+/// Milliseconds since 1970.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Moment(pub i64);
+
+impl Moment {
+    /// Later than any entry.
+    pub const END: Self = Self(i64::MAX);
+
+    /// Parses a time with its zone, a time since 1970, or a span before `now` such as `-10m`.
+    #[must_use]
+    pub fn parse(text: &str, now: Self) -> Option<Self> {
+        let text = text.trim();
+        if let Some(span) = text.strip_prefix('-').or(text.strip_suffix("ago")) {
+            return Some(now.before(parse_span(span)?));
+        }
+        if let Ok(number) = text.trim_start_matches('@').parse::<f64>() {
+            return match number {
+                1e9..1e10 => Some(Self((number * 1000.0).round() as i64)),
+                1e12..1e13 => Some(Self(number as i64)),
+                _ => None,
+            };
+        }
+        let text = text.to_uppercase().replace("UTC", "Z");
+        let text = text.replace('T', " ").replace(',', ".");
+        let parse = |format| DateTime::parse_from_str(&text, format).ok();
+        let time = parse("%F %T%.f %#z").or_else(|| parse("%F %R %#z"))?;
+        Some(Self(time.timestamp_millis()))
+    }
+
+    /// The moment that is earlier by this span.
+    #[must_use]
+    pub fn before(self, span: Duration) -> Self {
+        let span_ms = i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+        Self(self.0.saturating_sub(span_ms).max(0))
+    }
+
+    /// The time from `earlier` to this moment; zero if that is later.
+    #[must_use]
+    pub fn since(self, earlier: Self) -> Duration {
+        Duration::from_millis(self.0.saturating_sub(earlier.0).max(0).unsigned_abs())
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match DateTime::from_timestamp_millis(self.0) {
+            Some(time) => time.format("%F %T%.3fZ").fmt(f),
+            None => self.0.fmt(f),
+        }
+    }
+}
+
+/// Parses a span such as `90s`, `1h30m` or `7d`. `M` means minutes, too.
+#[must_use]
+pub fn parse_span(text: &str) -> Option<Duration> {
+    humantime::parse_duration(&text.trim().to_lowercase()).ok()
+}
+
+/// Formats a span in its two largest units.
+#[must_use]
+pub fn rough_span(span: Duration) -> String {
+    let text = humantime::format_duration(Duration::from_secs(span.as_secs())).to_string();
+    Vec::from_iter(text.split(' ').take(2)).join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_is_read_as_people_and_logs_write_it() {
+        let moment = Moment(1_798_276_440_000);
+        let now = Moment(moment.0 + 600_000);
+        for text in [
+            &moment.to_string(),
+            "2026-12-26 09:14:00Z",
+            "2026-12-26t09:14:00.000417z",
+            "2026-12-26 09:14 UTC",
+            " 2026-12-26T10:14:00+01:00\r\n",
+            "2026-12-26 04:14:00,0 -0500",
+            "1798276440",
+            "1798276440000",
+            "-10m",
+            "-10M",
+            "10 minutes ago",
+        ] {
+            assert_eq!(Moment::parse(text, now), Some(moment), "{text}");
+        }
+        for text in ["", "2026-12-26 09:14:00", "-10", "10m", "20261226", "nan"] {
+            assert_eq!(Moment::parse(text, now), None, "{text}");
+        }
+    }
+}

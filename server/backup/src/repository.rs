@@ -1,0 +1,213 @@
+//! [`Repository`]: the objects of one target, with their key.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::thread;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::error::Error;
+use crate::object::{self, BackupKey, FORMAT_VERSION, Unreadable};
+use crate::store::{DirectoryStore, MemoryStore, S3Store, Store};
+use crate::target::{Location, Target};
+
+/// Number of objects that are fetched at once from a bucket, and from a disk.
+const REMOTE_LANES: usize = 12;
+const LOCAL_LANES: usize = 2;
+
+/// An open target. Clones share the connections and the counters.
+#[derive(Clone)]
+pub struct Repository {
+    store: Arc<dyn Store>,
+    place: String,
+    key: Option<BackupKey>,
+    cache: Option<Arc<DirectoryStore>>,
+    written_bytes: Arc<AtomicU64>,
+}
+
+impl Repository {
+    /// Opens a target, without asking it anything.
+    ///
+    /// # Errors
+    /// The environment lacks something that a bucket needs.
+    pub fn open(target: &Target, key: Option<BackupKey>) -> Result<Self, Error> {
+        let (place, store): (_, io::Result<Arc<dyn Store>>) = match &target.location {
+            Location::Directory(path) => (
+                path.display().to_string(),
+                std::path::absolute(path).map(|it| Arc::new(DirectoryStore(it)) as _),
+            ),
+            Location::S3(it) => (
+                format!("s3://{}/{}", it.bucket, it.path),
+                S3Store::new(it).map(|it| Arc::new(it) as _),
+            ),
+        };
+        match store.map_err(|error| error.to_string()) {
+            Ok(store) => Ok(Self::on(store, place.trim_end_matches('/'), key)),
+            Err(reason) => Err(Error::Target { place, reason }),
+        }
+    }
+
+    /// Creates an empty one that ends with the process.
+    #[must_use]
+    pub fn in_memory() -> Self {
+        Self::on(Arc::new(MemoryStore::default()), "memory", None)
+    }
+
+    pub(crate) fn on(store: Arc<dyn Store>, place: &str, key: Option<BackupKey>) -> Self {
+        Self {
+            store,
+            place: place.to_owned(),
+            key,
+            cache: None,
+            written_bytes: Arc::default(),
+        }
+    }
+
+    /// Keeps what it fetches from a bucket in a directory, where another run finds it.
+    pub fn cache_in(&mut self, directory: PathBuf) {
+        self.cache = (self.store.is_remote()).then(|| Arc::new(DirectoryStore(directory)));
+    }
+
+    /// Its directory or bucket, for messages.
+    #[must_use]
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
+    /// The size of the objects that were written since it was opened.
+    #[must_use]
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn put(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        let object = object::pack(name, content, self.key.as_ref());
+        let bytes = object.len() as u64;
+        self.answer(self.store.put(name, object))?;
+        self.written_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) fn put_json(&self, name: &str, value: &impl Serialize) -> Result<(), Error> {
+        self.put(
+            name,
+            &serde_json::to_vec(value).expect("its maps have plain keys"),
+        )
+    }
+
+    pub(crate) fn find_json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
+        let Some(mut object) = self.answer(self.store.get(name))? else {
+            return Ok(None);
+        };
+        let parsed = serde_json::from_slice(&self.unpack(name, &mut object)?);
+        parsed.map_err(|error| self.damage(name, format!("is malformed: {error}")))
+    }
+
+    pub(crate) fn get_json<T: DeserializeOwned>(&self, name: &str) -> Result<T, Error> {
+        self.find_json(name)?
+            .ok_or_else(|| self.damage(name, "is missing"))
+    }
+
+    /// The content of an object that never changes.
+    pub(crate) fn get(&self, name: &str) -> Result<Vec<u8>, Error> {
+        let cached = self.cache.as_ref().and_then(|it| it.get(name).ok()?);
+        if let Some(Ok(content)) = cached.map(|mut it| self.unpack(name, &mut it)) {
+            return Ok(content);
+        }
+        let found = self.answer(self.store.get(name))?;
+        let mut object = found.ok_or_else(|| self.damage(name, "is missing"))?;
+        if let Some(cache) = &self.cache {
+            // Without the copy, or with a torn one, another run fetches the object again.
+            let path = cache.0.join(name);
+            let _ = path.parent().map(std::fs::create_dir_all);
+            let _ = std::fs::write(path, &object);
+        }
+        self.unpack(name, &mut object)
+    }
+
+    /// Passes the position and content of each object to `take`, in order, until that returns false.
+    /// The next ones are fetched meanwhile.
+    pub(crate) fn get_each(
+        &self,
+        names: &[String],
+        take: &mut dyn FnMut(usize, &[u8]) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let lanes = if self.store.is_remote() {
+            REMOTE_LANES
+        } else {
+            LOCAL_LANES
+        };
+        thread::scope(|scope| {
+            let start = |lane| {
+                let (sender, receiver) = mpsc::sync_channel(0);
+                let mut own = names.iter().skip(lane).step_by(lanes);
+                scope.spawn(move || own.try_for_each(|name| sender.send(self.get(name)).ok()));
+                receiver
+            };
+            let receivers = Vec::from_iter((0..lanes.min(names.len())).map(start));
+            for at in 0..names.len() {
+                let content = receivers[at % lanes].recv();
+                if !take(at, &content.expect("a lane ends after its last object")?)? {
+                    break;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// The names in a folder, sorted.
+    pub(crate) fn list(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let mut names = self.answer(self.store.list(folder))?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The objects of a folder whose names come after this text, sorted.
+    pub(crate) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<String>, Error> {
+        let mut names = self.answer(self.store.list_after(folder, after))?;
+        names.retain(|name| **name > *after);
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// Removes the objects of a folder whose names pass a test.
+    pub(crate) fn delete_if(&self, folder: &str, test: impl Fn(&str) -> bool) -> Result<(), Error> {
+        let names = self.list(folder)?.into_iter().filter(|name| test(name));
+        let names = Vec::from_iter(names.map(|name| format!("{folder}/{name}")));
+        self.answer(self.store.delete(&names))
+    }
+
+    pub(crate) fn damage(&self, name: &str, what: impl Into<String>) -> Error {
+        Error::Damaged {
+            place: format!("{}/{name}", self.place),
+            what: what.into(),
+        }
+    }
+
+    fn unpack(&self, name: &str, object: &mut [u8]) -> Result<Vec<u8>, Error> {
+        let refused = |what: &str| Error::Refused(format!("{} {what}", self.place));
+        object::unpack(name, object, self.key.as_ref()).map_err(|why| match why {
+            Unreadable::Damaged => self.damage(name, "is truncated or altered: its checksum is wrong"),
+            Unreadable::Version(found) => refused(&format!(
+                "has format {found}, and this version reads {FORMAT_VERSION}; use the version that wrote it"
+            )),
+            Unreadable::NeedsKey => refused("is encrypted; name its key with --backup-key-file"),
+            Unreadable::WrongKey => refused(
+                "is encrypted with another key; name that with --backup-key-file. A new key needs a new target",
+            ),
+            Unreadable::NotEncrypted => refused(
+                "is not encrypted; leave out --backup-key-file. A new key needs a new target",
+            ),
+        })
+    }
+
+    fn answer<T>(&self, outcome: io::Result<T>) -> Result<T, Error> {
+        outcome.map_err(|error| Error::Target {
+            place: self.place.clone(),
+            reason: error.to_string(),
+        })
+    }
+}

@@ -1,0 +1,254 @@
+//! Joins the states of all groups at one moment.
+//!
+//! They are as after a power cut of the whole cluster: each has the causes of all that the others
+//! have. So what was under way ends by the rules by which leaders would end it:
+//!
+//! * An attempt that holds locks is committed if and only if its decider has logged that.
+//! * A frozen prefix stays with its source unless the destination has committed it.
+//!
+//! A group matters only if the delegations from the root group lead to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bailiwick_keyspace::Visibility;
+use bailiwick_keyspace::slot_range::{prefix_of, quoted};
+use bailiwick_open::Archive;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::{OpenRecord, Phase};
+use bailiwick_state_machine::state::State;
+
+use super::{History, Image, Selection, Watcher};
+use crate::error::Error;
+use crate::layout::StreamId;
+use crate::moment::Moment;
+
+const ROOT: GroupId = GroupId(0);
+
+type States = BTreeMap<GroupId, State>;
+
+struct Cut<'a> {
+    history: &'a dyn History,
+    selection: &'a Selection<'a>,
+    watcher: &'a mut dyn Watcher,
+    gaps: Vec<String>,
+}
+
+/// Returns the selected keys. Scripts run again, so the thread needs their stack.
+///
+/// # Errors
+/// Something that is needed is missing or damaged, or cannot be fetched.
+pub fn restore(
+    history: &dyn History,
+    selection: &Selection<'_>,
+    watcher: &mut dyn Watcher,
+) -> Result<Image, Error> {
+    let mut cut = Cut {
+        history,
+        selection,
+        watcher,
+        gaps: Vec::new(),
+    };
+    let mut states = cut.load_groups()?;
+    settle_transactions(&mut states)?;
+    let owners = owners(&states, selection.prefix);
+    if cut.gaps.is_empty() {
+        cut.check_delegations(&states, &owners)?;
+    }
+    let (mut partitions, mut open) = (Vec::new(), Vec::new());
+    for (name, id) in owners {
+        let authority = &states[&id].authority;
+        match authority.open_record(&name).filter(|it| it.stage.is_open()) {
+            Some(record) => open.extend(
+                cut.load_open(&record)?
+                    .into_keys(selection.at.0.unsigned_abs()),
+            ),
+            None if authority.visibility(&name) == Some(Visibility::Staged) => {}
+            None => partitions.push((id, name)),
+        }
+    }
+    Ok(Image::new(selection, states, partitions, open, cut.gaps))
+}
+
+impl Cut<'_> {
+    fn load_groups(&mut self) -> Result<States, Error> {
+        let (mut states, mut wanted, mut seen) =
+            (States::new(), vec![ROOT], BTreeSet::from([ROOT]));
+        while let Some(id) = wanted.pop() {
+            let record = states
+                .get(&ROOT)
+                .and_then(|it| it.authority.groups_ever().find(|it| it.0 == id));
+            if record.is_some_and(|it| it.1.is_dropped()) {
+                continue;
+            }
+            let title = record.map_or("the root group".into(), |it| {
+                format!("group {}", it.1.name.escape_ascii())
+            });
+            let reach = self.reach(StreamId::Group(id.0));
+            match reach {
+                Some(at) if at == self.selection.at => {}
+                Some(at) => self.note_gap(format!("the backup of {title} ends at {at}"))?,
+                None => self.note_gap(format!(
+                    "there is no backup of {title} at {}",
+                    self.selection.at
+                ))?,
+            }
+            if let Some(at) = reach {
+                let state = self.history.group(id, at, self.watcher)?;
+                wanted
+                    .extend(partners(&state, self.selection.prefix).filter(|it| seen.insert(*it)));
+                states.insert(id, state);
+            }
+        }
+        match states
+            .get(&ROOT)
+            .is_some_and(|it| it.keyspace.databases() > 0)
+        {
+            true => Ok(states),
+            false => Err(Error::Uncovered(format!(
+                "there is no backup of the root group at {}",
+                self.selection.at
+            ))),
+        }
+    }
+
+    /// Merges the copies of those nodes that reach the moment. Older ones could bring back keys whose
+    /// removal the others have forgotten, so they count only if too few are left.
+    fn load_open(&mut self, record: &OpenRecord) -> Result<Archive, Error> {
+        let (nodes, copies) = (self.selection.open_nodes)(record);
+        let (mut merged, mut behind, mut damage) = (Archive::default(), Vec::new(), Vec::new());
+        for node in nodes {
+            let id = StreamId::open(&record.prefix, record.instance, node);
+            match self.reach(id) {
+                Some(at) if at == self.selection.at => {
+                    match self.history.copies(id, at, self.watcher) {
+                        Err(error) if error.is_damage() => damage.push(error),
+                        own => merged.merge(own?),
+                    }
+                }
+                reach => behind.push((node, id, reach)),
+            }
+        }
+        if behind.len() + damage.len() >= copies {
+            damage.pop().map_or(Ok(()), Err)?;
+            let nodes = Vec::from_iter(behind.iter().map(|it| it.0.to_string())).join(", ");
+            let (prefix, at) = (quoted(&record.prefix), self.selection.at);
+            self.note_gap(format!(
+                "there is no backup of open prefix {prefix} at {at} from nodes {nodes}"
+            ))?;
+            for (id, at) in behind.iter().filter_map(|it| Some((it.1, it.2?))) {
+                merged.merge(self.history.copies(id, at, self.watcher)?);
+            }
+        }
+        damage.iter().for_each(|it| self.watcher.avoided(it));
+        Ok(merged)
+    }
+
+    /// The last moment of a stream that is not after the selected one.
+    fn reach(&self, id: StreamId) -> Option<Moment> {
+        let (spans, at) = (self.history.spans_of(id), self.selection.at);
+        spans
+            .iter()
+            .rfind(|it| *it.start() <= at)
+            .map(|it| at.min(*it.end()))
+    }
+
+    /// A prefix without an owner shows that the logs do not fit together.
+    fn check_delegations(
+        &mut self,
+        states: &States,
+        owners: &BTreeMap<Vec<u8>, GroupId>,
+    ) -> Result<(), Error> {
+        for authority in states
+            .values()
+            .map(|it| &it.authority)
+            .filter(|it| it.frozen().is_none())
+        {
+            // Ranges and children begin and end in steps, between which nobody has them.
+            for (name, domain) in authority
+                .published_domains()
+                .filter(|it| prefix_of(it.0) == it.0)
+            {
+                if domain.delegated.is_some()
+                    && touches(name, self.selection.prefix)
+                    && !owners.contains_key(name)
+                {
+                    let (prefix, at) = (quoted(name), self.selection.at);
+                    self.note_gap(format!(
+                        "no group has prefix {prefix} at {at}: one was lost, or a clock was wrong"
+                    ))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn note_gap(&mut self, gap: String) -> Result<(), Error> {
+        if !self.selection.accepts_gaps {
+            return Err(Error::Uncovered(gap));
+        }
+        self.gaps.push(gap);
+        Ok(())
+    }
+}
+
+/// Whether a prefix or range may have keys that begin with `prefix`.
+fn touches(name: &[u8], prefix: &[u8]) -> bool {
+    prefix_of(name).starts_with(prefix) || prefix.starts_with(prefix_of(name))
+}
+
+/// The groups that have such keys by this state's word, or decide about them.
+fn partners<'a>(state: &'a State, prefix: &'a [u8]) -> impl Iterator<Item = GroupId> + 'a {
+    let domains = state
+        .authority
+        .domains()
+        .filter(move |it| touches(it.0, prefix));
+    let holders = domains.flat_map(|(_, domain)| {
+        let heir = domain.owned.and_then(|it| match it.phase {
+            Phase::Frozen { to, .. } => Some(to),
+            Phase::Serving | Phase::Leaving { .. } => None,
+        });
+        let moving = domain.delegated.and_then(|it| it.moving);
+        [
+            heir,
+            domain.delegated.map(|it| it.group),
+            moving.map(|it| it.to),
+        ]
+    });
+    let locks = state.authority.transactions.prepared_under(prefix);
+    holders.flatten().chain(locks.map(|it| it.decider))
+}
+
+fn settle_transactions(states: &mut States) -> Result<(), Error> {
+    // Other participants have the verdict, too, which helps if the decider's backup ends early.
+    let records = states
+        .values()
+        .flat_map(|it| it.authority.transactions.committed());
+    let verdicts = records.flat_map(|(attempt, record)| {
+        (record.verdicts.keys()).filter_map(move |to| Some((*to, attempt, record.delivery(*to)?)))
+    });
+    for (to, attempt, verdict) in Vec::from_iter(verdicts) {
+        if let Some(Err(error)) = states.get_mut(&to).map(|it| it.conclude(attempt, &verdict)) {
+            return Err(Error::Uncovered(format!(
+                "transaction {attempt} cannot be completed: {error}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The group that has each prefix or range with such keys.
+fn owners(states: &States, prefix: &[u8]) -> BTreeMap<Vec<u8>, GroupId> {
+    let mut claims = Vec::new();
+    for (id, state) in states {
+        for (name, owned) in state.authority.owned().filter(|it| touches(it.0, prefix)) {
+            let has_left = matches!(owned.phase, Phase::Frozen { to, .. }
+                if states.get(&to).is_some_and(|it| it.authority.has_committed(name, owned.epoch + 1)));
+            claims.extend((!has_left).then_some((owned.epoch, name, *id)));
+        }
+    }
+    // A group may not have heard that a prefix was reclaimed from it. The highest epoch is right.
+    claims.sort_unstable();
+    let mut owners = BTreeMap::new();
+    owners.extend(claims.into_iter().map(|(_, name, id)| (name.to_vec(), id)));
+    owners
+}

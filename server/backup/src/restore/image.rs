@@ -1,0 +1,124 @@
+//! [`Image`]: the keys of a database at one moment.
+
+use std::collections::BTreeMap;
+
+use bailiwick_keyspace::Entry;
+use bailiwick_open::ArchivedKey;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::Place;
+use bailiwick_state_machine::state::State;
+
+use super::Selection;
+use crate::moment::Moment;
+
+/// Restored keys, with the states that they are from.
+///
+/// Invariant: no key is in two of its partitions, and it has the root group.
+pub struct Image {
+    pub at: Moment,
+    /// All keys begin with it.
+    pub prefix: Vec<u8>,
+    /// What it lacks, if gaps were accepted.
+    pub gaps: Vec<String>,
+    states: BTreeMap<GroupId, State>,
+    /// Sorted by name.
+    partitions: Vec<(GroupId, Vec<u8>)>,
+    /// The keys of open prefixes, with their databases.
+    open: Vec<(usize, Entry)>,
+    conflicts: BTreeMap<(usize, Vec<u8>), Vec<Vec<u8>>>,
+}
+
+impl Image {
+    pub(super) fn new(
+        selection: &Selection<'_>,
+        states: BTreeMap<GroupId, State>,
+        partitions: Vec<(GroupId, Vec<u8>)>,
+        open: Vec<ArchivedKey>,
+        gaps: Vec<String>,
+    ) -> Self {
+        let mut image = Self {
+            at: selection.at,
+            prefix: selection.prefix.to_vec(),
+            gaps,
+            states,
+            partitions,
+            open: Vec::new(),
+            conflicts: BTreeMap::new(),
+        };
+        let layout = image.root().keyspace.layout();
+        for ArchivedKey { newest, siblings } in open {
+            image
+                .open
+                .push((newest.db as usize, newest.to_entry(&layout)));
+            if !siblings.is_empty() && newest.key.starts_with(selection.prefix) {
+                image
+                    .conflicts
+                    .insert((newest.db as usize, newest.key), siblings);
+            }
+        }
+        image
+    }
+
+    /// The state of the root group, which has functions, users and rules.
+    #[must_use]
+    pub fn root(&self) -> &State {
+        &self.states[&GroupId(0)]
+    }
+
+    /// The states of the groups. They may have copies of keys that are not theirs.
+    pub fn states(&self) -> impl Iterator<Item = &State> {
+        self.states.values()
+    }
+
+    /// The keys that had not expired at its moment, one database after the other.
+    pub fn keys(&self) -> impl Iterator<Item = (usize, &Entry)> {
+        let all = (0..self.root().keyspace.databases()).flat_map(move |database| {
+            let strong = self.partitions.iter().flat_map(move |(id, name)| {
+                let table = self.states[id]
+                    .keyspace
+                    .partition_tables(name)
+                    .get(database);
+                let entries = table.into_iter().flat_map(|it| it.iter());
+                entries.filter(move |it| {
+                    self.gaps.is_empty() || !self.is_overruled(*id, name, it.key())
+                })
+            });
+            let open = self.open.iter().filter(move |it| it.0 == database);
+            strong
+                .chain(open.map(|it| &it.1))
+                .map(move |it| (database, it))
+        });
+        all.filter(|(_, it)| it.key().starts_with(&self.prefix) && !it.is_expired(self.at.0))
+    }
+
+    /// With gaps, groups are of different moments, and two may think that they serve a key. The one of
+    /// the later moment is right.
+    fn is_overruled(&self, id: GroupId, name: &[u8], key: &[u8]) -> bool {
+        let own = (self.states[&id].time_ms, id);
+        self.states.iter().any(|(other, state)| {
+            let serves = state.authority.place(key) == Place::Here;
+            let is_elsewhere = state.authority.owner_of(key).is_none_or(|it| it.0 != name);
+            (state.time_ms, *other) > own && serves && is_elsewhere
+        })
+    }
+
+    /// The values of a string in an open prefix, the oldest first, if they are in conflict.
+    #[must_use]
+    pub fn siblings(&self, database: usize, key: &[u8]) -> Option<&Vec<Vec<u8>>> {
+        self.conflicts.get(&(database, key.to_vec()))
+    }
+
+    /// The number of keys with [siblings](Image::siblings).
+    #[must_use]
+    pub fn conflicts(&self) -> usize {
+        self.conflicts.len()
+    }
+
+    /// A fencing token above all that the database can have given out, also after this moment: it
+    /// allows for a million a second until `now`.
+    #[must_use]
+    pub fn fence(&self, now: Moment) -> u64 {
+        let last = self.states().map(|it| it.keyspace.fence()).max();
+        last.unwrap_or(0) + now.since(self.at).as_micros() as u64
+    }
+}

@@ -1,0 +1,60 @@
+//! The way back: from the histories of all streams to the keys of one moment.
+//!
+//! `replay` brings one stream to a moment. `cut` finds the groups that matter, and settles the moves and
+//! transactions that were under way. The result is an [`Image`], which has each key once.
+
+mod cut;
+mod image;
+pub(crate) mod replay;
+
+use std::ops::RangeInclusive;
+
+pub use bailiwick_open::Archive;
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::authority::OpenRecord;
+use bailiwick_state_machine::state::State;
+
+use crate::error::Error;
+use crate::layout::StreamId;
+use crate::moment::Moment;
+pub use cut::restore;
+pub use image::Image;
+
+/// What is to be restored.
+pub struct Selection<'a> {
+    pub at: Moment,
+    /// Only keys that begin with this.
+    pub prefix: &'a [u8],
+    /// True if a stream that does not reach the moment is taken as far as it goes, or left out.
+    pub accepts_gaps: bool,
+    /// Reads the nodes of an open prefix, and the number of its copies.
+    pub open_nodes: fn(&OpenRecord) -> (Vec<u64>, usize),
+}
+
+/// The past of a database: a backup, or the files of stopped nodes.
+pub trait History {
+    /// The moments to which a stream can be brought, in order.
+    fn spans_of(&self, stream: StreamId) -> Vec<RangeInclusive<Moment>>;
+
+    /// The state of a group at one of those.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    fn group(&self, id: GroupId, at: Moment, watcher: &mut dyn Watcher) -> Result<State, Error>;
+
+    /// A node's copies of an open prefix at one of those.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn copies(&self, id: StreamId, at: Moment, watcher: &mut dyn Watcher)
+    -> Result<Archive, Error>;
+}
+
+/// Is told how a restore goes.
+pub trait Watcher {
+    /// More bytes were read. The stream has this many keys so far, and this part of its snapshot.
+    fn read(&mut self, bytes: usize, keys: usize, part: Option<f64>);
+
+    /// Damage was found, for which other objects have made up.
+    fn avoided(&mut self, damage: &Error);
+}

@@ -1,0 +1,190 @@
+//! Brings one stream of a backup to a moment: the last snapshot before it, and then the log.
+
+use std::ops::RangeInclusive;
+
+use bailiwick_keyspace::AccessPolicy;
+use bailiwick_open::Archive;
+use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::{EntryName, Executor, Restorer, State};
+
+use super::{History, Watcher};
+use crate::catalog::{Catalog, union};
+use crate::error::Error;
+use crate::generation::Generation;
+use crate::layout::{SnapshotName, StreamId};
+use crate::moment::Moment;
+
+/// What the snapshots and entries of a stream result in.
+pub(crate) trait Replay: Sized {
+    fn load(
+        generation: &Generation,
+        name: SnapshotName,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Self, Error>;
+
+    /// Applies the next entry, and returns the number of keys.
+    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<usize, String>;
+
+    /// A digest of the keys, if snapshot and log lead to the same at one index.
+    fn digest(&self) -> Option<u64>;
+}
+
+pub(crate) struct GroupReplay {
+    state: State,
+    executor: Executor,
+    counters: Counters,
+}
+
+impl Replay for GroupReplay {
+    fn load(
+        generation: &Generation,
+        name: SnapshotName,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Self, Error> {
+        let (mut restorer, mut done) = (None, 0);
+        generation.read_snapshot(name, &mut |manifest, part| {
+            if done == 0 {
+                restorer = Restorer::of_version(manifest.content_version);
+            }
+            let restorer = restorer
+                .as_mut()
+                .ok_or("needs the newer version that wrote it")?;
+            restorer
+                .block(part)
+                .map_err(|error| format!("has {error}"))?;
+            done += 1;
+            watcher.read(
+                part.len(),
+                restorer.keys(),
+                Some(f64::from(done) / manifest.parts as f64),
+            );
+            Ok(())
+        })?;
+        let state = restorer.map_or(Ok(State::empty()), Restorer::finish).ok();
+        let malformed = || {
+            generation
+                .repository
+                .damage(&generation.name(name), "is malformed")
+        };
+        let skipped = generation.head.skipped.iter();
+        let skipped = skipped.map(|&(index, seed)| EntryName {
+            index: LogIndex(index),
+            seed,
+        });
+        Ok(Self {
+            state: state
+                .filter(|it| it.applied.0 == name.index)
+                .ok_or_else(malformed)?,
+            executor: Executor::skipping(&Vec::from_iter(skipped)),
+            counters: Counters::default(),
+        })
+    }
+
+    fn apply(&mut self, index: u64, entry: &[u8]) -> Result<usize, String> {
+        let (state, policy) = (&mut self.state, AccessPolicy::default());
+        let replayed = self
+            .executor
+            .replay(state, LogIndex(index), entry, policy, &self.counters);
+        replayed.map_err(|error| format!("cannot be replayed: {error}"))?;
+        drop((
+            state.keyspace.take_garbage(),
+            state.waiters.take_woken(),
+            self.counters.published.take(),
+        ));
+        Ok(state.keyspace.len())
+    }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.state.digest_of_keys())
+    }
+}
+
+impl Replay for Archive {
+    fn load(
+        generation: &Generation,
+        name: SnapshotName,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Self, Error> {
+        let mut archive = Self::default();
+        generation.read_snapshot(name, &mut |_, part| {
+            watcher.read(part.len(), archive.apply(0, part)?, None);
+            Ok(())
+        })?;
+        Ok(archive)
+    }
+
+    fn apply(&mut self, _: u64, entry: &[u8]) -> Result<usize, String> {
+        self.replay(entry)
+            .ok_or_else(|| "has a damaged copy of a key".to_owned())
+    }
+
+    /// Keys change while a snapshot is taken.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
+}
+
+impl History for Catalog {
+    fn spans_of(&self, stream: StreamId) -> Vec<RangeInclusive<Moment>> {
+        union(self.generations(stream).iter().filter_map(Generation::span))
+    }
+
+    fn group(&self, id: GroupId, at: Moment, watcher: &mut dyn Watcher) -> Result<State, Error> {
+        replay::<GroupReplay>(self, StreamId::Group(id.0), at, watcher).map(|it| it.state)
+    }
+
+    fn copies(
+        &self,
+        id: StreamId,
+        at: Moment,
+        watcher: &mut dyn Watcher,
+    ) -> Result<Archive, Error> {
+        replay(self, id, at, watcher)
+    }
+}
+
+/// Tries the newest generation and snapshot first, and others if these are damaged.
+fn replay<R: Replay>(
+    catalog: &Catalog,
+    id: StreamId,
+    at: Moment,
+    watcher: &mut dyn Watcher,
+) -> Result<R, Error> {
+    let mut damage = Vec::new();
+    for generation in catalog
+        .generations(id)
+        .iter()
+        .rev()
+        .filter(|it| at <= it.head.sealed)
+    {
+        for &name in generation
+            .snapshots
+            .iter()
+            .rev()
+            .filter(|it| it.moment <= at)
+        {
+            let loaded = R::load(generation, name, watcher);
+            let has_loaded = loaded.is_ok();
+            let replayed = loaded.and_then(|mut result| {
+                generation.read_log(name.index + 1..=u64::MAX, at, &mut |index, _, entry| {
+                    watcher.read(entry.len(), result.apply(index, entry)?, None);
+                    Ok(())
+                })?;
+                Ok(result)
+            });
+            match replayed {
+                Err(error) if error.is_damage() => damage.push(error),
+                outcome => {
+                    return outcome.inspect(|_| damage.iter().for_each(|it| watcher.avoided(it)));
+                }
+            }
+            // An older snapshot needs the same log.
+            if has_loaded {
+                break;
+            }
+        }
+    }
+    let uncovered = || Error::Uncovered(format!("{} does not reach {at}", catalog.title(id)));
+    Err(damage.into_iter().next().unwrap_or_else(uncovered))
+}

@@ -1,0 +1,85 @@
+//! Removes what is older than `backup-keep`.
+//!
+//! *Invariant: every moment from the limit on that could be restored before still can, and so can
+//! the last moment that the live groups have in common.* A backup that has stopped does not age away.
+
+use crate::catalog::Catalog;
+use crate::error::Error;
+use crate::generation::Generation;
+use crate::layout::{Head, OWNER, StreamId, USERS, numbers};
+use crate::moment::Moment;
+use crate::repository::Repository;
+use crate::writer::GenerationWriter;
+
+/// Whether a target can be read, and has the backup of this database.
+#[must_use]
+pub fn is_owner(repository: &Repository, database: u64) -> bool {
+    repository.find_json(OWNER) == Ok(Some(database))
+}
+
+/// Removes what only moments before `limit` need. `live` are the groups that exist.
+///
+/// # Errors
+/// A target fails. Another call goes on.
+pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), Error> {
+    let spans = catalog.spans();
+    let ends = live
+        .iter()
+        .filter_map(|id| Some(*spans.get(id)?.last()?.end()));
+    let limit = ends.fold(limit, Moment::min);
+    for generation in catalog.streams.values().flatten() {
+        let name = generation.folder.rsplit('/').next().and_then(numbers);
+        let began = name.map_or(Moment::END, |[ms, _]| Moment(ms as i64));
+        if generation.head.sealed.max(began) < limit {
+            remove(generation)?;
+        } else {
+            trim(generation, limit)?;
+        }
+    }
+    for repository in &catalog.repositories {
+        let (names, limit) = (repository.list(USERS)?, format!("{:020}", limit.0));
+        if let Some(in_force) = names
+            .iter()
+            .rfind(|it| numbers::<1>(it).is_some() && **it <= limit)
+        {
+            repository.delete_if(USERS, |name| *name < **in_force)?;
+        }
+    }
+    Ok(())
+}
+
+/// At no step does the rest look damaged.
+fn remove(generation: &Generation) -> Result<(), Error> {
+    let (repository, folder) = (generation.repository.clone(), generation.folder.clone());
+    let writer = GenerationWriter { repository, folder };
+    if generation.head.has_snapshot {
+        writer.put_head(&Head {
+            has_snapshot: false,
+            ..generation.head.clone()
+        })?;
+    }
+    for folder in ["snapshots", "parts", "log"] {
+        writer
+            .repository
+            .delete_if(&generation.name(folder), |_| true)?;
+    }
+    writer
+        .repository
+        .delete_if(&writer.folder, |name| name.starts_with("head"))
+}
+
+fn trim(generation: &Generation, limit: Moment) -> Result<(), Error> {
+    let base = generation.snapshots.iter().rfind(|it| it.moment <= limit);
+    let Some(base) = base.filter(|it| it.index > 0) else {
+        return Ok(());
+    };
+    for (folder, first_kept) in [
+        ("snapshots", base.index),
+        ("parts", base.index),
+        ("log", base.index + 1),
+    ] {
+        let first_kept = format!("{first_kept:020}");
+        (generation.repository).delete_if(&generation.name(folder), |name| *name < *first_kept)?;
+    }
+    Ok(())
+}

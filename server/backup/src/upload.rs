@@ -1,0 +1,335 @@
+//! [`Upload`]: keeps the backup of one stream in one target up to date.
+//!
+//! Nothing is stored on the node. An upload goes on with the newest generation if its own log has
+//! the entry with which that ends, whichever node has written it. Otherwise it begins a new one. So two
+//! uploads at once only cost traffic, and any step may fail and be repeated.
+//!
+//! *Invariant: a generation has the entries of one history, and none is missing before its head.*
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use bailiwick_replication::log_tap::{EntryRun, entries_in};
+use bailiwick_state_machine::state::decode_head;
+
+use crate::error::Error;
+use crate::generation::Generation;
+use crate::layout::{Head, Manifest, StreamId, Users};
+use crate::moment::Moment;
+use crate::repository::Repository;
+use crate::writer::{GenerationWriter, SnapshotSource, claim};
+
+/// A restore replays at most this much log, or twice the size of the snapshot before it.
+const MIN_LOG_BYTES: u64 = 256 << 20;
+/// Nor more than the log of this time, whose many small objects take long to fetch.
+const MAX_LOG_SPAN: Duration = Duration::from_secs(6 * 3600);
+/// A log that is younger is uploaded from its first entry, so that a new group leaves no gap.
+const YOUNG_LOG: Duration = Duration::from_secs(60);
+/// Interval for looking whether the target still has the generation, or a newer one.
+const REVIEW_EVERY: Duration = Duration::from_secs(30);
+/// Pause after a snapshot has failed.
+const SNAPSHOT_REST: Duration = Duration::from_secs(10);
+
+/// Takes a snapshot, on a thread of its own.
+pub type SnapshotJob = Box<dyn FnOnce() -> Result<Box<dyn SnapshotSource>, Error> + Send>;
+
+/// Says whether what has been read from a source so far may go to the target.
+pub type Permit = Arc<dyn Fn() -> Result<(), Error> + Send + Sync>;
+
+/// A stream on a node.
+pub trait StreamSource: Send {
+    /// Waits until this node has all that is acknowledged, and returns a head for that, which is
+    /// sealed at `at_least` or later.
+    ///
+    /// # Errors
+    /// The node cannot know that.
+    fn seal(&mut self, at_least: Moment) -> Result<Head, Error>;
+
+    /// Entries that include the one at `index`, or none if that is yet to come; `None` if it is gone.
+    fn read(&mut self, index: u64) -> Option<&EntryRun>;
+
+    /// The log time of an applied entry, if other nodes and runs have the same at that index.
+    fn time_of(&mut self, index: u64) -> Option<i64>;
+
+    /// Prepares a snapshot that has all entries so far.
+    fn snapshot(&self) -> SnapshotJob;
+}
+
+/// The upload of one stream.
+pub struct Upload {
+    repository: Repository,
+    stream: StreamId,
+    permit: Permit,
+    current: Option<Current>,
+    safe: Option<Moment>,
+}
+
+/// The generation that is being written.
+struct Current {
+    writer: GenerationWriter,
+    next: u64,
+    reviewed: Moment,
+    /// Moment and size of the newest snapshot.
+    snapshot: Option<(Moment, u64)>,
+    log_bytes: u64,
+    users: Option<Users>,
+    running: Option<JoinHandle<Result<(Moment, u64), Error>>>,
+    failure: Option<(Moment, Error)>,
+    is_given_up: Arc<AtomicBool>,
+}
+
+impl Upload {
+    /// Creates an upload that has done nothing yet.
+    #[must_use]
+    pub fn new(repository: Repository, stream: StreamId, permit: Permit) -> Self {
+        Self {
+            repository,
+            stream,
+            permit,
+            current: None,
+            safe: None,
+        }
+    }
+
+    /// The last moment to which the stream can be restored, as far as this upload knows.
+    #[must_use]
+    pub fn safe(&self) -> Option<Moment> {
+        self.safe
+    }
+
+    /// Whether a snapshot is being written.
+    #[must_use]
+    pub fn is_taking_snapshot(&self) -> bool {
+        self.current.as_ref().is_some_and(|it| it.running.is_some())
+    }
+
+    /// Brings the backup up to now. Snapshots are spaced so that `keep` can be observed. Returns the
+    /// index of the head.
+    ///
+    /// # Errors
+    /// The source, the target or the last snapshot has failed.
+    pub fn advance(
+        &mut self,
+        source: &mut dyn StreamSource,
+        users: Option<&Users>,
+        keep: Duration,
+    ) -> Result<u64, Error> {
+        let mut head = source.seal(Moment(0))?;
+        self.review(source, &head)?;
+        while self
+            .current
+            .as_ref()
+            .is_some_and(|it| it.next <= head.index)
+        {
+            if !self.put_entries(source)? {
+                self.current = None;
+            }
+        }
+        let Some(current) = &mut self.current else {
+            return Err(Error::Uncovered(format!(
+                "the node no longer has the log that {} lacks, so the backup begins again with a snapshot",
+                self.repository.place()
+            )));
+        };
+        if let Some(users) = users.filter(|it| current.users.as_ref() != Some(it)) {
+            current.writer.put_users(head.sealed, users)?;
+            current.users = Some(users.clone());
+        }
+        let had_snapshot = current.snapshot.is_some();
+        current.tend_snapshot(source, head.sealed, keep, &self.permit);
+        head.has_snapshot = current.snapshot.is_some();
+        current.writer.put_head(&head)?;
+        if had_snapshot || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
+            self.safe = Some(head.sealed);
+        }
+        current
+            .failure
+            .as_ref()
+            .map_or(Ok(head.index), |it| Err(it.1.clone()))
+    }
+
+    /// Writes the next entries, without a head. False if there are none.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub fn put_entries(&mut self, source: &mut dyn StreamSource) -> Result<bool, Error> {
+        let Some(current) = &mut self.current else {
+            return Ok(false);
+        };
+        let Some(run) = source
+            .read(current.next)
+            .filter(|it| it.indexes().contains(&current.next))
+        else {
+            return Ok(false);
+        };
+        (self.permit)()?;
+        current.next = current.writer.put_log(run)?;
+        current.log_bytes += run.bytes().len() as u64;
+        Ok(true)
+    }
+
+    /// Makes sure that there is a generation, and from time to time that it is the right one.
+    fn review(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<(), Error> {
+        let is_recent =
+            |it: &Current| it.snapshot.is_none() || head.sealed.since(it.reviewed) < REVIEW_EVERY;
+        if self.current.as_ref().is_some_and(is_recent) {
+            return Ok(());
+        }
+        (self.permit)()?;
+        claim(&self.repository, head.database)?;
+        let mut folders = Generation::folders(&self.repository, self.stream)?;
+        while let Some(folder) = folders.pop() {
+            let generation = Generation::read(&self.repository, folder)?;
+            if generation.snapshots.is_empty() {
+                continue;
+            }
+            if let Some(own) =
+                (self.current.as_mut()).filter(|it| it.writer.folder == generation.folder)
+            {
+                own.reviewed = head.sealed;
+                return Ok(());
+            }
+            self.safe = self.safe.max(generation.span().map(|it| *it.end()));
+            match resume(&generation, source) {
+                Ok(Some(resumed)) => {
+                    self.current = Some(resumed);
+                    return Ok(());
+                }
+                Err(error) if !error.is_damage() => return Err(error),
+                // Its own generation may still be there.
+                _ if self.current.is_some() => {}
+                _ => break,
+            }
+        }
+        if self.current.take().is_some() {
+            self.safe = None;
+        }
+        self.current = Some(self.begin(source, head)?);
+        Ok(())
+    }
+
+    fn begin(&self, source: &mut dyn StreamSource, head: &Head) -> Result<Current, Error> {
+        let born = source.time_of(1).map(Moment);
+        let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG && source.read(1).is_some());
+        let writer = GenerationWriter::begin(&self.repository, self.stream, head)?;
+        let mut current = Current::new(writer, head.index + 1, head.sealed);
+        if let Some(born) = born {
+            current.writer.put_head(&Head {
+                index: 0,
+                sealed: Moment(0),
+                ..head.clone()
+            })?;
+            // Before its first entry, any other group is empty.
+            let from = if self.stream == StreamId::ROOT {
+                born
+            } else {
+                Moment(1)
+            };
+            current.writer.put_origin(from)?;
+            (current.next, current.snapshot) = (1, Some((born, 0)));
+        }
+        Ok(current)
+    }
+}
+
+/// Takes up a generation, if it ends in the history of this source.
+fn resume(
+    generation: &Generation,
+    source: &mut dyn StreamSource,
+) -> Result<Option<Current>, Error> {
+    let (repository, head) = (&generation.repository, &generation.head);
+    let Some(snapshot) = generation
+        .snapshots
+        .last()
+        .filter(|_| generation.damage.is_none())
+    else {
+        return Ok(None);
+    };
+    let (index, time_ms) = match generation.segments_after(head.index)?.last() {
+        Some(segment) => {
+            let content = repository.get(&generation.name(segment))?;
+            let last = entries_in(&content)
+                .last()
+                .and_then(|it| decode_head(it.1).ok());
+            (segment.last, last.map(|it| it.time_ms))
+        }
+        None => (head.index, Some(head.time_ms)),
+    };
+    // Another node may have written that after the last seal.
+    let now = source.seal(Moment(0))?.sealed;
+    let is_same = time_ms.is_some() && source.time_of(index) == time_ms && snapshot.index <= index;
+    if !is_same || source.read(index + 1).is_none() {
+        return Ok(None);
+    }
+    let manifest: Manifest = repository.get_json(&generation.name(snapshot))?;
+    let (repository, folder) = (repository.clone(), generation.folder.clone());
+    let mut current = Current::new(GenerationWriter { repository, folder }, index + 1, now);
+    current.snapshot = Some((snapshot.moment, manifest.bytes));
+    // Each entry has a byte at least.
+    current.log_bytes = index - snapshot.index;
+    Ok(Some(current))
+}
+
+impl Current {
+    fn new(writer: GenerationWriter, next: u64, now: Moment) -> Self {
+        Self {
+            writer,
+            next,
+            reviewed: now,
+            snapshot: None,
+            log_bytes: 0,
+            users: None,
+            running: None,
+            failure: None,
+            is_given_up: Arc::default(),
+        }
+    }
+
+    /// Notes the end of a snapshot, and begins one that is due. The log goes on meanwhile.
+    fn tend_snapshot(
+        &mut self,
+        source: &dyn StreamSource,
+        now: Moment,
+        keep: Duration,
+        permit: &Permit,
+    ) {
+        if let Some(thread) = self.running.take_if(|it| it.is_finished()) {
+            match thread.join().expect("a panic ends the process") {
+                Ok(snapshot) => (self.snapshot, self.failure) = (Some(snapshot), None),
+                Err(error) => self.failure = Some((now, error)),
+            }
+        }
+        let is_due = match (&self.failure, self.snapshot) {
+            (Some((failed, _)), _) => now.since(*failed) >= SNAPSHOT_REST,
+            (None, None) => true,
+            (None, Some((moment, bytes))) => {
+                self.log_bytes > MIN_LOG_BYTES.max(2 * bytes)
+                    || self.log_bytes > 0 && now.since(moment) > MAX_LOG_SPAN.min(keep / 2)
+            }
+        };
+        if !is_due || self.running.is_some() {
+            return;
+        }
+        let (job, writer) = (source.snapshot(), self.writer.clone());
+        let (permit, is_given_up) = (permit.clone(), self.is_given_up.clone());
+        let permit = move || match is_given_up.load(Ordering::Relaxed) {
+            true => Err(Error::Refused("the snapshot was given up".to_owned())),
+            false => permit(),
+        };
+        let thread = thread::Builder::new().name("backup-snapshot".to_owned());
+        match thread
+            .spawn(move || permit().and_then(|()| writer.put_snapshot(&mut *job()?, &permit)))
+        {
+            Ok(thread) => (self.running, self.log_bytes) = (Some(thread), 0),
+            Err(error) => self.failure = Some((now, Error::Refused(error.to_string()))),
+        }
+    }
+}
+
+impl Drop for Current {
+    fn drop(&mut self) {
+        self.is_given_up.store(true, Ordering::Relaxed);
+    }
+}

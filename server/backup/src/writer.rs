@@ -1,0 +1,165 @@
+//! [`GenerationWriter`]: adds objects to a generation.
+
+use bailiwick_replication::log_tap::{EntryRun, entries_in};
+
+use crate::error::Error;
+use crate::layout::{Head, Manifest, OWNER, SegmentName, SnapshotName, StreamId, USERS, Users};
+use crate::moment::Moment;
+use crate::object::random;
+use crate::repository::Repository;
+
+/// Size from which the blocks of a snapshot are written as a part.
+const PART_BYTES: usize = 4 << 20;
+
+/// The state of a stream after one entry.
+pub trait SnapshotSource {
+    /// That entry, and the version of the content.
+    fn position(&self) -> (u64, u32);
+
+    /// Appends some of the content. After the last, returns a moment that no entry in it is later than.
+    ///
+    /// # Errors
+    /// The rest cannot be had.
+    fn read(&mut self, out: &mut Vec<u8>) -> Result<Option<Moment>, Error>;
+}
+
+/// A generation that is being written. Several nodes may write the same at once.
+#[derive(Clone)]
+pub struct GenerationWriter {
+    pub(crate) repository: Repository,
+    pub(crate) folder: String,
+}
+
+impl GenerationWriter {
+    /// Begins a generation whose log follows `head`.
+    ///
+    /// # Errors
+    /// The target fails, or is not this database's.
+    pub fn begin(repository: &Repository, stream: StreamId, head: &Head) -> Result<Self, Error> {
+        claim(repository, head.database)?;
+        let random = u32::from_le_bytes(random());
+        let writer = Self {
+            repository: repository.clone(),
+            folder: format!("{stream}/{:020}-{random}", head.sealed.0),
+        };
+        writer.put_head(head).map(|()| writer)
+    }
+
+    /// Replaces the head, whose entries must have been written.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub fn put_head(&self, head: &Head) -> Result<(), Error> {
+        self.repository
+            .put_json(&format!("{}/head", self.folder), head)
+    }
+
+    /// Writes entries, and returns the index after them.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub fn put_log(&self, run: &EntryRun) -> Result<u64, Error> {
+        if let Some(moment) = entries_in(run.bytes()).map(|it| Moment(it.0)).max() {
+            let (first, last) = (run.indexes().start, run.indexes().end - 1);
+            let name = SegmentName {
+                first,
+                last,
+                moment,
+            };
+            self.repository
+                .put(&format!("{}/{name}", self.folder), run.bytes())?;
+        }
+        Ok(run.indexes().end)
+    }
+
+    /// Writes a snapshot, and returns its moment and size. `permit` is asked before each part.
+    ///
+    /// # Errors
+    /// The source or the target fails, or `permit` refuses.
+    pub fn put_snapshot(
+        &self,
+        source: &mut dyn SnapshotSource,
+        permit: &dyn Fn() -> Result<(), Error>,
+    ) -> Result<(Moment, u64), Error> {
+        let (index, content_version) = source.position();
+        let mut manifest = Manifest {
+            content_version,
+            ..Manifest::default()
+        };
+        let (moment, random) = (Moment(0), u64::from_le_bytes(random()));
+        let (name, mut part) = (
+            SnapshotName {
+                index,
+                moment,
+                random,
+            },
+            Vec::new(),
+        );
+        let mut put_parts = || loop {
+            let end = source.read(&mut part)?;
+            if part.len() >= PART_BYTES || end.is_some() {
+                permit()?;
+                let name = format!("{}/{}", self.folder, name.part(manifest.parts));
+                self.repository.put(&name, &part)?;
+                manifest.parts += 1;
+                manifest.bytes += part.len() as u64;
+                part.clear();
+            }
+            if let Some(moment) = end {
+                return Ok(moment);
+            }
+        };
+        let moment = put_parts().inspect_err(|_| {
+            // A full target needs the room. What stays is removed with the objects of its age.
+            let (parts, own) = (format!("{}/parts", self.folder), format!("-{random}-"));
+            let _ = self.repository.delete_if(&parts, |it| it.contains(&own));
+        })?;
+        self.put_manifest(SnapshotName { moment, ..name }, &manifest)?;
+        Ok((moment, manifest.bytes))
+    }
+
+    /// Records that the log is there from its first entry on, and counts from this moment.
+    pub(crate) fn put_origin(&self, moment: Moment) -> Result<(), Error> {
+        let (index, random) = (0, 0);
+        self.put_manifest(
+            SnapshotName {
+                index,
+                moment,
+                random,
+            },
+            &Manifest::default(),
+        )
+    }
+
+    fn put_manifest(&self, name: SnapshotName, manifest: &Manifest) -> Result<(), Error> {
+        self.repository
+            .put_json(&format!("{}/{name}", self.folder), manifest)
+    }
+
+    /// Records the users from a moment on.
+    ///
+    /// # Errors
+    /// The target fails.
+    pub fn put_users(&self, moment: Moment, users: &Users) -> Result<(), Error> {
+        self.repository
+            .put_json(&format!("{USERS}/{:020}", moment.0), users)
+    }
+}
+
+/// Makes sure that a target is this database's. A node that has lost its data would otherwise bury
+/// the backup under its empty state, and remove it in the end.
+pub(crate) fn claim(repository: &Repository, database: u64) -> Result<(), Error> {
+    match repository.find_json::<u64>(OWNER) {
+        Ok(None) => repository.put_json(OWNER, &database),
+        Ok(Some(owner)) if owner == database => Ok(()),
+        Ok(Some(_)) => Err(Error::Refused(format!(
+            "{} has the backup of another database, which is left alone; a new or restored one needs \
+             another path",
+            repository.place()
+        ))),
+        Err(error) if error.is_damage() => Err(Error::Refused(format!(
+            "{error}; remove that object if the backup is this database's"
+        ))),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,117 @@
+//! The continuous backup of a node: the setting `backup-to`.
+//!
+//! One thread (`supervisor`) follows the settings, and decides by the reports of the other members
+//! (`peers`) which streams this node uploads. Each of these has a thread of its own (`uploader`).
+//!
+//! *Invariant: no thread that clients or groups need ever waits for a target.*
+
+mod peers;
+mod supervisor;
+mod uploader;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use bailiwick_backup::layout::StreamId;
+use bailiwick_cluster::{NodeCore, threads};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+use super::capture::Captures;
+use crate::acl::Users;
+use crate::config::BackupSettings;
+use supervisor::BackupSupervisor;
+
+/// Time that a shutdown leaves for the last entries to reach the target.
+const LAST_UPLOAD: Duration = Duration::from_secs(3);
+
+/// The backups of a node.
+#[derive(Default)]
+pub(crate) struct Backups {
+    pub(crate) captures: Captures,
+    report: ArcSwapOption<BackupReport>,
+    is_closed: AtomicBool,
+    thread: Mutex<Option<JoinHandle<()>>>,
+}
+
+/// The state of a node's continuous backup. Other nodes read it, so fields may only be added.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct BackupReport {
+    pub(crate) targets: String,
+    /// The age from which a stream is late.
+    pub(crate) late_after_ms: u64,
+    pub(crate) written_bytes: u64,
+    pub(crate) streams: Vec<StreamReport>,
+}
+
+/// A stream that the node has, whichever member uploads it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StreamReport {
+    pub(crate) id: StreamId,
+    pub(crate) title: String,
+    pub(crate) is_uploader: bool,
+    /// False until there is a moment to go back to.
+    pub(crate) is_restorable: bool,
+    /// The age of the last such moment; before the first, the time since the backup began.
+    pub(crate) age_ms: u64,
+    /// What keeps this node from uploading it.
+    pub(crate) error: Option<String>,
+}
+
+impl Backups {
+    /// Follows the settings from now on.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        core: Arc<NodeCore>,
+        users: Arc<Users>,
+        settings: impl Fn() -> BackupSettings + Send + 'static,
+    ) {
+        let this = self.clone();
+        let run = move || {
+            let mut supervisor = BackupSupervisor::new(core, users);
+            while !this.is_closed.load(Ordering::Acquire) {
+                this.captures.expire();
+                let report = supervisor.look(&settings());
+                let pause = if report.is_some() {
+                    supervisor::LOOK
+                } else {
+                    10 * supervisor::LOOK
+                };
+                this.report.store(report.map(Arc::new));
+                std::thread::park_timeout(pause);
+            }
+            supervisor.finish();
+        };
+        *self.thread.lock() = Some(threads::spawn_early("backup", run));
+    }
+
+    /// Has the settings looked at now.
+    pub(crate) fn wake(&self) {
+        self.thread
+            .lock()
+            .iter()
+            .for_each(|it| it.thread().unpark());
+    }
+
+    /// `None` without `backup-to`.
+    pub(crate) fn report(&self) -> Option<Arc<BackupReport>> {
+        self.report.load_full()
+    }
+
+    /// Uploads the last entries, if the target is quick enough.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.wake();
+        let (thread, until) = (self.thread.lock().take(), Instant::now() + LAST_UPLOAD);
+        while thread.as_ref().is_some_and(|it| !it.is_finished()) {
+            if Instant::now() >= until {
+                return tracing::warn!("the last writes are not in the backup yet");
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}

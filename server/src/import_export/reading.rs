@@ -1,0 +1,108 @@
+//! [`Reading`]: what the tools that read a backup tell their user.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
+use bailiwick_backup::{Error as BackupError, Repository};
+use bailiwick_cluster::open::OpenSettings;
+
+use super::Completion;
+use super::progress::Progress;
+use crate::backup::read_key;
+use crate::config::BackupPlace;
+
+pub(super) const NO_COMMON_MOMENT: &str = "there is no moment that all groups have in common. If \
+    regions or nodes have targets of their own, name them all; restore --partial takes what is there";
+
+/// The progress and the warnings of a run.
+pub(super) struct Reading {
+    pub(super) progress: Progress,
+    bytes: u64,
+    warnings: BTreeSet<String>,
+}
+
+pub(super) fn open_targets(place: &BackupPlace) -> Result<Vec<Repository>, BackupError> {
+    let key = read_key(&place.key_file)?;
+    place
+        .targets
+        .iter()
+        .map(|it| Repository::open(it, key.clone()))
+        .collect()
+}
+
+impl Reading {
+    pub(super) fn start() -> Self {
+        Self {
+            progress: Progress::start("read"),
+            bytes: 0,
+            warnings: BTreeSet::new(),
+        }
+    }
+
+    /// Restores keys into memory.
+    pub(super) fn restore(
+        &mut self,
+        history: &dyn History,
+        at: Moment,
+        prefix: &[u8],
+        accepts_gaps: bool,
+    ) -> Result<Image, BackupError> {
+        let open_nodes = |record: &_| {
+            let settings = OpenSettings::of(record).unwrap_or_default();
+            (
+                settings.nodes.iter().map(|it| it.id.0).collect(),
+                settings.copies,
+            )
+        };
+        let image = restore(
+            history,
+            &Selection {
+                at,
+                prefix,
+                accepts_gaps,
+                open_nodes,
+            },
+            self,
+        )?;
+        image.gaps.iter().for_each(|it| self.warn(it));
+        Ok(image)
+    }
+
+    /// Names something that is damaged or left out.
+    pub(super) fn warn(&mut self, what: impl Display) {
+        if self.warnings.insert(what.to_string()) {
+            self.progress.say(&format!("warning: {what}"));
+        }
+    }
+
+    /// Says what was done, and how long it took.
+    pub(super) fn conclude(&mut self, what: &str) {
+        self.progress.say(&format!(
+            "{what} in {:.1} s",
+            self.progress.elapsed().as_secs_f64()
+        ));
+    }
+
+    pub(super) fn completion(&self) -> Completion {
+        if self.warnings.is_empty() {
+            Completion::Whole
+        } else {
+            Completion::Partial
+        }
+    }
+}
+
+impl Watcher for Reading {
+    fn read(&mut self, bytes: usize, keys: usize, part: Option<f64>) {
+        self.bytes += bytes as u64;
+        self.progress.show(keys as u64, self.bytes, part);
+    }
+
+    fn avoided(&mut self, damage: &BackupError) {
+        self.warn(format_args!(
+            "{damage}; other objects have made up for it, and nothing is lost"
+        ));
+    }
+}

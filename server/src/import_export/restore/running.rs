@@ -1,0 +1,114 @@
+//! Restores into a running node or cluster, as a client of it.
+
+use bailiwick_backup::layout::database_id;
+use bailiwick_backup::moment::Moment;
+use bailiwick_backup::restore::Image;
+use bailiwick_keyspace::slot_range::quoted;
+
+use super::definitions::{self, shell_word};
+use super::staging::{Staging, undo_moment};
+use super::{Restored, open_keys};
+use crate::backup::capture::CapturePlan;
+use crate::clock::now_ms;
+use crate::config::{NodeLogin, RestoreArgs};
+use crate::import_export::Error;
+use crate::import_export::capture::plan_of;
+use crate::import_export::reading::Reading;
+use crate::node_client::NodeClient;
+
+pub(super) fn restore(
+    args: &RestoreArgs,
+    login: &NodeLogin,
+    restored: &Restored,
+    reading: &mut Reading,
+) -> Result<(), Error> {
+    let (client, image) = (&mut NodeClient::log_in(login)?, &restored.image);
+    // Going back within one database must not bring back a password that was changed since.
+    let is_other = plan_of(client)?.database != database_id(image.root().keyspace.seed());
+    let wants = |what: &str| match &args.only {
+        Some(only) => only.iter().any(|it| it == what),
+        None => what == "keys" || is_other && args.prefix.is_empty(),
+    };
+    if wants("prefixes") {
+        definitions::restore_prefixes(client, image, reading)?;
+    } else if is_other && args.only.is_none() {
+        definitions::check_residency(client, image)?;
+    }
+    if wants("keys") {
+        restore_keys(client, login, image, reading)?;
+    }
+    if wants("functions") {
+        definitions::restore_functions(client, image, reading)?;
+    }
+    // Last, since they may end the rights of this connection.
+    if wants("users") {
+        definitions::restore_users(client, &restored.users, login.user.as_deref(), reading)?;
+    }
+    Ok(())
+}
+
+fn restore_keys(
+    client: &mut NodeClient,
+    login: &NodeLogin,
+    image: &Image,
+    reading: &mut Reading,
+) -> Result<(), Error> {
+    let (plan, now) = (plan_of(client)?, Moment(now_ms()));
+    let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
+    let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
+let before = if is_open(&image.prefix) { undo_moment(client)? } else {
+    let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
+    staging.send(&mut reading.progress)?;
+    staging.commit()? };
+    reading
+        .progress
+        .say(&undo_advice(&plan, login, &image.prefix, &before));
+    for prefix in &plan.open_prefixes {
+        if prefix.starts_with(&image.prefix) || image.prefix.starts_with(prefix) {
+            reading.progress.say(&format!(
+                "note: open prefix {} is restored key by key",
+                quoted(prefix)
+            ));
+            open_keys::replace(client, image, prefix.max(&image.prefix), &open, reading)?;
+        }
+    }
+    let conflicts = strong
+        .iter()
+        .filter(|it| image.conflicts() > 0 && image.siblings(it.0, it.1.key()).is_some());
+    if let count @ 1.. = conflicts.count() {
+        reading.warn(format_args!("{count} keys were in conflict, and have got their newest value, as their prefix is not open here"));
+    }
+    if let count @ 1.. = image.keys().filter(|it| it.1.is_expired(now.0)).count() {
+        reading
+            .progress
+            .say(&format!("note: {count} of the keys have expired since"));
+    }
+    reading.conclude(&format!(
+        "{} keys of {} restored to {}",
+        strong.len() + open.len(),
+        image.at,
+        login.address
+    ));
+    Ok(())
+}
+
+fn undo_advice(plan: &CapturePlan, login: &NodeLogin, prefix: &[u8], before: &str) -> String {
+    let source = match &*plan.targets {
+        "" => "--from-data COPY-OF-DATA-DIRECTORY".to_owned(),
+        targets => shell_word(targets),
+    };
+    let mut line = format!("to undo this: bailiwick restore {source} --at \"{before}\"");
+    for (flag, value) in [
+        ("prefix", &*String::from_utf8_lossy(prefix)),
+        ("backup-key-file", &plan.key_file),
+        ("to", &login.address),
+        ("user", login.user.as_deref().unwrap_or_default()),
+    ] {
+        line.extend((!value.is_empty()).then(|| format!(" --{flag} {}", shell_word(value))));
+    }
+    line + if login.tls.is_some() {
+        "  # and the flags for TLS"
+    } else {
+        ""
+    }
+}

@@ -1,0 +1,35 @@
+//! Figures about the continuous backup.
+
+use super::exposition::{Exposition, Metric};
+use crate::backup::{BackupReport, StreamReport};
+use crate::node::Node;
+
+static STREAMS: &[Metric<StreamReport>] = &[
+    (
+        "bailiwick_backup_age_seconds",
+        "Age of the last moment to which a group or open prefix can be restored; before the first, time since its backup began.",
+        |it| Some(it.age_ms as f64 / 1000.0),
+    ),
+    (
+        "bailiwick_backup_failing",
+        "1 while this node tries to upload it, and cannot.",
+        |it| Some(it.error.is_some().into()),
+    ),
+];
+
+static TOTALS: &[Metric<BackupReport>] = &[(
+    "bailiwick_backup_written_bytes_total",
+    "Bytes that this node has written to the targets.",
+    |it| Some(it.written_bytes as f64),
+)];
+
+pub(super) fn write(node: &Node, out: &mut Exposition) {
+    if let Some(report) = node.backups.report() {
+        let streams = report
+            .streams
+            .iter()
+            .map(|it| (it.title.clone(), it.clone()));
+        out.table_by("stream", STREAMS, &Vec::from_iter(streams));
+        out.table(TOTALS, &*report);
+    }
+}

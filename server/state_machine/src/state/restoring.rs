@@ -1,0 +1,91 @@
+//! What a restore does to states that no log continues.
+
+use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_keyspace::{Entry, Keyspace, Stamp};
+use bailiwick_replication::{Level, LogIndex};
+
+use super::{EntryHead, Origins, State, execute_single};
+use crate::commands::{Outcome, ScriptInput};
+use crate::record::{put_record, record_hash};
+use crate::transactions::TransactionId;
+use crate::waiters::Waiters;
+
+impl State {
+    /// Returns the first state of a new database, without keys, that has the scripts and the number of
+    /// databases of this one.
+    #[must_use]
+    pub fn successor(&self, hash_seed: u64, fence: u64) -> Self {
+        let mut keyspace = Keyspace::new(self.keyspace.databases(), hash_seed);
+        keyspace.thresholds = self.keyspace.thresholds;
+        keyspace.raise_fence(fence);
+        Self {
+            keyspace,
+            scripts: self.scripts.clone(),
+            applied: LogIndex(1),
+            level: Level::CURRENT,
+            ..Self::empty()
+        }
+    }
+
+    /// Applies the verdict of a committed attempt, if that still holds locks.
+    ///
+    /// # Errors
+    /// The verdict is malformed, or an operator has begun to end the attempt.
+    pub fn conclude(&mut self, attempt: TransactionId, verdict: &[u8]) -> Outcome {
+        match self.authority.transactions.is_prepared(attempt) {
+            true => self.run_unlogged(&[b"_RELEASE", attempt.to_string().as_bytes(), verdict]),
+            false => Ok(()),
+        }
+    }
+
+    /// Runs a command as the next entry. Blocked clients are dropped first, as nobody would get what
+    /// they take.
+    ///
+    /// # Errors
+    /// That of the command.
+    pub fn run_unlogged(&mut self, words: &[&[u8]]) -> Outcome {
+        (self.waiters, self.origins) = (Waiters::default(), Origins::default());
+        self.keyspace.awaited = Default::default();
+        let (level, time_ms) = (self.level, self.time_ms);
+        let (head, words) = (
+            EntryHead {
+                level,
+                time_ms,
+                seed: 0,
+            },
+            RequestBuf::of(words.iter().copied()),
+        );
+        execute_single(self, head, ScriptInput::NONE, Protocol::Resp2, |it| {
+            it.command(0, words.get(0))
+        })
+        .0
+    }
+
+    /// A digest of all keys with their values and expiries. Reads all of them.
+    #[must_use]
+    pub fn digest_of_keys(&self) -> u64 {
+        let (mut sum, mut record) = (0u64, Vec::new());
+        for database in 0..self.keyspace.databases() {
+            for entry in self
+                .keyspace
+                .iter(database)
+                .filter(|it| !it.is_expired(self.time_ms))
+            {
+                record.clear();
+                put_record(entry, database, Stamp::default(), &mut record);
+                sum = sum.wrapping_add(record_hash(entry, database, &record));
+            }
+        }
+        sum
+    }
+}
+
+/// Appends a key to the content of a checkpoint of a [`State::successor`].
+pub fn put_restored_key(database: usize, entry: &Entry, content: &mut Vec<u8>) {
+    // No write of the new database may get the same version soon, or WATCH would miss it.
+    let stamp = Stamp {
+        version: u32::MAX,
+        access: entry.access(),
+    };
+    put_record(entry, database, stamp, content);
+}
