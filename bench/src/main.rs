@@ -14,6 +14,7 @@
 
 mod admin;
 mod affinity;
+mod backup;
 mod benchmark;
 mod catchup;
 mod checkpoint;
@@ -103,6 +104,8 @@ enum Command {
     Guard(guard::GuardArgs),
     /// SET on three nodes with and without encryption between them
     LinkEncryption(sampling::Sampling),
+    /// SET with and without a continuous backup, and the time of a restore
+    Backup(backup::BackupArgs),
     /// Latency with and without a BGSAVE going on
     Checkpoint(checkpoint::CheckpointArgs),
     /// A redis-server follows under load, and then takes over
@@ -198,6 +201,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Figures(args) => figures::run(args, measure),
         Command::Guard(args) => guard::run(args),
         Command::LinkEncryption(args) => link_encryption::run(args),
+        Command::Backup(args) => backup::run(args),
         Command::Checkpoint(args) => checkpoint::run(args),
         Command::Replica(args) => replica::run(args),
         Command::LatencyOfDeletes(args) => deletes::run(args),
