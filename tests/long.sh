@@ -58,7 +58,7 @@ long_seeds() {
     build
     export SIMULATION_SEEDS=many
     step cargo_test --lib --test simulation --test engine -- --skip fuzzed_
-    step cargo_test --test system -- random_commands_
+    step cargo_test --test system -- random_commands_ backup::bank
     unset SIMULATION_SEEDS
 }
 

@@ -41,6 +41,14 @@ pub fn python_monitoring(installed: &Path) -> Result<PathBuf> {
     environment(&installed.join("python-monitoring"), "monitoring.txt")
 }
 
+/// Does the same with the S3 server of `s3.txt`.
+///
+/// # Errors
+/// The installation fails.
+pub fn python_s3(installed: &Path) -> Result<PathBuf> {
+    environment(&installed.join("python-s3"), "s3.txt")
+}
+
 fn environment(directory: &Path, pins: &str) -> Result<PathBuf> {
     let interpreter = directory.join("bin/python");
     install(directory, &[pins], || {

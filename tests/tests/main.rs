@@ -7,6 +7,7 @@
     reason = "a test that fails by panicking fails as it should"
 )]
 
+mod backup;
 mod blocking;
 mod busy;
 mod clients;

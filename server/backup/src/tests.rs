@@ -1,1 +1,320 @@
+//! A simulation: nodes upload one log at once, while the target fails, logs are trimmed, uploads start
+//! again and the history forks. Each entry increments a counter, so a restore shows how many it has.
 
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bailiwick_frame::RequestBuf;
+use bailiwick_keyspace::AccessPolicy;
+use bailiwick_replication::log_tap::EntryRun;
+use bailiwick_replication::{GroupId, Level, LogIndex};
+use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::{
+    EntryHead, EntryWriter, Executor, FrozenState, Origin, State, moment_of,
+};
+use parking_lot::Mutex;
+
+use crate::catalog::Catalog;
+use crate::layout::{Head, StreamId, Users};
+use crate::moment::Moment;
+use crate::restore::{History, Watcher};
+use crate::store::{MemoryStore, Store};
+use crate::upload::{SnapshotJob, StreamSource, Upload};
+use crate::writer::SnapshotSource;
+use crate::{Error, Repository, retention, verify};
+
+const KEEP: Duration = Duration::from_secs(40);
+
+/// Fails one request in this many, before or after its effect; none at 0.
+#[derive(Default)]
+struct FailingStore {
+    objects: MemoryStore,
+    faults: Mutex<(u32, fastrand::Rng)>,
+}
+
+impl FailingStore {
+    fn run<T>(&self, request: impl FnOnce(&MemoryStore) -> io::Result<T>) -> io::Result<T> {
+        let fail = || match &mut *self.faults.lock() {
+            (0, _) => Ok(()),
+            (rate, random) => (random.u32(..*rate) > 0)
+                .then_some(())
+                .ok_or(io::ErrorKind::TimedOut),
+        };
+        fail()?;
+        let outcome = request(&self.objects);
+        fail()?;
+        outcome
+    }
+}
+
+impl Store for FailingStore {
+    fn put(&self, name: &str, bytes: Vec<u8>) -> io::Result<()> {
+        self.run(|it| it.put(name, bytes))
+    }
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        self.run(|it| it.get(name))
+    }
+    fn list(&self, folder: &str) -> io::Result<Vec<String>> {
+        self.run(|it| it.list(folder))
+    }
+    fn delete(&self, names: &[String]) -> io::Result<()> {
+        names
+            .chunks(1)
+            .try_for_each(|name| self.run(|it| it.delete(name)))
+    }
+}
+
+#[derive(Default)]
+struct ModelLog {
+    now_ms: i64,
+    entries: Vec<Vec<u8>>,
+    trimmed: u64,
+    held: EntryRun,
+    /// The digest of the keys from each moment on.
+    past: Vec<(i64, u64)>,
+}
+
+impl ModelLog {
+    fn write(&mut self) {
+        self.now_ms += 700;
+        let (index, mut entry) = (self.entries.len() as u64 + 1, Vec::new());
+        let head = EntryHead {
+            level: Level::CURRENT,
+            time_ms: self.now_ms,
+            seed: 0,
+        };
+        let mut writer = EntryWriter::new(&mut entry, head);
+        let mut proposal = writer.proposal(Origin::default(), index, index - 1);
+        if index == 1 {
+            proposal.genesis(1, 7, GroupId(0));
+        }
+        let amount = self.now_ms.to_string();
+        proposal.command(
+            0,
+            RequestBuf::of(["INCRBY", "sum", &amount].map(str::as_bytes)).get(0),
+        );
+        proposal.finish();
+        self.entries.push(entry);
+        self.past.push((self.now_ms, self.state().digest_of_keys()));
+    }
+
+    fn state(&self) -> State {
+        let (mut state, counters) = (State::empty(), Counters::default());
+        for (index, entry) in (1..).map(LogIndex).zip(&self.entries) {
+            Executor::default()
+                .replay(&mut state, index, entry, AccessPolicy::default(), &counters)
+                .unwrap();
+        }
+        state
+    }
+
+    fn digest_at(&self, at: Moment) -> u64 {
+        self.past.iter().rfind(|it| it.0 <= at.0).unwrap().1
+    }
+}
+
+impl StreamSource for ModelLog {
+    fn seal(&mut self, _: Moment) -> Result<Head, Error> {
+        self.now_ms += 1;
+        let (index, time_ms) = (
+            self.entries.len() as u64,
+            moment_of(self.entries.last().unwrap()),
+        );
+        Ok(Head {
+            database: 1,
+            index,
+            time_ms,
+            sealed: Moment(self.now_ms),
+            ..Head::default()
+        })
+    }
+
+    fn read(&mut self, index: u64) -> Option<&EntryRun> {
+        self.held = EntryRun::new(index, Vec::new());
+        for entry in self.entries.iter().skip(index as usize - 1).take(3) {
+            self.held.push(moment_of(entry), &[entry]);
+        }
+        (index > self.trimmed).then_some(&self.held)
+    }
+
+    fn time_of(&mut self, index: u64) -> Option<i64> {
+        (index > self.trimmed).then(|| Some(moment_of(self.entries.get(index as usize - 1)?)))?
+    }
+
+    fn snapshot(&self) -> SnapshotJob {
+        let content = ModelContent(self.state(), Moment(self.now_ms));
+        Box::new(|| Ok(Box::new(content)))
+    }
+}
+
+struct ModelContent(State, Moment);
+
+impl SnapshotSource for ModelContent {
+    fn position(&self) -> (u64, u32) {
+        (self.0.applied.0, Level::CURRENT.0.into())
+    }
+
+    fn read(&mut self, out: &mut Vec<u8>) -> Result<Option<Moment>, Error> {
+        let mut writer = FrozenState::of(&self.0).into_writer();
+        while writer
+            .step(9, |block| io::Write::write_all(out, block))
+            .unwrap()
+        {}
+        Ok(Some(self.1))
+    }
+}
+
+impl Watcher for () {
+    fn read(&mut self, _: usize, _: usize, _: Option<f64>) {}
+    fn avoided(&mut self, _: &Error) {}
+}
+
+struct World {
+    store: Arc<FailingStore>,
+    repository: Repository,
+    log: ModelLog,
+}
+
+impl World {
+    fn new() -> Self {
+        let (store, mut log) = (Arc::<FailingStore>::default(), ModelLog::default());
+        log.write();
+        Self {
+            repository: Repository::on(store.clone(), "test", None),
+            store,
+            log,
+        }
+    }
+
+    fn upload(&self) -> Upload {
+        Upload::new(self.repository.clone(), StreamId::ROOT, Arc::new(|| Ok(())))
+    }
+
+    fn advance(&mut self, upload: &mut Upload) -> bool {
+        let outcome = upload.advance(&mut self.log, Some(&Users::new()), KEEP);
+        upload.await_snapshot();
+        outcome.is_ok()
+    }
+
+    fn catalog(&self) -> Result<Catalog, Error> {
+        Catalog::read(std::slice::from_ref(&self.repository))
+    }
+}
+
+fn digest_at(catalog: &Catalog, at: Moment) -> Result<u64, Error> {
+    catalog
+        .group(GroupId(0), at, &mut ())
+        .map(|it| it.digest_of_keys())
+}
+
+#[test]
+fn every_moment_that_was_called_safe_restores_to_what_the_log_had() {
+    for seed in 0..100 {
+        let (mut world, mut random) = (World::new(), fastrand::Rng::with_seed(seed));
+        *world.store.faults.lock() = (40, random.fork());
+        let (mut uploads, mut safe) = ([world.upload(), world.upload()], Vec::new());
+        let (mut limit, mut forked) = (Moment(0), Moment(0));
+        for _ in 0..300 {
+            let (node, last) = (random.usize(..2), world.log.entries.len() as u64);
+            match random.u32(..100) {
+                0..50 => world.log.write(),
+                50..90 => safe.extend(
+                    world
+                        .advance(&mut uploads[node])
+                        .then(|| uploads[node].safe())
+                        .flatten(),
+                ),
+                90..94 => uploads[node] = world.upload(),
+                94..96 => world.log.trimmed = last,
+                // A power cut takes the last entries.
+                96 if last > world.log.trimmed + 2 => {
+                    world.log.entries.truncate(last as usize - 2);
+                    world.log.write();
+                    (uploads, forked) =
+                        ([world.upload(), world.upload()], Moment(world.log.now_ms));
+                }
+                _ => {
+                    limit = Moment(world.log.now_ms).before(KEEP);
+                    let _may_fail = world
+                        .catalog()
+                        .and_then(|it| retention::prune(&it, &[StreamId::ROOT], limit));
+                }
+            }
+        }
+        world.store.faults.lock().0 = 0;
+        let catalog = world.catalog().unwrap();
+        assert_eq!(
+            verify::verify(&catalog, &mut ()).unwrap().damage,
+            [],
+            "seed {seed}"
+        );
+        assert!(safe.len() > 10, "seed {seed}");
+        for at in safe.into_iter().filter(|it| *it >= limit) {
+            let found = digest_at(&catalog, at).unwrap_or_else(|it| panic!("seed {seed}: {it}"));
+            // Before a fork, either history is right.
+            assert!(
+                at < forked || found == world.log.digest_at(at),
+                "seed {seed} at {}",
+                at.0
+            );
+        }
+    }
+}
+
+#[test]
+fn no_damaged_object_is_restored_and_verify_knows_what_is_left() {
+    let mut world = World::new();
+    let mut upload = world.upload();
+    for _ in 0..20 {
+        (0..4).for_each(|_| world.log.write());
+        assert!(world.advance(&mut upload));
+    }
+    let objects = world.store.objects.0.lock().clone();
+    for (name, is_removed) in objects
+        .keys()
+        .filter(|it| it.starts_with("group"))
+        .flat_map(|it| [(it, true), (it, false)])
+    {
+        let mut changed = objects.clone();
+        changed.get_mut(name).unwrap().pop();
+        changed.retain(|it, _| !is_removed || it != name);
+        *world.store.objects.0.lock() = changed;
+        let catalog = world.catalog().unwrap();
+        let found = verify::verify(&catalog, &mut ()).unwrap();
+        // One snapshot of several that is gone as a whole looks as if it had never been taken.
+        assert_eq!(
+            found.damage.is_empty(),
+            is_removed && name.contains("snapshots"),
+            "{name}"
+        );
+        for at in (700..world.log.now_ms).step_by(1900).map(Moment) {
+            match digest_at(&catalog, at) {
+                Ok(digest) => assert_eq!(digest, world.log.digest_at(at), "{name}"),
+                Err(_) => assert!(
+                    !found.spans[&StreamId::ROOT]
+                        .iter()
+                        .any(|it| it.contains(&at)),
+                    "{name}"
+                ),
+            }
+        }
+    }
+}
+
+#[test]
+fn pruning_bounds_a_backup_and_spares_one_that_has_stopped() {
+    let mut world = World::new();
+    let mut upload = world.upload();
+    for _ in 0..200 {
+        world.log.write();
+        assert!(world.advance(&mut upload));
+    }
+    let last = upload.safe().unwrap();
+    retention::prune(&world.catalog().unwrap(), &[StreamId::ROOT], Moment::END).unwrap();
+    assert!(world.store.objects.0.lock().len() < 40);
+    assert_eq!(
+        digest_at(&world.catalog().unwrap(), last),
+        Ok(world.log.digest_at(last))
+    );
+}

@@ -105,6 +105,13 @@ impl Upload {
         self.current.as_ref().is_some_and(|it| it.running.is_some())
     }
 
+    #[cfg(test)]
+    pub(crate) fn await_snapshot(&self) {
+        while (self.current.iter().flat_map(|it| &it.running)).any(|it| !it.is_finished()) {
+            thread::yield_now();
+        }
+    }
+
     /// Brings the backup up to now. Snapshots are spaced so that `keep` can be observed. Returns the
     /// index of the head.
     ///

@@ -22,7 +22,7 @@ fn two_regions(nodes_each: u32) -> Layout {
 }
 
 /// The files below a directory that contain a text.
-fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
+pub(crate) fn files_with(directory: &Path, text: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     // A running node may remove a file at any time.
     for path in fs::read_dir(directory).into_iter().flatten().flatten() {

@@ -17,11 +17,11 @@ const PAGE: &str = "../docs/reference/versions.md";
 const WRITTEN: [(&str, &str); 3] = [
     ("0.1.0", "5 5 5 1 1 2 1 1 1 1 1 1"),
     ("0.1.0", "6 6 6 1 2 2 1 1 1 1 1 1 1 1 1 1 1 1 1"),
-    ("0.2.0", "7 7 7 1 3 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
+    ("0.2.0", "7 7 7 1 3 2 1 1 1 1 1 1 1 1 1 1 1 1 1 1 1"),
 ];
 
 /// The rows of the table behind the level, with the module and the name of their constants.
-const CONSTANTS: [(&str, &str); 19] = [
+const CONSTANTS: [(&str, &str); 20] = [
     ("log entries", "entry::ENTRY_VERSION"),
     ("checkpoint content", "checkpoint::CONTENT_VERSION"),
     ("checkpoint files", "checkpoint::FORMAT_VERSION"),
@@ -47,6 +47,7 @@ const CONSTANTS: [(&str, &str); 19] = [
     ("records of the directory", "record::RECORD_VERSION"),
     ("distribution of these records", "message::FLOOD_VERSION"),
     ("gossip", "message::GOSSIP_VERSION"),
+    ("backups", "object::FORMAT_VERSION"),
 ];
 
 #[test]

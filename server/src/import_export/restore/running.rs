@@ -56,10 +56,13 @@ fn restore_keys(
     let (plan, now) = (plan_of(client)?, Moment(now_ms()));
     let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
     let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
-let before = if is_open(&image.prefix) { undo_moment(client)? } else {
-    let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
-    staging.send(&mut reading.progress)?;
-    staging.commit()? };
+    let before = if is_open(&image.prefix) {
+        undo_moment(client)?
+    } else {
+        let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
+        staging.send(&mut reading.progress)?;
+        staging.commit()?
+    };
     reading
         .progress
         .say(&undo_advice(&plan, login, &image.prefix, &before));

@@ -108,7 +108,7 @@ impl<'a> Staging<'a> {
             if may_be_done && ask(self.client, "STAGEID", prefix)? == self.id + 1 {
                 return Ok(());
             }
-before = undo_moment(self.client)?;
+            before = undo_moment(self.client)?;
             may_be_done = true;
             self.client
                 .expect_ok("STAGECOMMIT", &[b"STAGECOMMIT", id.as_bytes(), prefix])
@@ -206,8 +206,8 @@ fn start_over(
 ) -> Result<i64, NodeError> {
     patiently(|| {
         // By the clock it is also above those of other prefixes, which a move may bring here.
-let number = (now_ms() / 1000).max((ask(client, "STAGEID", prefix)? >> HASH_BITS) + 1);
-let id = number << HASH_BITS | hash;
+        let number = (now_ms() / 1000).max((ask(client, "STAGEID", prefix)? >> HASH_BITS) + 1);
+        let id = number << HASH_BITS | hash;
         let (text, fence) = (id.to_string(), fence.to_string());
         client
             .expect_ok(

@@ -1,0 +1,276 @@
+//! A node that runs alone.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use bailiwick_harness::relay::{Relay, Rule};
+use bailiwick_harness::server::{self, Launch, wait_until};
+
+use super::s3::{self, S3Server};
+use super::{
+    await_moment, await_status, expect_tool, moment, path_in, quoted_after, restored_node, run_all,
+};
+
+const KEYS: &[&str] = &[
+    "SET text hello EXAT 4000000000",
+    "EVAL \"for i = 1, 2000 do redis.call('HSET', 'hash', i, math.random(9)) redis.call('SADD', 'set', 'm' .. i) redis.call('ZADD', 'zset', i, i) end\" 0",
+    "HEXPIREAT hash 4000000000 FIELDS 1 7",
+    "SPOP set 5",
+    "XADD stream * a 1",
+    "XGROUP CREATE stream readers 0",
+    "SELECT 3",
+    "RPUSH list a b",
+    "SELECT 0",
+];
+
+fn backing_up(target: &str) -> Launch {
+    let flags = [
+        "--backup-to",
+        target,
+        "--backup-interval",
+        "100ms",
+        "--enable-debug-command",
+        "yes",
+    ];
+    Launch::unsynced().unwrap().args(flags)
+}
+
+#[test]
+fn a_flush_is_undone_by_the_moment_in_the_log_and_so_is_the_restore() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let node = backing_up(&target).start().unwrap();
+    let (client, port) = (&mut node.lines(), node.port().to_string());
+    await_status(client, "ok");
+    run_all(client, KEYS);
+    for flush in ["FLUSHALL", "MULTI\nFLUSHDB\nEXEC"] {
+        let (digest, lines) = (
+            client.call("DEBUG DIGEST"),
+            node.output().matches("restore_at").count(),
+        );
+        client.send(&format!("SET last 1\n{flush}\nSET later 1"));
+        (0..flush.lines().count() + 2).for_each(|_| drop(client.read()));
+        wait_until("the log line", || {
+            node.output().matches("restore_at").count() > lines
+        })
+        .unwrap();
+        let at = quoted_after(&node.output(), "restore_at=");
+        for _ in 0..2 {
+            let said = expect_tool(
+                &["restore", &target, "--at", &at, "--to", &port],
+                0,
+                "7 keys",
+            );
+            assert_eq!(client.call("DEL last later"), ":1");
+            assert_eq!(client.call("DEBUG DIGEST"), digest);
+            let undone = restored_node(&[&target, "--at", &quoted_after(&said, "to undo")], 0);
+            assert_eq!(undone.lines().call("EXISTS last"), ":0");
+        }
+    }
+}
+
+#[test]
+fn a_lost_node_comes_back_from_an_encrypted_backup_and_does_not_overwrite_it() {
+    let directory = server::directory().unwrap();
+    let [target, key, wrong] = ["backup", "key", "wrong"].map(|it| path_in(&directory, it));
+    fs::write(&key, "k".repeat(32))
+        .and(fs::write(&wrong, "w".repeat(32)))
+        .unwrap();
+    let launch = backing_up(&target).args(["--backup-key-file", &key]);
+    let mut node = launch.start().unwrap();
+    run_all(&mut node.lines(), KEYS);
+    await_status(&mut node.lines(), "ok");
+    node.kill().unwrap();
+    let node = launch.start().unwrap();
+    let library =
+        r##"FUNCTION LOAD "#!lua name=l\nredis.register_function('f', function() return 7 end)""##;
+    run_all(
+        &mut node.lines(),
+        &[library, "ACL SETUSER app on >secret ~* +get"],
+    );
+    let backup = [&*target, "--backup-key-file", &key];
+    await_moment(&backup, &moment(&mut node.lines()));
+    drop(node);
+    assert_eq!(
+        fs::read_dir(Path::new(&target).join("group-0"))
+            .unwrap()
+            .count(),
+        1
+    );
+    expect_tool(&["backup", "list", &target], 1, "is encrypted");
+    expect_tool(
+        &["backup", "list", &target, "--backup-key-file", &wrong],
+        1,
+        "another key",
+    );
+
+    let restored = restored_node(&backup, 0);
+    let client = &mut restored.lines();
+    let replies = [
+        "FCALL f 0",
+        "HEXPIRETIME hash FIELDS 1 7",
+        "SCARD set",
+        "ZRANK zset 9",
+        "INCR new",
+    ];
+    assert_eq!(
+        replies.map(|it| client.call(it)),
+        [":7", "*1|:4000000000", ":1995", ":8", ":1"]
+    );
+    run_all(
+        client,
+        &[&format!(
+            "CONFIG SET backup-key-file '{key}' backup-to '{target}'"
+        )],
+    );
+    await_status(client, "err");
+    expect_tool(
+        &["status", "--from", &restored.port().to_string()],
+        3,
+        "another database",
+    );
+    run_all(client, &["CLUSTER FOUND", "AUTH app secret"]);
+    assert_eq!(client.call("GET text"), "$5|hello");
+}
+
+#[test]
+fn damage_is_named_with_the_last_good_moment() {
+    let directory = server::directory().unwrap();
+    let [target, data] = ["backup", "data"].map(|it| path_in(&directory, it));
+    let node = backing_up(&target).start().unwrap();
+    for _ in 0..3 {
+        run_all(&mut node.lines(), &["INCR n"]);
+        await_moment(&[&target], &moment(&mut node.lines()));
+    }
+    drop(node);
+    expect_tool(&["backup", "verify", &target], 0, "Nothing is damaged");
+    let last_in = |folder: &Path| {
+        fs::read_dir(folder)
+            .unwrap()
+            .map(|it| it.unwrap().path())
+            .max()
+            .unwrap()
+    };
+    let segment = last_in(&last_in(&Path::new(&target).join("group-0")).join("log"));
+    fs::write(&segment, "BWBK").unwrap();
+    expect_tool(&["backup", "verify", &target], 3, segment.to_str().unwrap());
+    let said = expect_tool(
+        &["restore", &target, "--data", &data],
+        1,
+        "truncated or altered",
+    );
+    expect_tool(&["--port", "0", "--data", &data], 1, "is not complete");
+    let at = quoted_after(&said, "last good moment");
+    expect_tool(
+        &["restore", &target, "--at", &at, "--data", &data],
+        0,
+        "1 keys",
+    );
+    expect_tool(
+        &["restore", &target, "--at", &at, "--data", &data],
+        1,
+        "is not empty",
+    );
+}
+
+#[test]
+fn a_target_that_hangs_or_is_gone_stops_no_write_and_is_caught_up_with() {
+    let s3 = S3Server::start();
+    let relay = Relay::start(&BTreeMap::from([(1, s3.address), (2, s3.address)])).unwrap();
+    let environment = ["env", "AWS_TIMEOUT=2s"].into_iter().chain(s3::ENVIRONMENT);
+    let node = backing_up(&s3::target(relay.address(1, 2)))
+        .through(environment)
+        .start()
+        .unwrap();
+    let (client, target) = (&mut node.lines(), s3::target(s3.address));
+    await_status(client, "ok");
+    relay.set(1, 2, Rule::HELD);
+    // More than a node keeps in memory for its backup.
+    for at in 0..24 {
+        node.connect()
+            .unwrap()
+            .call(["SET", &at.to_string(), &"x".repeat(1 << 20)])
+            .unwrap();
+    }
+    let at = moment(client);
+    relay.set(1, 2, Rule::CUT);
+    await_status(client, "err");
+    run_all(client, &["FLUSHALL"]);
+    relay.heal();
+    await_moment(&[&target], &at);
+    assert_eq!(
+        restored_node(&[&target, "--at", &at], 0)
+            .lines()
+            .call("DBSIZE"),
+        ":24"
+    );
+    expect_tool(
+        &["backup", "list", &target.replace("bucket", "other")],
+        1,
+        "NoSuchBucket",
+    );
+}
+
+#[test]
+fn without_a_backup_the_files_of_a_node_go_back() {
+    let launch = Launch::unsynced().unwrap();
+    let mut node = launch.start().unwrap();
+    let client = &mut node.lines();
+    let early = moment(client);
+    run_all(client, &["SET a 1", "SAVE", "SET b 1"]);
+    let at = moment(client);
+    run_all(client, &["FLUSHALL", "SAVE"]);
+    node.kill().unwrap();
+    let data = launch.data_path().to_str().unwrap();
+    assert_eq!(
+        restored_node(&["--from-data", data, "--at", &at], 0)
+            .lines()
+            .call("DBSIZE"),
+        ":2"
+    );
+    let file = format!("{data}.rdb");
+    expect_tool(
+        &[
+            "restore",
+            "--from-data",
+            data,
+            "--at",
+            &early,
+            "--rdb",
+            &file,
+        ],
+        1,
+        "reach back to",
+    );
+}
+
+#[test]
+fn a_cache_is_backed_up_and_a_user_with_few_rights_gets_no_snapshot() {
+    let directory = server::directory().unwrap();
+    let [target, single, file] = ["backup", "single", "file"].map(|it| path_in(&directory, it));
+    let node = server::start(&["--storage", "memory", "--backup-to", &target]).unwrap();
+    let (client, port) = (&mut node.lines(), node.port().to_string());
+    await_status(client, "ok");
+    run_all(
+        client,
+        &["MSET a:1 1 b:1 1", "ACL SETUSER app on nopass ~a:* +@all"],
+    );
+    expect_tool(
+        &["backup", "now", &single, "--from", &port, "--user", "app"],
+        1,
+        "NOPERM",
+    );
+    expect_tool(
+        &[
+            "export", &file, "--from", &port, "--user", "app", "--match", "a:*",
+        ],
+        0,
+        "one by one",
+    );
+    expect_tool(&["backup", "now", &single, "--from", &port], 0, "written");
+    await_moment(&[&target], &moment(client));
+    for backup in [&target, &single] {
+        expect_tool(&["restore", backup, "--rdb", &file], 0, "2 keys");
+    }
+}
