@@ -341,6 +341,7 @@ fn start_alone(
     };
     let open = opener(node, 2);
     node.core.group_replicas.add(group, open.clone());
+    node.load_own_policies();
     upgrade::watch_alone(&node.core);
     if let Some(takeover) = takeover {
         // Values get the encodings that the settings ask for.

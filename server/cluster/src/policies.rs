@@ -23,9 +23,11 @@ impl NodePolicies {
         self.newest.load()
     }
 
-    /// Puts newer ones in force. Only one thread at a time may do that.
+    /// Puts these in force, unless newer ones are.
     pub fn install(&self, policies: Policies) {
-        self.newest.store(Arc::new(policies));
+        let policies = Arc::new(policies);
+        self.newest
+            .rcu(|present| std::cmp::max_by_key(present, &policies, |it| it.version()).clone());
     }
 
     /// Returns the newest version that a group is known to have logged.

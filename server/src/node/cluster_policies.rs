@@ -4,6 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::handoff::order;
+use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_cluster::service::Service;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::cluster_table::ClusterTable;
@@ -81,12 +84,40 @@ impl Node {
         &self,
         mut edit: impl FnMut(&Policies) -> Result<Policies, CommandError>,
     ) -> Outcome {
-        let keeper = self.cluster_policies.get().ok_or(CommandError::Loading)?;
+        let Some(keeper) = self.cluster_policies.get() else {
+            return self.change_own_policies(edit);
+        };
         let timeout = Duration::from_millis(self.settings.load().request_timeout_ms);
         let is_stored = cluster_table::update(&**keeper, Instant::now() + timeout, || {
             let present = self.core.policies().clone();
             Ok((present.version(), edit(&present)?.table().content.clone()))
         })?;
         is_stored.then_some(()).ok_or(RULES_NEED_UPGRADE)
+    }
+
+    /// Puts the policies in force that the group of a node without a cluster has logged.
+    pub fn load_own_policies(&self) {
+        if let Some(group) = self.core.group() {
+            let policies = Policies::clone(group.state().authority.policies());
+            self.core.policies.install(policies);
+        }
+    }
+
+    fn change_own_policies(
+        &self,
+        mut edit: impl FnMut(&Policies) -> Result<Policies, CommandError>,
+    ) -> Outcome {
+        loop {
+            let next = edit(&self.core.policies().clone())?;
+            let base = next.version().to_string();
+            let request = [KIND.command, base.as_bytes(), &next.table().content];
+            let reply = internal_request::run(&self.core, ROOT_GROUP, &request);
+            let reply = reply.map_err(|failure| order::explain(&self.core, &failure))?;
+            self.load_own_policies();
+            // Any other reply says that the change of another client came first.
+            if matches!(reply, Reply::Integer(_)) {
+                return Ok(());
+            }
+        }
     }
 }

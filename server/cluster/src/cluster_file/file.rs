@@ -79,6 +79,9 @@ const PREFIX_KEYS: &[&str] = &[
     "fresh",
     "each",
     "follow",
+    "feed",
+    "maxlen",
+    "values",
 ];
 
 /// Parses the cluster that a text describes, or returns all faults.

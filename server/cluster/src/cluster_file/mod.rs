@@ -360,6 +360,13 @@ impl PrefixEntry {
                 table["follow"] = value(i64::from(seconds));
             }
         }
+        if let Some(feed) = &self.policy.feed {
+            table["feed"] = value(&*String::from_utf8_lossy(&feed.stream));
+            table["maxlen"] = value(feed.max_len as i64);
+            if let Some(bytes) = feed.value_bytes {
+                table["values"] = value(i64::from(bytes));
+            }
+        }
         table
     }
 }

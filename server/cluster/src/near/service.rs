@@ -108,7 +108,10 @@ impl NearReads {
     ) -> Option<NearCopy> {
         let (running, group) = (self.running.load(), request.target.group()?);
         let RunningReads { around, asking, .. } = &**running.as_ref()?;
-        let rule = request.first_key().and_then(|key| policies.readers(key));
+        let key = request
+            .first_key()
+            .filter(|it| !policies.is_like_feed_stream(it));
+        let rule = key.and_then(|key| policies.readers(key));
         let has_reader = rule.is_some_and(|(_, readers)| {
             (readers.is_fresh || freshness != Freshness::Latest)
                 && readers.regions.iter().any(|it| it == around.own())

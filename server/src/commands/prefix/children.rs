@@ -216,7 +216,7 @@ fn page(node: &Node, head: &[u8], first: &[u8], count: usize) -> Result<Vec<Row>
 }
 
 /// Asks the group that the directory names for the first argument, until it is the right one.
-fn ask_owner(node: &Node, words: &[&[u8]]) -> Result<Reply, CommandError> {
+pub(super) fn ask_owner(node: &Node, words: &[&[u8]]) -> Result<Reply, CommandError> {
     let directory = &order::cluster_node(&node.core)?.directory;
     let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
     let mut hint = None;

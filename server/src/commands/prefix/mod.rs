@@ -5,6 +5,7 @@
 //! may block. The keys then begin to move, which is not waited for.
 
 pub(super) mod children;
+mod feeds;
 mod in_doubt;
 pub(super) mod open_info;
 pub(super) mod policy;
@@ -76,7 +77,7 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     if !is_literal && !is_prefix(context.node, &prefix) {
         order::refuse_pattern(&prefix)?;
     }
-    let rules = FirstRules::split_off(context.node, &prefix, &mut words)?;
+    let rules = FirstRules::split_off(context, &prefix, &mut words)?;
     if is_option(context.args, 3, "open") {
         return order_open(context, &words[1..], open::order::create, rules);
     }
@@ -87,6 +88,7 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     tell(context, &target.to_string());
     let node = context.node.clone();
     context.blocking(move |out| {
+        rules.check_feeds(&node, &prefix, |feed, all| feed.check_prefix(all, &prefix))?;
         let policies = rules.policies(&node, &prefix)?;
         let to = match target {
             NewOwner::Group(name) => order::group_named(&node.core, &name)?,
@@ -97,6 +99,7 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
             }
         };
         check_group(&node.core, &policies, &prefix, to)?;
+        rules.set_feed_early(&node, &prefix)?;
         order::decide(&node.core, &prefix, Decision::Create(to))?;
         rules.set(&node, &prefix, Some(to))?;
         match shared_slot(&node, &prefix, to) {
@@ -138,6 +141,7 @@ fn order_open(
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
     context.blocking(move |out| {
         rules.check_in_place(&node, &prefix)?;
+        rules.check_feeds(&node, &prefix, |feed, all| feed.check_open(all, &prefix))?;
         let options = match rules.confines() {
             true => open::order::confined(
                 &node.core,

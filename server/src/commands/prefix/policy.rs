@@ -11,11 +11,13 @@ use bailiwick_cluster::routing::policies;
 use bailiwick_frame::Encoder;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
-use bailiwick_state_machine::policy::{Policies, Policy, PolicyChange, PolicyError, is_rule_name};
+use bailiwick_state_machine::policy::{
+    Feed, FeedShape, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
+};
 
 use super::open_info::text;
 use super::readers::ReaderList;
-use super::{is_prefix, tell, without_literal};
+use super::{feeds, is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::{Node, RULES_NEED_UPGRADE};
 use crate::residency::rule;
@@ -30,7 +32,7 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     if !is_literal && !is_prefix(&node, &prefix) && node.core.policies().own(&prefix).is_none() {
         order::refuse_pattern(&prefix)?;
     }
-    let change = parse(&node, &words)?;
+    let change = parse(context, &words)?;
     tell(context, &words.join(&b' ').escape_ascii().to_string());
     context.blocking(move |out| enact(&node, &prefix, &change).map(|()| out.ok()))
 }
@@ -43,10 +45,11 @@ impl FirstRules {
 
     /// Takes them off the words behind the prefix, and refuses them before anything is created.
     pub(super) fn split_off(
-        node: &Node,
+        context: &NodeContext<'_>,
         prefix: &[u8],
         words: &mut Vec<&[u8]>,
     ) -> Result<Self, CommandError> {
+        let node = context.node;
         let takes_name = |word: &[u8]| {
             let keywords = ["GROUP", "GROUPS", "AS", "REGION", "REGIONS"];
             keywords
@@ -59,7 +62,7 @@ impl FirstRules {
         let Some(at) = (1..words.len()).find(begins) else {
             return Ok(Self::NONE);
         };
-        let change = parse(node, &words.split_off(at))?;
+        let change = parse(context, &words.split_off(at))?;
         node.core
             .policies()
             .with(prefix, &change)
@@ -107,6 +110,37 @@ impl FirstRules {
         )
     }
 
+    /// Refuses the order if any feed that the cluster will have fails this check.
+    pub(super) fn check_feeds(
+        &self,
+        node: &Node,
+        prefix: &[u8],
+        check: impl Fn(Feed<'_>, &Policies) -> Result<(), PolicyError>,
+    ) -> Outcome {
+        order::cluster_node(&node.core)?;
+        let policies = self.policies(node, prefix)?;
+        Feed::all(&policies)
+            .try_for_each(|it| check(it, &policies))
+            .map_err(refused)
+    }
+
+    /// Sets `FEED` before the prefix is created, if its keys are in another feed so far.
+    /// That feed would not let them go. Blocks.
+    pub(super) fn set_feed_early(&self, node: &Arc<Node>, prefix: &[u8]) -> Outcome {
+        let has_feed = Feed::of(&node.core.policies(), prefix).is_some();
+        match self.0.as_ref().and_then(|it| it.feed.clone()) {
+            feed @ Some(_) if has_feed && !is_prefix(node, prefix) => apply(
+                node,
+                prefix,
+                &PolicyChange {
+                    feed,
+                    ..PolicyChange::default()
+                },
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// Sets them on the new prefix, once it is in this group if one is given. Blocks.
     pub(super) fn set(&self, node: &Arc<Node>, prefix: &[u8], home: Option<GroupId>) -> Outcome {
         let Some(change) = &self.0 else {
@@ -137,16 +171,26 @@ pub(in crate::commands) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
     let mut out = context.encoder();
     out.array(rows.len());
     for (prefix, policy) in rows {
-        out.map(2);
+        // Nobody could guess their tags.
+        let ranged = policy
+            .feed
+            .as_ref()
+            .filter(|it| it.shape() == FeedShape::PerRange);
+        out.map(2 + usize::from(ranged.is_some()));
         out.bulk(b"prefix");
         out.bulk(prefix);
         text("policy", &policy.to_string(), &mut out);
+        if let Some(streams) = ranged.map(|it| it.streams()) {
+            out.bulk(b"streams");
+            out.array(streams.len());
+            streams.iter().for_each(|it| out.bulk(it));
+        }
     }
     Ok(Flow::Continue)
 }
 
-/// The rules that hold for a prefix, as a part of `PREFIX INFO`.
-pub(super) struct PolicyReport(Policy, Option<ReaderList>);
+/// The rules that hold for a prefix, its readers and the feeds below it, as a part of `PREFIX INFO`.
+pub(super) struct PolicyReport(Policy, Option<ReaderList>, Vec<(Vec<u8>, String)>);
 
 impl PolicyReport {
     pub(super) fn of(node: &Node, prefix: &[u8]) -> Self {
@@ -155,12 +199,17 @@ impl PolicyReport {
             .readers
             .as_ref()
             .map(|_| ReaderList::of(node, prefix));
-        Self(policy, readers)
+        let policies = node.core.policies();
+        let below = policies.under(prefix).filter(|it| it.0 != prefix);
+        let feeds = below.filter_map(|(at, it)| Some((at.to_vec(), it.feed.as_ref()?.to_string())));
+        Self(policy, readers, feeds.collect())
     }
 
     /// The number of pairs that it writes.
     pub(super) fn pairs(&self) -> usize {
-        usize::from(self.0 != Policy::default()) + usize::from(self.1.is_some())
+        usize::from(self.0 != Policy::default())
+            + usize::from(self.1.is_some())
+            + usize::from(!self.2.is_empty())
     }
 
     pub(super) fn write(&self, out: &mut Encoder<'_>) {
@@ -168,6 +217,14 @@ impl PolicyReport {
             text("policy", &self.0.to_string(), out);
         }
         self.1.iter().for_each(|readers| readers.write(out));
+        if !self.2.is_empty() {
+            out.bulk(b"feeds");
+            out.map(self.2.len());
+            for (prefix, rule) in &self.2 {
+                out.bulk(prefix);
+                out.bulk(rule.as_bytes());
+            }
+        }
     }
 }
 
@@ -210,6 +267,11 @@ fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -
             change.delimiter == Some(None),
             policies.each(prefix).map(|it| it.0),
         ),
+        (
+            "FEED",
+            change.feed == Some(None),
+            Feed::of(policies, prefix).map(|it| it.prefix),
+        ),
     ];
     for (rule, is_removed, holder) in removed {
         if let Some(holder) = holder.filter(|it| is_removed && *it != prefix) {
@@ -223,18 +285,28 @@ fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -
     Ok(())
 }
 
-fn parse(node: &Node, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
-    order::cluster_node(&node.core)?;
+fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
+    let node = context.node;
+    let change = PolicyChange::parse(words, &|word| is_region(node, word)).map_err(refused)?;
+    // All other rules are about places, of which a node alone has one.
+    if (PolicyChange {
+        feed: None,
+        ..change.clone()
+    }) != PolicyChange::default()
+    {
+        order::cluster_node(&node.core)?;
+    }
     // This comes before a prefix is created for them.
     if node.core.lasting_level() < Level::V7 {
         return Err(RULES_NEED_UPGRADE);
     }
-    let change = PolicyChange::parse(words, &|word| is_region(node, word)).map_err(refused)?;
+    feeds::check_rights(context, &change)?;
     (change.regions()).try_for_each(|region| planner::order::check_region(&node.core, region))?;
     Ok(change)
 }
 
-/// Like [`store`], but takes the change back if keys have left the regions of `WITHIN` meanwhile.
+/// Like [`store`], but takes the change back if keys have left the regions of `WITHIN`, or the
+/// stream of their feed, meanwhile.
 fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
     let before = node
         .core
@@ -243,10 +315,20 @@ fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
         .cloned()
         .unwrap_or_default();
     store(node, prefix, change, check_feasible)?;
+    let policies = node.core.policies().clone();
+    if change.feed.is_some()
+        && let Err(error) = feeds::check_feasible(node, &policies, prefix)
+    {
+        let back = PolicyChange {
+            feed: Some(before.feed),
+            within: Some(before.within),
+            ..PolicyChange::default()
+        };
+        return store(node, prefix, &back, |_, _, _, _| Ok(())).and(Err(error));
+    }
     if !matches!(change.within, Some(Some(_))) {
         return Ok(());
     }
-    let policies = node.core.policies().clone();
     rule::confirm(node, &policies, prefix).or_else(|error| {
         let back = PolicyChange {
             within: Some(before.within),
@@ -268,7 +350,9 @@ fn store(
         check(node, prefix, change, &next).map(|()| next)
     })?;
     let (core, policies) = (&node.core, node.core.policies().clone());
-    let view = order::cluster_node(core)?.directory.snapshot();
+    let Some(view) = core.cluster_node().map(|it| it.directory.snapshot()) else {
+        return Ok(());
+    };
     let owners = BTreeSet::from_iter(view.owners_with(prefix).map(|(_, owner)| owner.group));
     // The directory may lack an owner, so all that can be reached are asked.
     let others = core.known_groups().into_iter();
@@ -297,6 +381,10 @@ fn check_feasible(
         rule::check(node, next, prefix)?;
     }
 
+    if change.feed.is_some() {
+        feeds::check_feasible(node, next, prefix)?;
+    }
+
     if let Some(Some(_)) = change.readers {
         super::readers::check_feasible(node, prefix)?;
     }
@@ -309,6 +397,6 @@ fn is_region(node: &Node, word: &[u8]) -> bool {
     cluster.is_some_and(|it| it.regions().iter().any(|region| region.as_bytes() == word))
 }
 
-fn refused(reason: PolicyError) -> CommandError {
+pub(super) fn refused(reason: PolicyError) -> CommandError {
     CommandError::composed(format!("ERR {reason}"))
 }

@@ -57,6 +57,17 @@ pub(super) fn set(
                 &over,
             )?;
         }
+        if rule.is_some() {
+            // The owner would refuse only after it has created the prefix.
+            rules.check_feeds(&node, &prefix, |feed, all| {
+                feed.check_prefix(all, &prefix)?;
+                match feed.prefix == prefix {
+                    true => feed.check_spread(&prefix),
+                    false => Ok(()),
+                }
+            })?;
+            rules.set_feed_early(&node, &prefix)?;
+        }
         planner::order::set_spread(&node.core, &prefix, rule)?;
         rules.set(&node, &prefix, None)?;
         out.ok();

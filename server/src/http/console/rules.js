@@ -10,7 +10,8 @@ const ADVICE_SECONDS = 5;
 const ADVICE_MAX = 20;
 
 export function showRules({ cluster, policies }) {
-  byId("rules-card").hidden = cluster === null;
+  byId("rules-card").hidden = cluster === null && policies.length === 0;
+  byId("advise").hidden = cluster === null;
   const rows = policies.slice(0, ROWS_MAX).map((rule) => h("tr", { "data-key": rule.id },
     h("td.name", {}, h("code", {}, rule.name || "all keys")),
     h("td", {}, h("code", {}, rule.policy)),
@@ -29,7 +30,7 @@ function setRules(rule) {
   const field = (label, name, value) => h("label.field", {}, label, h("input", { name, value, autocapitalize: "off", spellcheck: "false" }));
   ask({
     title: rule ? `Rules of ${rule.name || "all keys"}` : "New rule",
-    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60. NO in place of the argument removes a rule.",
+    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60, FEED eu:changes with or without MAXLEN 1000 and VALUES. NO in place of the argument removes a rule.",
     fields: [!rule && field("Prefix", "prefix", ""), field("Rules", "rules", rule?.policy)],
     verb: "Set",
     async submit({ prefix, rules }) {

@@ -12,6 +12,7 @@ use crate::commands::{
     Command, CommandRef, Flag, Handler, NodeCommand, by_id, categories_of, category_names, count,
     glob_matches, sort_patterns,
 };
+use crate::policy::{FeedRule, FeedShape};
 
 /// Position of the prefix in `PREFIX CREATE` and similar commands.
 const PREFIX_AT: usize = 2;
@@ -283,15 +284,39 @@ impl Selector {
                 .any(|held| held.allows.covers(key_use) && glob_matches(&held.pattern, key))
     }
 
-    /// Whether the home of a prefix may be changed: all keys with it must be writable. A selector
-    /// without patterns is that of an operator who places data without seeing it, and is not limited.
-    fn allows_prefix(&self, prefix: &[u8]) -> bool {
+    /// Whether all keys of a prefix may be read, and the streams of its feed be written.
+    pub(super) fn allows_feed(&self, prefix: &[u8], rule: &FeedRule) -> bool {
+        let (read, write) = (
+            KeyUse {
+                reads: true,
+                writes: false,
+            },
+            KeyUse {
+                reads: false,
+                writes: true,
+            },
+        );
+        self.allows_all_under(prefix, read)
+            && match rule.shape() {
+                FeedShape::Single => self.allows_key(&rule.stream, write),
+                _ => self.allows_all_under(rule.head(), write),
+            }
+    }
+
+    fn allows_all_under(&self, prefix: &[u8], key_use: KeyUse) -> bool {
         let covers = |held: &KeyPattern| {
-            held.allows.writes
+            held.allows.covers(key_use)
                 && ends_with_star(&held.pattern)
                 && glob_matches(&held.pattern, prefix)
         };
-        self.keys.is_empty() || self.keys.iter().any(covers)
+        self.has_all_keys || self.keys.iter().any(covers)
+    }
+
+    /// Whether the home of a prefix may be changed: all keys with it must be writable. A selector
+    /// without patterns is that of an operator who places data without seeing it, and is not limited.
+    fn allows_prefix(&self, prefix: &[u8]) -> bool {
+        let (reads, writes) = (false, true);
+        self.keys.is_empty() || self.allows_all_under(prefix, KeyUse { reads, writes })
     }
 
     /// Whether both have the same rules about commands.

@@ -6,6 +6,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::selector::{Denied, Selector};
 use crate::commands::{CommandRef, is_container_category};
+use crate::policy::FeedRule;
 
 /// SHA-256 hash of a password.
 type PasswordHash = [u8; 32];
@@ -224,6 +225,12 @@ impl Rules {
     #[must_use]
     pub fn may_read(&self, key: &[u8]) -> bool {
         self.selectors.iter().any(|it| it.reads_key(key))
+    }
+
+    /// Whether the user may have the keys of a prefix copied into the streams of this rule.
+    #[must_use]
+    pub fn may_feed(&self, prefix: &[u8], rule: &FeedRule) -> bool {
+        self.selectors.iter().any(|it| it.allows_feed(prefix, rule))
     }
 
     /// Whether nothing is denied.

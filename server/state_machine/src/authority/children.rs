@@ -201,12 +201,14 @@ impl Authority {
     }
 
     /// Returns the version of the policies that whoever chooses or becomes the home of a child has to
-    /// know; 0 if no rule `WITHIN` holds for it.
+    /// know; 0 if no rule `WITHIN` or `FEED` holds for it.
     #[must_use]
     pub fn binding_version(&self, child: &[u8]) -> u64 {
-        self.policies
-            .within(child)
-            .map_or(0, |_| self.policies.version())
+        let policies = &self.policies;
+        let is_bound = policies.within(child).is_some()
+            || policies.concerns_feed(child)
+            || policies.under(child).any(|(_, it)| it.feed.is_some());
+        if is_bound { policies.version() } else { 0 }
     }
 
     /// Returns where a child lives, if this group owns its parent.

@@ -11,6 +11,7 @@ use bailiwick_replication::GroupId;
 
 use super::spread::RangeRole;
 use super::{Authority, Fence, Place};
+use crate::policy::Feed;
 
 /// Size of the names beyond which a [`KeySet`] stands for all keys.
 const KEY_SET_BYTES: usize = 32 << 10;
@@ -273,11 +274,14 @@ impl Authority {
             found.extend(holes.map(|(hole, ())| hole));
             found.extend(self.domains.under(rule).map(|(name, _)| prefix_of(name)));
         }
+        let streams = Feed::all(policies).map(|it| it.rule.head());
+        found.extend(streams.filter(|it| policies.readers(it).is_some()));
         found
     }
 
     fn cover_at(&self, prefix: &[u8], region: &str) -> Cover {
         let readers = self.policies().readers(prefix).map(|(_, it)| it);
+        let readers = readers.filter(|_| !self.policies().is_like_feed_stream(prefix));
         let Some(readers) = readers.filter(|it| it.regions.iter().any(|it| it == region)) else {
             return Cover::default();
         };

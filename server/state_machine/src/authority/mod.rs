@@ -41,6 +41,7 @@ mod destination;
 mod domain;
 mod domain_map;
 mod family;
+mod feeds;
 mod groups;
 mod holdings;
 mod not_served;

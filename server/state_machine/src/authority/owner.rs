@@ -40,6 +40,7 @@ impl Authority {
         }
         self.refuse_below_open(prefix)?;
         self.refuse_in_family(prefix)?;
+        self.refuse_parted_feed(prefix)?;
         self.refuse_cordoned(to)?;
         let place = self.place_of_prefix(prefix);
         if place != Place::Here {
@@ -96,6 +97,12 @@ impl Authority {
         }
         let delegated = self.changeable_delegation(prefix)?;
         Refusal::check_drop(&self.policies, prefix)?;
+        if let Some((parent, _)) = self
+            .governing_parent(prefix)
+            .filter(|it| self.is_spread(it.0))
+        {
+            self.refuse_spread_feed(prefix, parent)?;
+        }
         if delegated.moving.is_none() && delegated.group == self.group {
             return Ok(self.end(prefix, delegated.epoch));
         }

@@ -4,7 +4,7 @@ use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_replication::GroupId;
 
 use super::NotServed;
-use crate::policy::{Policies, Within};
+use crate::policy::{Policies, PolicyError, Within};
 
 /// A refusal; its display form is an error reply without the leading `-`. The error code tells a
 /// driver how to go on.
@@ -66,6 +66,9 @@ pub enum Refusal {
     /// The prefix has this rule, and so has to stay a prefix.
     #[error("ERR the rule {0} needs its prefix; remove it first with PREFIX SET and WITHIN NO")]
     Confined(String),
+    /// Keys would be parted from the stream of their feed.
+    #[error("ERR {0}")]
+    Feed(#[from] PolicyError),
     /// The arguments are invalid.
     #[error("ERR {0}")]
     Invalid(&'static str),

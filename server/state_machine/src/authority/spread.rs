@@ -45,6 +45,7 @@ impl Authority {
             if !self.has_spread_parent(prefix) {
                 return Err(Refusal::NoPrefix(prefix.to_vec()));
             }
+            self.refuse_parted_feed(prefix)?;
             return self.begin_carve(prefix, None).map(|()| Vec::new());
         };
         self.refuse_in_family(prefix)?;
@@ -56,6 +57,7 @@ impl Authority {
         if owned.is_frozen() || self.reshapes.contains_key(prefix) {
             return Err(held(prefix));
         }
+        self.refuse_spread_feed(prefix, prefix)?;
         self.delegate_ranges(prefix)
     }
 

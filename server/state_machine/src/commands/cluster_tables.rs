@@ -52,7 +52,9 @@ fn copy_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
 fn adopt_policies(ctx: &mut WriteContext<'_>, table: ClusterTable) -> Outcome {
     if table.version > ctx.authority.policies().version() {
         let policies = Policies::decode(table).map_err(|_| CommandError::Syntax)?;
+        let before = ctx.authority.policies().clone();
         ctx.authority.set_policies(policies);
+        super::feeds::adopt_rules(ctx, &before);
         ctx.authority.note_change();
     }
     Ok(())

@@ -12,8 +12,11 @@ use super::{Category, Command, is_option};
 
 /// Sets the event names of a command, whose changes begin at number `from`. Existing names are
 /// kept.
+#[inline]
 pub fn name(command: &Command, args: Args<'_>, key_changes: &KeyChanges, from: usize) {
-    key_changes.with_list(|list| name_all(command, args, list, from));
+    if key_changes.len() > from {
+        key_changes.with_list(|list| name_all(command, args, list, from));
+    }
 }
 
 /// Returns the events of a change in the order in which they are reported.
@@ -30,9 +33,6 @@ pub fn of(change: &KeyChange) -> impl Iterator<Item = (u32, &str)> {
 }
 
 fn name_all(command: &Command, args: Args<'_>, list: &mut Vec<KeyChange>, from: usize) {
-    if list.len() <= from {
-        return;
-    }
     let full_name = command.full_name();
     let name = &*full_name;
     for change in &mut list[from..] {

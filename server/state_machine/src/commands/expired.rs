@@ -148,5 +148,7 @@ fn note_fields(counters: &Counters, database: usize, key: &[u8], count: usize) {
     counters
         .key_changes
         .note(database, key, ChangeKind::Changed { is_new, expires });
-    counters.key_changes.name_last((class::HASH, "hexpired"));
+    counters
+        .key_changes
+        .name_last(key, (class::HASH, "hexpired"));
 }

@@ -103,11 +103,11 @@ fn parse_swap(args: Args<'_>, databases: usize) -> Result<DatabaseChange, Comman
 
 /// Clears or swaps databases.
 pub(super) fn apply(ctx: &mut WriteContext<'_>, change: DatabaseChange) {
-    match change {
+    super::feeds::around_flush(ctx, change, |ctx| match change {
         DatabaseChange::ClearAll => (0..ctx.keyspace.databases()).for_each(|it| clear(ctx, it)),
         DatabaseChange::Clear(database) => clear(ctx, database),
         DatabaseChange::Swap(first, second) => swap(ctx, first, second),
-    }
+    });
 }
 
 fn swap(ctx: &mut WriteContext<'_>, first: usize, second: usize) {

@@ -210,7 +210,7 @@ fn store(ctx: &mut WriteContext<'_>, key: &[u8], value: NewValue<'_>, options: &
     } else {
         "incrby"
     };
-    key_changes.name_last((class::STRING, event));
+    key_changes.name_last(key, (class::STRING, event));
     if expires && expiry == Expiry::None {
         key_changes.announce(ctx.database, key, (class::GENERIC, "persist"));
     }

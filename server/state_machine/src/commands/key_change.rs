@@ -1,4 +1,4 @@
-//! Records of changes to keys, for keyspace notifications and client-side caching.
+//! Records of changes to keys, for keyspace notifications, client-side caching and feeds.
 //!
 //! Nothing is recorded unless it was requested, which costs a check of one flag. The records are
 //! not part of the state, but follow only from the state and the entry, so every replica records
@@ -7,10 +7,13 @@
 //! A record says what happened to a key; Redis's name for it is chosen in
 //! [`events`](super::events).
 
+mod for_feeds;
+
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 
 use crate::author::Author;
+use for_feeds::FeedCursor;
 
 /// Event classes of `notify-keyspace-events`, which can be combined with a bitwise or.
 pub mod class {
@@ -156,6 +159,9 @@ pub struct KeyChange {
 #[derive(Debug, Default)]
 pub struct KeyChanges {
     is_on: Cell<bool>,
+    /// False if only what concerns feeds is recorded.
+    wants_all: Cell<bool>,
+    feeds: FeedCursor,
     author: Cell<Author>,
     list: RefCell<Vec<KeyChange>>,
 }
@@ -164,13 +170,21 @@ impl KeyChanges {
     /// Starts recording.
     pub fn switch_on(&self) {
         self.is_on.set(true);
+        self.wants_all.set(true);
     }
 
-    /// Whether changes are recorded.
+    /// Whether any changes are recorded.
     #[must_use]
     #[inline]
     pub fn is_on(&self) -> bool {
         self.is_on.get()
+    }
+
+    /// Whether the changes of this key are recorded.
+    #[must_use]
+    #[inline]
+    pub fn wants(&self, key: &[u8]) -> bool {
+        self.is_on() && (self.wants_all.get() || self.has_rules(|it| it.concerns_feed(key)))
     }
 
     /// Sets the author of the following changes and returns the previous one.
@@ -195,7 +209,7 @@ impl KeyChanges {
     /// Publishes an event that changes no value, so client-side caches are not notified.
     #[cold]
     pub fn announce(&self, database: usize, key: &[u8], event: (u32, &'static str)) {
-        if self.is_on.get() {
+        if self.wants(key) {
             self.add(database, key, ChangeKind::Announced);
             if let Some(last) = self.list.borrow_mut().last_mut() {
                 last.event = Some((event.0, Cow::Borrowed(event.1)));
@@ -204,12 +218,14 @@ impl KeyChanges {
     }
 
     /// Names the event of the value that was just changed, if the command alone does not tell it.
-    pub(super) fn name_last(&self, event: (u32, &'static str)) {
+    pub(super) fn name_last(&self, key: &[u8], event: (u32, &'static str)) {
+        if !self.wants(key) {
+            return;
+        }
         let mut list = self.list.borrow_mut();
-        if let Some(change) = list
-            .iter_mut()
-            .rfind(|change| matches!(change.what, ChangeKind::Changed { .. }))
-        {
+        if let Some(change) = list.iter_mut().rfind(|change| {
+            matches!(change.what, ChangeKind::Changed { .. }) && *change.key == *key
+        }) {
             change.event = Some((event.0, Cow::Borrowed(event.1)));
         }
     }
@@ -229,13 +245,16 @@ impl KeyChanges {
     /// Removes and returns all records.
     #[must_use]
     pub fn take(&self) -> Vec<KeyChange> {
+        self.feeds.done.set(0);
         self.list.take()
     }
 
     /// Returns the records of `work`, whether recording is on or not, and keeps none of them.
     pub(super) fn apart<R>(&self, work: impl FnOnce() -> R) -> (R, Vec<KeyChange>) {
         let (was_on, before) = (self.is_on.replace(true), self.list.take());
+        let wanted_all = self.wants_all.replace(true);
         let result = work();
+        self.wants_all.set(wanted_all);
         self.is_on.set(was_on);
         (result, self.list.replace(before))
     }
@@ -243,7 +262,9 @@ impl KeyChanges {
     /// Adds a record that was made [apart](KeyChanges::apart).
     pub(super) fn repeat(&self, change: KeyChange) {
         let author = self.author.get();
-        self.list.borrow_mut().push(KeyChange { author, ..change });
+        if self.admits(&change.key, change.what) {
+            self.list.borrow_mut().push(KeyChange { author, ..change });
+        }
     }
 
     /// Calls `work` with the list of records.
@@ -253,6 +274,9 @@ impl KeyChanges {
 
     #[cold]
     fn add(&self, database: usize, key: &[u8], what: ChangeKind) {
+        if !self.admits(key, what) {
+            return;
+        }
         let change = KeyChange {
             database,
             key: key.into(),

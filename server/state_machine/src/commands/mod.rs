@@ -41,6 +41,7 @@ mod error;
 pub mod events;
 mod expire;
 pub(crate) mod expired;
+pub(crate) mod feeds;
 mod fence;
 mod field;
 mod flags;
@@ -104,7 +105,7 @@ mod string_multi;
 mod string_ref;
 mod supplied;
 #[cfg(test)]
-mod testing;
+pub(crate) mod testing;
 mod thresholds;
 mod transaction;
 mod wait;

@@ -61,7 +61,8 @@ static SUBCOMMANDS: &[Command] = &[
                  [NODES node-id [node-id ...] | REGIONS region [region ...]] \
                  [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule] [WITHIN region [region ...]] \
-                 [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] [LITERAL]",
+                 [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
+                 [FEED stream [MAXLEN count] [VALUES [bytes]]] [LITERAL]",
         handler: Handler::Node(NodeCommand::PrefixCreate),
         ..SUB
     },
@@ -164,7 +165,7 @@ static SUBCOMMANDS: &[Command] = &[
                  FORGET node-id [node-id ...] | COPIES copies | READ quorum | WRITE quorum | \
                  CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO> | \
                  WITHIN region [region ...] | READERS region [region ...] [FRESH] | \
-                 EACH delimiter | FOLLOW seconds> \
+                 EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [VALUES [bytes]]> \
                  [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),
         ..SUB

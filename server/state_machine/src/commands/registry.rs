@@ -59,6 +59,7 @@ static TABLES: &[&[Command]] = &[
     super::sort::COMMANDS,
     super::expire::COMMANDS,
     super::listing::COMMANDS,
+    super::feeds::COMMANDS,
     super::flush::COMMANDS,
     super::follow::COMMANDS,
     super::object::COMMANDS,

@@ -102,7 +102,7 @@ pub(super) fn run(fixture: &mut Fixture, line: &str) -> String {
 }
 
 /// Splits a command line into its arguments.
-pub(super) fn with_args<T>(line: &str, with: impl FnOnce(Args<'_>) -> T) -> T {
+pub(crate) fn with_args<T>(line: &str, with: impl FnOnce(Args<'_>) -> T) -> T {
     let mut buf = format!("{line}\r\n").into_bytes();
     let mut requests = Requests::default();
     Parser::default()
@@ -213,7 +213,7 @@ pub(super) fn check(fixture: &mut Fixture, script: &[(&str, &str)]) {
 /// Formats a reply in one line: bulk strings in quotes, integers bare, null as `nil`, errors with
 /// `-`, simple strings with `+`, aggregates in brackets (`{}` maps, `~[]` sets), RESP3's other
 /// scalars with their type byte.
-pub(super) fn show(reply: &[u8]) -> String {
+pub(crate) fn show(reply: &[u8]) -> String {
     let mut at = 0;
     let shown = show_from(reply, &mut at);
     assert_eq!(

@@ -166,7 +166,7 @@ impl WriteContext<'_> {
     #[inline(always)]
     pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry) {
         self.drop_if_expired(self.database, key);
-        if self.counters.key_changes.is_on() {
+        if self.counters.key_changes.wants(key) {
             let kind = match &value {
                 NewValue::Object(object) => ValueRef::Object(object.view()).type_name(),
                 _ => ValueRef::Int(0).type_name(),
@@ -195,7 +195,7 @@ impl WriteContext<'_> {
     /// existing value.
     pub fn put(&mut self, database: usize, key: &[u8], entry: &Entry) {
         self.drop_if_expired(database, key);
-        if self.counters.key_changes.is_on() {
+        if self.counters.key_changes.wants(key) {
             self.record_overwrite(database, key, entry.value().type_name());
             self.record_change(database, key, false);
         }
@@ -389,7 +389,7 @@ impl WriteContext<'_> {
     /// Records that a key gets another value. Must be called before the change.
     #[inline(always)]
     fn note_change(&self, database: usize, key: &[u8], expires: bool) {
-        if self.counters.key_changes.is_on() {
+        if self.counters.key_changes.wants(key) {
             self.record_change(database, key, expires);
         }
     }

@@ -1,12 +1,18 @@
 //! [`PolicyChange`]: the options of `PREFIX SET` that add, replace or remove rules.
 
-use super::{Each, Policy, PolicyError, Readers};
+use super::{Each, FeedRule, Policy, PolicyError, Readers};
 
 /// The words with which a rule begins.
-const RULE_NAMES: [&str; 4] = ["WITHIN", "READERS", "EACH", "FOLLOW"];
+const RULE_NAMES: [&str; 5] = ["WITHIN", "READERS", "EACH", "FOLLOW", "FEED"];
 
 /// The longest period of `FOLLOW`: a week.
 const PERIOD_SECONDS_MAX: u32 = 7 * 24 * 3600;
+
+/// `MAXLEN` of a feed, unless it is given.
+const USUAL_FEED_LEN: u64 = 100_000;
+/// The size behind `VALUES`, unless it is given, and at most.
+const USUAL_VALUE_BYTES: u32 = 4096;
+const VALUE_BYTES_MAX: u32 = 1 << 20;
 
 /// What to do with each kind of rule: `None` leaves it, and `Some(None)` removes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,6 +22,7 @@ pub struct PolicyChange {
     pub readers: Option<Option<Readers>>,
     pub delimiter: Option<Option<u8>>,
     pub follow_seconds: Option<Option<u32>>,
+    pub feed: Option<Option<FeedRule>>,
 }
 
 /// Whether a rule begins with this word.
@@ -56,6 +63,8 @@ impl PolicyChange {
                     .follow_seconds
                     .replace(take_seconds(&mut words)?)
                     .is_some()
+            } else if is(name, "FEED") {
+                change.feed.replace(take_feed(&mut words)?).is_some()
             } else {
                 return Err(PolicyError::unexpected(name));
             };
@@ -78,6 +87,7 @@ impl PolicyChange {
             readers: policy.readers.clone().map(Some),
             delimiter: policy.each.map(|it| Some(it.delimiter)),
             follow_seconds: policy.each.map(|it| it.follow_seconds),
+            feed: policy.feed.clone().map(Some),
         }
     }
 
@@ -103,6 +113,7 @@ impl PolicyChange {
         Ok(Policy {
             within: self.within.clone().unwrap_or(old.within),
             readers: self.readers.clone().unwrap_or(old.readers),
+            feed: self.feed.clone().unwrap_or(old.feed),
             each: delimiter.map(|delimiter| Each {
                 delimiter,
                 follow_seconds: self.follow_seconds.unwrap_or(followed),
@@ -116,7 +127,10 @@ impl PolicyError {
         let shown = word[..word.len().min(64)].escape_ascii();
         Self(match is(word, "FRESH") {
             true => "FRESH follows the regions of READERS, as in READERS us ap FRESH".to_owned(),
-            false => format!("expected WITHIN, READERS, EACH or FOLLOW, not '{shown}'"),
+            false if is(word, "MAXLEN") || is(word, "VALUES") => {
+                format!("{shown} follows the stream of FEED, once")
+            }
+            false => format!("expected WITHIN, READERS, EACH, FOLLOW or FEED, not '{shown}'"),
         })
     }
 }
@@ -165,13 +179,56 @@ fn take_seconds(words: &mut &[&[u8]]) -> Result<Option<u32>, PolicyError> {
     if take_keyword(words, "NO") {
         return Ok(None);
     }
-    let text = words
-        .split_off_first()
-        .and_then(|it| std::str::from_utf8(it).ok());
-    match text.and_then(|it| it.parse().ok()) {
+    match take_number(words) {
         Some(seconds @ 1..=PERIOD_SECONDS_MAX) => Ok(Some(seconds)),
         _ => Err(PolicyError(format!(
             "FOLLOW needs 1 to {PERIOD_SECONDS_MAX} seconds, or NO"
         ))),
     }
+}
+
+fn take_feed(words: &mut &[&[u8]]) -> Result<Option<FeedRule>, PolicyError> {
+    if take_keyword(words, "NO") {
+        return Ok(None);
+    }
+    let stream = words.split_off_first().filter(|it| !it.is_empty());
+    let stream =
+        stream.ok_or_else(|| PolicyError("FEED needs the key of a stream, or NO".to_owned()))?;
+    let (mut max_len, mut value_bytes) = (None, None);
+    loop {
+        if max_len.is_none() && take_keyword(words, "MAXLEN") {
+            take_keyword(words, "~");
+            max_len = Some(take_number::<i64>(words).unwrap_or(0).max(0).unsigned_abs());
+        } else if value_bytes.is_none() && take_keyword(words, "VALUES") {
+            let has_size = words
+                .first()
+                .is_some_and(|it| !is_rule_name(it) && !is(it, "MAXLEN"));
+            value_bytes = Some(match has_size {
+                true => take_number(words).unwrap_or(0),
+                false => USUAL_VALUE_BYTES,
+            });
+        } else {
+            break;
+        }
+    }
+    match (max_len.unwrap_or(USUAL_FEED_LEN), value_bytes) {
+        (0, _) => Err(PolicyError(
+            "MAXLEN needs a positive number of entries".to_owned(),
+        )),
+        (max_len, None | Some(1..=VALUE_BYTES_MAX)) => Ok(Some(FeedRule {
+            stream: stream.to_vec(),
+            max_len,
+            value_bytes,
+        })),
+        _ => Err(PolicyError(format!(
+            "VALUES takes 1 to {VALUE_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+fn take_number<T: std::str::FromStr>(words: &mut &[&[u8]]) -> Option<T> {
+    std::str::from_utf8(words.split_off_first()?)
+        .ok()?
+        .parse()
+        .ok()
 }

@@ -5,6 +5,7 @@
 //! rule    = WITHIN u8 | regions
 //!         | READERS u8 | regions | is fresh u8
 //!         | EACH u8 | delimiter u8 | seconds of FOLLOW, or 0
+//!         | FEED u8 | stream | MAXLEN | bytes of VALUES, or 0
 //! regions = count | name*
 //! ```
 //!
@@ -14,12 +15,13 @@ use std::collections::BTreeMap;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
-use super::{Each, Policy, Readers};
+use super::{Each, FeedRule, Policy, Readers};
 
 const END: u8 = 0;
 const WITHIN: u8 = 1;
 const READERS: u8 = 2;
 const EACH: u8 = 3;
+const FEED: u8 = 4;
 
 pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -37,6 +39,12 @@ pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
         if let Some(each) = &policy.each {
             out.extend([EACH, each.delimiter]);
             put_varint(&mut out, each.follow_seconds.unwrap_or(0).into());
+        }
+        if let Some(feed) = &policy.feed {
+            out.push(FEED);
+            put_bytes(&mut out, &feed.stream);
+            put_varint(&mut out, feed.max_len);
+            put_varint(&mut out, feed.value_bytes.unwrap_or(0).into());
         }
         out.push(END);
     }
@@ -70,6 +78,16 @@ fn take_policy(reader: &mut Reader<'_>) -> Result<Policy, DecodeError> {
                 policy.each = Some(Each {
                     delimiter,
                     follow_seconds,
+                });
+            }
+            [FEED] => {
+                let (stream, max_len) = (reader.string()?.to_vec(), reader.varint()?);
+                let bytes = u32::try_from(reader.varint()?).map_err(|_| malformed)?;
+                let value_bytes = Some(bytes).filter(|it| *it > 0);
+                policy.feed = Some(FeedRule {
+                    stream,
+                    max_len,
+                    value_bytes,
                 });
             }
             _ => return Err(malformed),

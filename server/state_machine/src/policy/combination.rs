@@ -1,9 +1,9 @@
 //! Which rules go together, on one prefix and on nested ones.
 
-use super::{Policies, Policy};
+use super::{FEED_DATABASE, Feed, FeedShape, Policies, Policy};
 
 /// Maximum length of a prefix, as for those that groups own.
-const PREFIX_BYTES_MAX: usize = 512;
+pub(super) const PREFIX_BYTES_MAX: usize = 512;
 
 /// Maximum size of all policies. Each change carries them to every node and group.
 const TABLE_BYTES_MAX: usize = 256 * 1024;
@@ -30,8 +30,56 @@ pub(super) fn check(policies: &Policies, changed: &[u8]) -> Result<(), PolicyErr
     let mut concerned = policies.under(changed);
     match concerned.find_map(|(prefix, own)| conflict(policies, prefix, own)) {
         Some(reason) => Err(PolicyError(reason)),
-        None => Ok(()),
+        None => Feed::all(policies).try_for_each(|feed| check_feed(policies, feed)),
     }
+}
+
+fn check_feed(policies: &Policies, feed: Feed<'_>) -> Result<(), PolicyError> {
+    if let Some(reason) = fault_of_name(policies, feed) {
+        return Err(PolicyError(format!("{feed} {reason}")));
+    }
+    for (parent, each) in policies.each.iter() {
+        feed.check_children(policies, parent, each.delimiter)?;
+    }
+    // These are prefixes with homes of their own, so no entry takes a key out of its regions.
+    (policies.within.iter()).try_for_each(|(prefix, _)| feed.check_prefix(policies, prefix))
+}
+
+fn fault_of_name(policies: &Policies, feed: Feed<'_>) -> Option<&'static str> {
+    let (name, head, shape) = (&feed.rule.stream, feed.rule.head(), feed.rule.shape());
+    let is_well_formed = match shape {
+        FeedShape::Single => name == head,
+        FeedShape::PerRange => head
+            .strip_suffix(b"{")
+            .is_some_and(|it| !it.contains(&b'{')),
+        FeedShape::PerChild { delimiter, suffix } => {
+            head == feed.prefix
+                && !suffix.is_empty()
+                && !suffix.iter().any(|it| [delimiter, b'*'].contains(it))
+        }
+    };
+    let is_shared = || {
+        let owner = policies.stream_heads.get(head).map(|it| &it.0[..]);
+        let has_other_owner =
+            |it: &Vec<u8>| Feed::of_stream(policies, FEED_DATABASE, it) != Some(feed);
+        owner != Some(feed.prefix) || feed.rule.streams().iter().any(has_other_owner)
+    };
+    let is_per_child = matches!(shape, FeedShape::PerChild { .. });
+    Some(match () {
+        () if name.len() > PREFIX_BYTES_MAX => "has a name of more than 512 bytes",
+        () if !is_well_formed => {
+            "has a misplaced star. It stands for a child, as in room:*:changes, or for the only \
+             hash tag, as in changes:{*}"
+        }
+        () if is_per_child && policies.each.get(feed.prefix).is_none() => {
+            "has a stream for each child, so the same prefix needs EACH"
+        }
+        () if is_per_child && policies.feeds.under(feed.prefix).nth(1).is_some() => {
+            "has a stream for each child, so no longer prefix can have a feed"
+        }
+        () if is_shared() => "would share a stream with another feed",
+        () => return None,
+    })
 }
 
 fn conflict(policies: &Policies, prefix: &[u8], own: &Policy) -> Option<String> {

@@ -12,6 +12,7 @@
 mod change;
 mod codec;
 mod combination;
+mod feed;
 #[cfg(test)]
 mod tests;
 mod within;
@@ -25,6 +26,7 @@ use bailiwick_keyspace::codec::DecodeError;
 use crate::cluster_table::ClusterTable;
 pub use change::{PolicyChange, is_rule_name};
 pub use combination::PolicyError;
+pub use feed::{FEED_DATABASE, Feed, FeedRule, FeedShape};
 pub use within::Within;
 
 /// The rules of one prefix.
@@ -34,6 +36,7 @@ pub struct Policy {
     pub within: Option<Vec<String>>,
     pub readers: Option<Readers>,
     pub each: Option<Each>,
+    pub feed: Option<FeedRule>,
 }
 
 /// Copies that answer reads, and do not vote.
@@ -62,6 +65,11 @@ pub struct Policies {
     within: PrefixMap<Vec<String>>,
     readers: PrefixMap<Readers>,
     each: PrefixMap<Each>,
+    feeds: PrefixMap<FeedRule>,
+    /// The feeds with their prefixes, by the bytes with which their streams begin.
+    stream_heads: PrefixMap<(Vec<u8>, FeedRule)>,
+    /// The prefixes of both, so that a write of any other key costs one look-up.
+    fed: PrefixMap<()>,
 }
 
 impl Policies {
@@ -135,6 +143,7 @@ impl Policies {
             within: self.within(key).map(|(_, it)| it.to_vec()),
             readers: self.readers(key).map(|(_, it)| it.clone()),
             each: self.each(key).map(|(_, it)| *it),
+            feed: Feed::of(self, key).map(|it| it.rule.clone()),
         }
     }
 
@@ -179,6 +188,27 @@ impl Policies {
         self.each.longest(key)
     }
 
+    /// Whether any prefix has a feed.
+    #[must_use]
+    #[inline]
+    pub fn has_feeds(&self) -> bool {
+        !self.feeds.is_empty()
+    }
+
+    /// Whether a key may have a feed, or be the stream of one.
+    #[must_use]
+    #[inline]
+    pub fn concerns_feed(&self, key: &[u8]) -> bool {
+        self.fed.longest(key).is_some()
+    }
+
+    /// Whether a key begins like the streams of a feed. Readers do not answer for it: a stream changes
+    /// without being named by a request, and a copy would not know that it has to report gaps.
+    #[must_use]
+    pub fn is_like_feed_stream(&self, key: &[u8]) -> bool {
+        self.has_feeds() && self.stream_heads.longest(key).is_some()
+    }
+
     fn index(own: BTreeMap<Vec<u8>, Policy>, table: ClusterTable) -> Self {
         fn of<T: Clone>(
             own: &BTreeMap<Vec<u8>, Policy>,
@@ -187,7 +217,15 @@ impl Policies {
             let rules = own.iter();
             PrefixMap::from_iter(rules.filter_map(|(prefix, it)| Some((prefix.clone(), rule(it)?))))
         }
+        let feeds = of(&own, |it| it.feed.clone());
+        let heads = feeds
+            .iter()
+            .map(|(at, it)| (it.head().to_vec(), (at.to_vec(), it.clone())));
+        let fed = feeds.iter().flat_map(|(at, it)| [at, it.head()]);
         Self {
+            stream_heads: heads.collect(),
+            fed: fed.map(|it| (it.to_vec(), ())).collect(),
+            feeds,
             within: of(&own, |it| it.within.clone()),
             readers: of(&own, |it| it.readers.clone()),
             each: of(&own, |it| it.each),
@@ -212,6 +250,7 @@ impl fmt::Display for Policy {
             words.push(format!("EACH \"{}\"", each.delimiter.escape_ascii()));
             words.extend(each.follow_seconds.map(|it| format!("FOLLOW {it}")));
         }
+        words.extend(self.feed.as_ref().map(FeedRule::to_string));
         f.write_str(&words.join(" "))
     }
 }

@@ -1,3 +1,5 @@
+mod feeds;
+
 use super::*;
 
 /// Applies lines of a prefix and its options, in a cluster with a region `no`.

@@ -14,9 +14,10 @@ use crate::authority::Authority;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, WriteContext,
-    check_writable, effects, events,
+    check_writable, effects, events, feeds,
 };
 use crate::configuration::Configuration;
+use crate::policy::{FEED_DATABASE, Feed};
 
 /// Applies the items of one entry in order.
 pub(super) struct Applier<'a> {
@@ -59,6 +60,9 @@ impl<'a> Applier<'a> {
         clock: &'a AccessClock,
         counters: &'a Counters,
     ) -> Self {
+        counters
+            .key_changes
+            .record_for_feeds(Some(state.authority.policies()));
         Self {
             state,
             head,
@@ -86,6 +90,7 @@ impl<'a> Applier<'a> {
         if is_upgrade {
             // Until now, replicas may have differed in these keys; see `digest`.
             self.expire_keys(previous_ms, usize::MAX);
+            self.feed();
         }
     }
 
@@ -127,7 +132,7 @@ impl<'a> Applier<'a> {
     /// not served is not run. What a call does to the state does not depend on the quota of `out`.
     ///
     /// The calls share one context, which costs as much as a small command. They stop behind one that
-    /// fails, or that may serve a waiter.
+    /// fails, may serve a waiter, or has entries for a feed.
     #[inline(always)]
     pub(super) fn answer<'r>(
         &mut self,
@@ -163,13 +168,25 @@ impl<'a> Applier<'a> {
             if let Some(first_change) = first_change {
                 events::name(command, args, key_changes, first_change);
             }
-            if outcome.is_err() || out.is_cut() || context.keyspace.awaited.has_touched() {
+            if outcome.is_err()
+                || out.is_cut()
+                || context.keyspace.awaited.has_touched()
+                || key_changes.is_feed_due()
+            {
                 ran.outcome = end_reply(command, outcome, out, ran.last_start);
                 break;
             }
         }
         self.progress.ordinal = ordinal;
         ran
+    }
+
+    /// Adds the changes since the last call to their feeds, as one transaction.
+    #[inline]
+    pub(super) fn feed(&mut self) {
+        if self.counters.key_changes.is_feed_due() {
+            feeds::append_changes(&mut self.write_context(FEED_DATABASE, &ScriptInput::NONE));
+        }
     }
 
     /// Whether a command is refused for lack of memory. Below [`Level::V6`] only proxied ones are.
@@ -235,9 +252,11 @@ impl<'a> Applier<'a> {
         expired.set(expired.get() + removed as u64);
     }
 
-    /// Removes a key to make room, unless it has been frozen or locked since it was chosen.
+    /// Removes a key to make room, unless it has been frozen, locked or given to a feed since it was
+    /// chosen.
     pub(super) fn evict(&mut self, database: usize, key: &[u8]) {
         if self.state.authority.not_served(key).is_none()
+            && Feed::of_stream(self.state.authority.policies(), database, key).is_none()
             && !self.state.upstream.is_following()
             && self.state.keyspace.remove(database, key).is_some()
         {
@@ -280,6 +299,7 @@ impl<'a> Applier<'a> {
 
     /// Ends the entry and takes a digest of the state if one is due.
     pub(super) fn finish(self, takes_digests: bool) {
+        self.counters.key_changes.record_for_feeds(None);
         if self.counters.effects.is_on() {
             let effects = self.counters.effects.take();
             self.state.outlet.end_entry(&self.state.authority, &effects);

@@ -56,9 +56,11 @@ impl State {
 }
 
 impl Applier<'_> {
-    /// Serves the waiters of all touched keys. Must be called after each item of a proposal.
+    /// Writes the feeds, and serves the waiters of all touched keys. Must be called after each item of
+    /// a proposal.
     #[inline]
     pub(super) fn serve(&mut self) {
+        self.feed();
         if self.authority_changed || self.state.keyspace.awaited.has_touched() {
             self.serve_touched();
         }
@@ -152,6 +154,7 @@ impl Applier<'_> {
         context.random = random;
         let outcome = run_waiting(&mut context, command, waiter.request(), out);
         key_changes.set_author(author);
+        self.feed();
         outcome
     }
 

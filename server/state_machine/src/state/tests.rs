@@ -1,6 +1,8 @@
 //! Test that a replica which was restored from checkpoints along the way behaves exactly like one
 //! that was not: the same replies, the same random choices, the same content in the same order.
 
+mod feeds;
+
 use bailiwick_frame::{Limits, Parser, Protocol, Requests};
 use bailiwick_keyspace::ValueRef;
 use proptest::prelude::*;

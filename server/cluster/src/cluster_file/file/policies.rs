@@ -1,12 +1,14 @@
 //! The rules of prefixes in the cluster's file.
 
-use bailiwick_state_machine::policy::{Policy, PolicyChange, is_rule_name};
+use bailiwick_state_machine::policy::{
+    Feed, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
+};
 
 use super::rules;
 use crate::cluster_file::toml::{Entry, Toml, shown, start};
 use crate::cluster_file::{Cluster, PrefixEntry, SpreadRule};
 
-/// Reads `within`, `readers`, `fresh`, `each` and `follow`, which mean what they do in `PREFIX SET`.
+/// Reads the keys that are named after options of `PREFIX SET`.
 pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
     let (mut words, mut regions) = (Vec::new(), Vec::new());
     for key in ["within", "readers"] {
@@ -32,11 +34,19 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
     if entry.table.contains_key("each") {
         words.extend(["each".to_owned(), toml.string(entry, "each", ":")?.value]);
     }
-    if let Some(item) = entry.table.get("follow") {
-        let seconds = item
-            .as_integer()
-            .map_or_else(|| shown(item), |it| it.to_string());
-        words.extend(["follow".to_owned(), seconds]);
+    if entry.table.contains_key("feed") {
+        words.extend([
+            "feed".to_owned(),
+            toml.string(entry, "feed", "eu:changes")?.value,
+        ]);
+    }
+    for key in ["maxlen", "values", "follow"] {
+        if let Some(item) = entry.table.get(key) {
+            let number = item
+                .as_integer()
+                .map_or_else(|| shown(item), |it| it.to_string());
+            words.extend([key.to_owned(), number]);
+        }
     }
     let words = Vec::from_iter(words.iter().map(String::as_bytes));
     let is_region =
@@ -46,7 +56,7 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
     policy.map_err(fault).ok()
 }
 
-/// Checks that the rules go together, and that the prefixes are placed as `within` says.
+/// Checks that the rules go together, and that the prefixes are placed as they demand.
 pub(super) fn check(toml: &mut Toml<'_>, tables: &[Entry<'_>], cluster: &Cluster) {
     let policies = match cluster.policies() {
         Ok(policies) => policies,
@@ -74,6 +84,9 @@ pub(super) fn check(toml: &mut Toml<'_>, tables: &[Entry<'_>], cluster: &Cluster
             );
             toml.fault(table.at, message);
         }
+        if let Err(reason) = check_feeds(&policies, entry) {
+            toml.fault(table.at, reason.to_string());
+        }
         let Some((at, allowed)) = policies.within(prefix.as_bytes()) else {
             continue;
         };
@@ -88,6 +101,14 @@ pub(super) fn check(toml: &mut Toml<'_>, tables: &[Entry<'_>], cluster: &Cluster
             toml.fault(table.at, message);
         }
     }
+}
+
+/// Refuses a prefix that would part keys from the stream of their feed.
+fn check_feeds(policies: &Policies, entry: &PrefixEntry) -> Result<(), PolicyError> {
+    let prefix = entry.prefix.as_bytes();
+    Feed::all(policies).try_for_each(|it| it.check_prefix(policies, prefix))?;
+    let spread = Feed::of(policies, prefix).filter(|_| entry.spread.is_some());
+    spread.map_or(Ok(()), |it| it.check_spread(prefix))
 }
 
 /// The regions of the groups that the file gives keys of a prefix.

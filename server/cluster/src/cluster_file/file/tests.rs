@@ -584,7 +584,15 @@ fn rules_of_prefixes_are_read_and_those_that_cannot_hold_are_refused() {
         policy.starts_with("WITHIN us EACH") && policy.ends_with("FOLLOW 60"),
         "{policy}"
     );
+    let fed = Cluster::parse(&file("feed = \"room:log\"\nmaxlen = 5\nvalues = 9")).unwrap();
+    assert_eq!(
+        fed.prefixes[2].policy.to_string(),
+        "FEED room:log MAXLEN 5 VALUES 9"
+    );
     for (rest, reason) in [
+        ("feed = \"log\"", "could move"),
+        ("feed = \"room:log\"\nspread = [\"us\"]", "by slot"),
+        ("maxlen = 5", "follows the stream"),
         ("within = [\"eu\"]", "outside within"),
         ("readers = [\"ap\"]", "no node has the region"),
         ("follow = 60", "needs EACH"),

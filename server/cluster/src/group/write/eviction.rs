@@ -6,7 +6,7 @@
 
 use bailiwick_keyspace::{AccessClock, Entry, Sampler};
 use bailiwick_state_machine::commands::MemoryBudget;
-use bailiwick_state_machine::policy::Policies;
+use bailiwick_state_machine::policy::{Feed, Policies};
 use bailiwick_state_machine::state::State;
 
 use crate::group::memory::Allowance;
@@ -116,6 +116,10 @@ fn choose<'a>(
             let Some(entry) = sampler.random(random()) else {
                 break;
             };
+            // It would take the entries about evictions with it, and MAXLEN bounds it.
+            if Feed::of_stream(policies, database, entry.key()).is_some() {
+                continue;
+            }
             // Readers could not be told in time.
             let score = score(entry, tuning.eviction, clock);
             let Some(score) = score.filter(|_| !policies.is_fresh(entry.key())) else {

@@ -8,7 +8,7 @@ use bailiwick_keyspace::{Entry, Expiry, NewValue};
 use crate::author::Author;
 use crate::authority::Place;
 use crate::commands::key_change::{ChangeKind, KeyChange};
-use crate::commands::{WriteContext, effects, expired, flush};
+use crate::commands::{WriteContext, effects, expired, feeds, flush};
 use crate::transactions::{DatabaseChange, KeyWrite, WriteSet};
 
 /// The changes that steps can make, by their numbers in a write set.
@@ -98,7 +98,8 @@ fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
         expired::note_key(ctx.counters, database, &entry, ctx.now_ms);
     }
     let present = ctx.keyspace.entry(database, key).map(Entry::stamp);
-    match (&write.entry, present) {
+    let caught_up = write.entry.as_ref().and_then(|it| feeds::catch_up(ctx, it));
+    match (caught_up.as_ref().or(write.entry.as_ref()), present) {
         (Some(entry), Some(stamp)) if entry.version() == 0 => {
             let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
             let value = NewValue::Same(entry);

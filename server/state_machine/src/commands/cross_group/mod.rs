@@ -354,6 +354,7 @@ fn commit(
     ctx.authority.transactions.commit(head.id, record);
     ctx.authority.transactions.withdraw(head.priority);
     install(ctx, &own);
+    ctx.counters.key_changes.note_transaction(head.id);
     Ok(true)
 }
 
@@ -408,6 +409,7 @@ fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
                 transactions.commit(id, record);
                 install(ctx, &part.writes);
                 install(ctx, &lent);
+                ctx.counters.key_changes.note_transaction(id);
             }
             (Verdict::Retry { is_firm }, Some(part)) => {
                 let keys = part.keys.iter().map(|key| &**key);

@@ -99,7 +99,7 @@ pub(super) fn replaced(ctx: &WriteContext<'_>, key: &[u8]) {
 }
 
 /// A replica lets its master's commands see expired keys, whereas here they count as absent.
-fn delete_expired(ctx: &WriteContext<'_>, key: &[u8]) {
+pub(super) fn delete_expired(ctx: &WriteContext<'_>, key: &[u8]) {
     let entry = ctx.keyspace.entry(ctx.database, key);
     if entry.is_some_and(|entry| entry.is_expired(ctx.now_ms)) && !ctx.keyspace.ignores_expiry {
         ctx.counters.effects.delete(ctx.database, key);

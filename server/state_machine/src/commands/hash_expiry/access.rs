@@ -112,7 +112,9 @@ fn hsetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
             ctx.edit(key, |hash: &mut Hash| {
                 ((), names().filter(|name| hash.remove(name)).count() as u64)
             })?;
-            ctx.counters.key_changes.name_last((class::HASH, "hdel"));
+            ctx.counters
+                .key_changes
+                .name_last(key, (class::HASH, "hdel"));
         }
         expiry => set_fields(ctx, key, pairs, expiry)?,
     }

@@ -39,7 +39,9 @@ pub(super) fn update_fields(
             Some(_) => "hexpire",
             None => "hpersist",
         };
-        ctx.counters.key_changes.name_last((class::HASH, event));
+        ctx.counters
+            .key_changes
+            .name_last(key, (class::HASH, event));
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use super::read_group::xreadgroup;
 use super::reply::write_entries;
 use super::{ROW, id};
 use crate::commands::flags::{BLOCKING, READONLY, WRITE};
-use crate::commands::key_uses;
+use crate::commands::{feeds, key_uses};
 use crate::waiters::{AwaitedType, Awaits};
 
 const NEW_ONLY: CommandError = CommandError::text(
@@ -249,6 +249,7 @@ fn xread(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
     for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key)?;
         let behind = position_in(stream, word, ctx.level)?;
+        stream.map_or(Ok(()), |it| feeds::check_position(ctx, key, it, behind))?;
         ids.push(behind);
         if let (Some(stream), Some(start)) = (stream, behind.next())
             && stream.top_id() > behind

@@ -12,7 +12,7 @@ use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Entries, Group, Pending, Slot, Stream};
 use bailiwick_replication::Level;
 
-use super::super::{CommandError, Outcome, ReadContext, WriteContext};
+use super::super::{CommandError, Outcome, ReadContext, WriteContext, feeds};
 use super::group::{CONSUMER_CREATED, announce};
 use super::read::{ReadRequest, nothing_new, write_stream_header};
 use super::reply::{at_most, write_entry, write_entry_with, write_id};
@@ -102,6 +102,7 @@ pub(in crate::commands) fn would_wait_in_group(
     for (key, word) in request.streams() {
         let stream = ctx.object::<Stream>(key).ok()??;
         let group = stream.group(group)?;
+        feeds::check_position(ctx, key, stream, group.last_id).ok()?;
         if word != b">" || stream.top_id() > group.last_id || !is_seen(group, consumer, ctx.now_ms)
         {
             return None;
@@ -129,12 +130,13 @@ fn check(
 ) -> Result<Vec<StreamId>, CommandError> {
     let ids = request.streams().map(|(key, word)| {
         let stream = ctx.object::<Stream>(key)?;
-        if stream.and_then(|stream| stream.group(group)).is_none() {
+        let Some((stream, group)) = stream.and_then(|it| Some((it, it.group(group)?))) else {
             return Err(no_group_to_read(key, group));
-        }
+        };
         match word {
             b"$" => Err(NO_DOLLAR),
-            b">" => Ok(StreamId::MAX),
+            b">" => feeds::check_position(&ctx.reader(), key, stream, group.last_id)
+                .map(|()| StreamId::MAX),
             _ => id::strict(word, 0),
         }
     });

@@ -1,0 +1,56 @@
+//! Feeds: the changes of keys, as entries of streams. `docs/internals/feeds.md` has the design.
+//!
+//! While an item of the log runs, its changes are only [recorded](super::key_change), so whatever
+//! undoes a script also takes them back. At its end, `append` turns the records into entries. `marks`
+//! has the events about a whole prefix, `value` the fields about new values, and `gap` tells consumers
+//! that they have missed entries.
+
+mod append;
+mod gap;
+mod marks;
+mod value;
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::stream::Stream;
+use bytes::Bytes;
+
+pub(crate) use append::append_changes;
+pub(super) use append::catch_up;
+pub(super) use gap::check_position;
+pub(super) use marks::{adopt_rules, around_flush};
+
+use super::authority::MALFORMED;
+use super::context::held;
+use super::flags::{INTERNAL, READONLY};
+use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext};
+use crate::cluster_table::ClusterTable;
+use crate::policy::{FEED_DATABASE, Feed, Policies};
+
+pub(super) static COMMANDS: &[Command] = &[
+    // For the owner of the prefix: prefix policies -> OK, or why it cannot have its feed.
+    Command {
+        name: "_checkfeed",
+        arity: 3,
+        flags: READONLY | INTERNAL | Flag::Level7 as u32,
+        handler: Handler::Read(check_feed),
+        ..DEFAULT
+    },
+];
+
+fn check_feed(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (version, content) = (0, Bytes::copy_from_slice(args.arg(2)));
+    let policies = Policies::decode(ClusterTable { version, content }).map_err(|_| MALFORMED)?;
+    let feed = Feed::of(&policies, args.arg(1)).ok_or(MALFORMED)?;
+    ctx.authority.check_feed(&policies, feed)?;
+    for name in ctx.authority.streams_of(feed, |_| false) {
+        let entry = ctx.keyspace.get(FEED_DATABASE, &name, ctx.now_ms);
+        if entry.is_some_and(|it| held::<Stream>(it).is_err()) {
+            return Err(CommandError::composed(format!(
+                "WRONGTYPE The key '{}' is no stream; delete it, or give the feed another name",
+                name.escape_ascii()
+            )));
+        }
+    }
+    out.ok();
+    Ok(())
+}
