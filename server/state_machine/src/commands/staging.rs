@@ -18,7 +18,7 @@ use super::{
     Page, ReadContext, WriteContext, key_uses, parse,
 };
 use crate::authority::Share;
-use crate::transactions::StageChange;
+use crate::transactions::{DatabaseChange, StageChange};
 
 /// The epochs of children are made of twice the fencing counter, and have to stay within an `i64`.
 const MAX_FENCE: u64 = 1 << 61;
@@ -208,7 +208,7 @@ fn run_alone(
     let (request, present) = (StageRequest::parse(name, args)?, ctx.keyspace.stage_id());
     let change = request.change(ctx, present)?;
     request.check_highest(present)?;
-    apply(ctx, &change);
+    super::flush::apply(ctx, DatabaseChange::Stage(change));
     out.ok();
     Ok(())
 }

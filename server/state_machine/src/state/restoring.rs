@@ -43,7 +43,7 @@ impl State {
     ///
     /// # Errors
     /// That of the command.
-    pub fn run_unlogged(&mut self, words: &[&[u8]]) -> Outcome {
+    fn run_unlogged(&mut self, words: &[&[u8]]) -> Outcome {
         (self.waiters, self.origins) = (Waiters::default(), Origins::default());
         self.keyspace.awaited = Default::default();
         let (level, time_ms) = (self.level, self.time_ms);
