@@ -14,6 +14,7 @@ mod cluster;
 mod compatibility;
 mod differential;
 mod durability;
+mod feeds;
 mod follow;
 mod frameworks;
 mod http;

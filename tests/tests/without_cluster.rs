@@ -204,7 +204,8 @@ fn prefix_has_help_and_documentation() {
          [NODES node-id [node-id ...] | REGIONS region [region ...]] \
          [COPIES copies] [READ quorum] [WRITE quorum] \
          [CONFLICTS rule] [WITHIN region [region ...]] \
-         [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] [LITERAL]",
+         [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
+         [FEED stream [MAXLEN count] [VALUES [bytes]]] [LITERAL]",
         "DROP prefix [CONFLICTS rule]",
         "INFO prefix",
         "LIST [under] [CURSOR cursor] [COUNT count]",

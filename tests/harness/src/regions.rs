@@ -269,12 +269,15 @@ impl World {
         })
     }
 
-    /// Waits until a group of a region has a running leader, and returns it.
+    /// Waits until a group has a running leader, and returns it.
     ///
     /// # Errors
     /// The group has no leader in time.
     pub fn wait_for_leader(&self, group: &str) -> Result<u32> {
-        let members = self.nodes_of(group);
+        let members = match self.layout.regions.iter().any(|it| it == group) {
+            true => self.nodes_of(group),
+            false => self.cluster.nodes().collect(),
+        };
         let mut found = None;
         self.wait_for(&format!("group {group} has no leader"), || {
             for member in &members {

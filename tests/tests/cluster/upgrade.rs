@@ -188,6 +188,7 @@ fn an_upgrade_is_taken_back_and_done_again() {
             "SET eu: WITHIN local",
             "SET eu: READERS local",
             "SET room: EACH :",
+            "SET eu: FEED eu:changes",
         ] {
             let refusal = expect_error(&it.cluster, 1, &format!("PREFIX {rule}"), "ERR");
             assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");

@@ -21,7 +21,7 @@ use bailiwick_tests::libraries::{self, SCRIPTS};
 const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
 
 /// Starts a node, and returns it with the address of its HTTP port.
-fn start(arguments: &[&str]) -> (Server, SocketAddr) {
+pub(crate) fn start(arguments: &[&str]) -> (Server, SocketAddr) {
     for _ in 0..8 {
         let address = free_address().unwrap();
         let launch = Launch::unsynced().unwrap().args(arguments);

@@ -1,0 +1,23 @@
+//! Feeds: `alone` on a single node, `places` with prefixes of every kind, and `mirror` through faults.
+
+mod alone;
+mod mirror;
+mod places;
+
+use bailiwick_harness::lines::Lines;
+
+/// Sends each line, and expects its reply to contain the text.
+#[track_caller]
+fn expect(client: &mut Lines, script: &[(&str, &str)]) {
+    for (line, text) in script {
+        let reply = client.call(line);
+        assert!(reply.contains(text), "{line}: {reply}");
+    }
+}
+
+/// The values of a field in all entries of a stream.
+fn column(client: &mut Lines, stream: &str, field: &str) -> String {
+    let reply = client.call(&format!("XRANGE {stream} - +"));
+    let words = Vec::from_iter(reply.split('|'));
+    Vec::from_iter(words.windows(3).filter(|it| it[0] == field).map(|it| it[2])).join(" ")
+}
