@@ -26,6 +26,7 @@ mod deletes;
 mod directory;
 mod etcd;
 mod failover;
+mod feeds;
 mod field_expiry;
 mod figures;
 mod findings;
@@ -111,6 +112,8 @@ enum Command {
     LatencyOfDeletes(deletes::DeletesArgs),
     /// Memory of expiring hash fields, and how long others wait while they expire
     FieldExpiry(field_expiry::FieldExpiryArgs),
+    /// The write rate with and without a feed, and the delay of its consumer
+    Feeds(feeds::FeedsArgs),
     /// How long writes wait when the leader of three nodes is killed
     Failover(failover::FailoverArgs),
     /// Throughput of three nodes while a follower that missed writes catches up
@@ -202,6 +205,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::Replica(args) => replica::run(args),
         Command::LatencyOfDeletes(args) => deletes::run(args),
         Command::FieldExpiry(args) => field_expiry::run(args),
+        Command::Feeds(args) => feeds::run(args),
         Command::Failover(args) => failover::run(args),
         Command::Catchup(args) => catchup::run(args),
         Command::Grow(args) => grow::run(args),
