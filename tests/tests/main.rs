@@ -15,6 +15,7 @@ mod cluster;
 mod compatibility;
 mod differential;
 mod durability;
+mod feeds;
 mod follow;
 mod frameworks;
 mod http;
