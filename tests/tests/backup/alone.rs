@@ -71,6 +71,34 @@ fn a_flush_is_undone_by_the_moment_in_the_log_and_so_is_the_restore() {
 }
 
 #[test]
+fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
+    let directory = server::directory().unwrap();
+    let [target, data] = ["backup", "data"].map(|it| path_in(&directory, it));
+    let node = backing_up(&target).start().unwrap();
+    let (client, port) = (&mut node.lines(), node.port().to_string());
+    await_status(client, "ok");
+    run_all(client, &["PREFIX SET doc: FEED changes", "SET doc:1 old"]);
+    let at = moment(client);
+    run_all(client, &["SET doc:1 new", "XGROUP CREATE changes mirror $"]);
+    expect_tool(
+        &["restore", &target, "--at", &at, "--to", &port],
+        0,
+        "to undo",
+    );
+    assert_eq!(client.call("GET doc:1"), "$3|old");
+    let unread = client.call("XREADGROUP GROUP mirror one STREAMS changes >");
+    assert!(
+        unread.contains("restored") && !unread.contains("doc:1"),
+        "{unread}"
+    );
+    expect_tool(
+        &["restore", &target, "--data", &data],
+        0,
+        "PREFIX SET \"doc:\" FEED",
+    );
+}
+
+#[test]
 fn a_lost_node_comes_back_from_an_encrypted_backup_and_does_not_overwrite_it() {
     let directory = server::directory().unwrap();
     let [target, key, wrong] = ["backup", "key", "wrong"].map(|it| path_in(&directory, it));

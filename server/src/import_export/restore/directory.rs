@@ -77,6 +77,15 @@ impl RestoreDirectory {
         if definitions::needs_cluster(image) {
             reading.progress.say("note: a node that runs alone has no prefixes or regions; a restore --to a new cluster brings them back");
         }
+        // Setting the rule again adds the mark that makes consumers begin anew, as they have to.
+        for (prefix, policy) in image.root().authority.policies().iter() {
+            if let Some(feed) = &policy.feed {
+                reading.progress.say(&format!(
+                    "note: a feed is off until you send: PREFIX SET \"{}\" {feed}",
+                    prefix.escape_ascii()
+                ));
+            }
+        }
         let users = Some(path.join(USERS_FILE)).filter(|it| it.exists());
         let users = users.map(|it| {
             format!(

@@ -258,7 +258,12 @@ impl Policy {
         });
         let feed = self.feed.iter().map(|it| {
             let values = it.value_bytes.map(|it| words(format!("VALUES {it}")));
-            [vec!["FEED".into(), it.stream.to_vec()], words(format!("MAXLEN {}", it.max_len)), values.unwrap_or_default()].concat()
+            [
+                vec!["FEED".into(), it.stream.to_vec()],
+                words(format!("MAXLEN {}", it.max_len)),
+                values.unwrap_or_default(),
+            ]
+            .concat()
         });
         within.chain(readers).chain(each).chain(feed).collect()
     }
