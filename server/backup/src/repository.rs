@@ -133,7 +133,7 @@ impl Repository {
     pub(crate) fn get_each(
         &self,
         names: &[String],
-        take: &mut dyn FnMut(usize, &[u8]) -> Result<bool, Error>,
+        take: &mut impl FnMut(usize, &[u8]) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let lanes = if self.store.is_remote() {
             REMOTE_LANES

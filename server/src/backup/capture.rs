@@ -19,7 +19,7 @@ use bailiwick_replication::GroupId;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::content::{GroupContent, OpenContent, refused};
+use super::content::{OpenContent, SnapshotContent, refused};
 use super::streams::{LocalStream, TappedStream, all_groups, check_level, database_of};
 
 /// A capture that is not used for this long is dropped, since it keeps overwritten values in memory.
@@ -194,7 +194,7 @@ impl Captures {
         let sealed = source.seal(Moment(0))?.sealed;
         let (moment, content): (_, Box<dyn SnapshotSource + Send>) = match &stream {
             LocalStream::Group(group) => {
-                GroupContent::frozen(group).map(|it| (it.moment, Box::new(it) as _))?
+                SnapshotContent::frozen(group).map(|it| (it.moment, Box::new(it) as _))?
             }
             LocalStream::Open(copies) => (sealed, Box::new(OpenContent::begin(copies.clone())?)),
         };

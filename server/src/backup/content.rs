@@ -13,7 +13,7 @@ use std::sync::Arc;
 const STEP_SEGMENTS: usize = 8;
 
 /// The state of a group.
-pub(super) struct GroupContent {
+pub(super) struct SnapshotContent {
     position: (u64, u32),
     pub(super) moment: Moment,
     blocks: ContentBlocks,
@@ -24,7 +24,7 @@ enum ContentBlocks {
     File(CheckpointReader, Vec<u8>, Arc<Group>, Rests),
 }
 
-impl GroupContent {
+impl SnapshotContent {
     /// Shares the live tables, and so keeps the values that are overwritten until they are read.
     pub(super) fn frozen(group: &Group) -> Result<Self, Error> {
         let state = group.state();
@@ -59,7 +59,7 @@ impl GroupContent {
     }
 }
 
-impl SnapshotSource for GroupContent {
+impl SnapshotSource for SnapshotContent {
     fn position(&self) -> (u64, u32) {
         self.position
     }

@@ -16,7 +16,7 @@ use bailiwick_replication::{CausalClock, Level};
 use bailiwick_state_machine::policy::Within;
 use bailiwick_state_machine::state::decode_head;
 
-use super::content::{GroupContent, OpenContent, position_of, refused};
+use super::content::{OpenContent, SnapshotContent, position_of, refused};
 use super::snapshot::{catch_up, own_groups};
 use crate::clock;
 
@@ -236,9 +236,9 @@ impl StreamSource for TappedStream {
     fn snapshot(&self) -> SnapshotJob {
         let stream = self.stream.clone();
         Box::new(move || match stream {
-            LocalStream::Group(group) => match GroupContent::checkpoint(&group) {
+            LocalStream::Group(group) => match SnapshotContent::checkpoint(&group) {
                 Some(content) => Ok(Box::new(content)),
-                None => Ok(Box::new(GroupContent::frozen(&group)?)),
+                None => Ok(Box::new(SnapshotContent::frozen(&group)?)),
             },
             LocalStream::Open(copies) => Ok(Box::new(OpenContent::begin(copies)?)),
         })
