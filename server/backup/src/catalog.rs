@@ -135,7 +135,15 @@ impl Catalog {
                 all.extend(numbers(&name).map(|[ms]| (Moment(ms as i64), (repository, name))));
             }
         }
-        match all.range(..=at).next_back().or(all.first_key_value()) {
+        let found = all.range(..=at).next_back().or(all.first_key_value());
+        for generation in self.generations(StreamId::ROOT) {
+            let last = generation.head.users;
+            if last <= at && found.is_some_and(|it| *it.0 < last) {
+                let name = format!("{USERS}/{:020}", last.0);
+                return Err(generation.repository.damage(&name, "is missing"));
+            }
+        }
+        match found {
             Some((_, (repository, name))) => repository.get_json(&format!("{USERS}/{name}")),
             None => Err(self.repositories[0].damage(USERS, "is missing")),
         }

@@ -97,6 +97,8 @@ pub struct Head {
     pub skipped: Vec<(u64, u64)>,
     /// The names of all groups; only from the root group.
     pub groups: BTreeMap<u32, String>,
+    /// The name of the last object of users, so that its loss does not bring back older passwords.
+    pub users: Moment,
 }
 
 /// What a snapshot consists of. One without parts is the state before the first entry.

@@ -74,7 +74,7 @@ struct Current {
     /// Moment and size of the newest snapshot.
     snapshot: Option<(Moment, u64)>,
     log_bytes: u64,
-    users: Option<Users>,
+    users: Option<(Moment, Users)>,
     running: Option<JoinHandle<Result<(Moment, u64), Error>>>,
     failure: Option<(Moment, Error)>,
     is_given_up: Arc<AtomicBool>,
@@ -140,10 +140,13 @@ impl Upload {
                 self.repository.place()
             )));
         };
-        if let Some(users) = users.filter(|it| current.users.as_ref() != Some(it)) {
+        if let Some(users) =
+            users.filter(|it| current.users.as_ref().is_none_or(|last| last.1 != **it))
+        {
             current.writer.put_users(head.sealed, users)?;
-            current.users = Some(users.clone());
+            current.users = Some((head.sealed, users.clone()));
         }
+        head.users = current.users.as_ref().map_or(Moment(0), |it| it.0);
         let had_snapshot = current.snapshot.is_some();
         current.tend_snapshot(source, head.sealed, keep, &self.permit);
         head.has_snapshot = current.snapshot.is_some();

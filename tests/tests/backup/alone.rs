@@ -99,6 +99,34 @@ fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
 }
 
 #[test]
+fn a_restore_neither_evicts_keys_nor_falls_back_to_older_users() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let node = backing_up(&target).start().unwrap();
+    let (client, port) = (&mut node.lines(), node.port().to_string());
+    await_status(client, "ok");
+    run_all(
+        client,
+        &[
+            "ACL SETUSER app on",
+            "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru",
+        ],
+    );
+    // A round that is under way may have read the users before.
+    (0..2).for_each(|_| await_moment(&[&target], &moment(client)));
+    expect_tool(
+        &["restore", &target, "--at", "latest", "--to", &port],
+        1,
+        "could be evicted",
+    );
+    drop(node);
+    let users = fs::read_dir(Path::new(&target).join("users")).unwrap();
+    let newest = users.map(|it| it.unwrap().path()).max().unwrap();
+    fs::remove_file(&newest).unwrap();
+    expect_tool(&["backup", "verify", &target], 3, newest.to_str().unwrap());
+}
+
+#[test]
 fn a_lost_node_comes_back_from_an_encrypted_backup_and_does_not_overwrite_it() {
     let directory = server::directory().unwrap();
     let [target, key, wrong] = ["backup", "key", "wrong"].map(|it| path_in(&directory, it));

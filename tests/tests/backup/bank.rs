@@ -202,6 +202,8 @@ fn backups_and_exports_are_consistent_although_the_clocks_of_the_groups_differ()
     options
         .through
         .extend([(2, clock.through(-300)), (3, clock.through(-2000))]);
+    // The first group is the root group, which the harness expects on all nodes.
+    options.tables += "[[group]]\nname = \"top\"\nnodes = [1, 2, 3]\n";
     let mut cluster = open_bank(options, &target, ["1", "2", "3"]);
     let first = now_ms() + 10;
     trade(&mut cluster, 6, |cluster, _| {

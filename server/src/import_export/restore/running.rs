@@ -53,7 +53,21 @@ fn restore_keys(
     image: &Image,
     reading: &mut Reading,
 ) -> Result<(), Error> {
-    let (plan, now) = (plan_of(client)?, Moment(now_ms()));
+    let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
+    let info = client.expect_bulk("INFO", &[b"INFO", b"memory", b"backup"])?;
+    let has = |line: &str| String::from_utf8_lossy(&info).lines().any(|it| it == line);
+    if !has("maxmemory:0") && !has("maxmemory_policy:noeviction") {
+        return Err(Error::Refused(
+            "the present keys could be evicted to make room, even if the restore then fails. No key \
+             was replaced; set maxmemory-policy to noeviction on all nodes until it is done".to_owned(),
+        ));
+    }
+    if has("backup_status:err") {
+        // The target may even have the backup of another database.
+        plan.targets.clear();
+        plan.key_file.clear();
+        reading.progress.say("note: the backup of this node fails, so only its own files can undo this; see INFO backup");
+    }
     let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
     let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
     let before = if is_open(&image.prefix) {
@@ -61,7 +75,7 @@ fn restore_keys(
     } else {
         let mut staging = Staging::begin(client, image, &strong, &mut reading.progress)?;
         staging.send(&mut reading.progress)?;
-        staging.commit()?
+        staging.commit(&mut reading.progress)?
     };
     reading
         .progress

@@ -93,7 +93,7 @@ impl<'a> Staging<'a> {
     }
 
     /// Replaces the keys, and returns the last moment before that.
-    pub(super) fn commit(mut self) -> Result<String, Error> {
+    pub(super) fn commit(mut self, progress: &mut Progress) -> Result<String, Error> {
         let (prefix, id) = (&self.image.prefix, self.id.to_string());
         let staged = ask(self.client, "STAGECOUNT", prefix).map_err(|it| self.give_up(&it))?;
         if staged as usize != self.keys.len() {
@@ -109,6 +109,8 @@ impl<'a> Staging<'a> {
                 return Ok(());
             }
             before = undo_moment(self.client)?;
+            // Said first, since this program may not live to see the reply.
+            progress.say(&format!("replacing the keys as they are at \"{before}\""));
             may_be_done = true;
             self.client
                 .expect_ok("STAGECOMMIT", &[b"STAGECOMMIT", id.as_bytes(), prefix])
