@@ -19,7 +19,9 @@ pub(crate) fn read_key(path: &str) -> Result<Option<BackupKey>, Error> {
     let read =
         File::open(path).and_then(|it| it.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes));
     let fits = read.map_err(|error| refused(error.to_string()))? <= MAX_BYTES;
-    let text = text_file::to_text(bytes.clone()).ok();
+    let text = text_file::decode(bytes.clone())
+        .and_then(text_file::to_text)
+        .ok();
     let text = text.map(|it| String::from_iter(it.split_whitespace()).into_bytes());
     let key = BackupKey::new(&text.filter(|it| it.is_ascii()).unwrap_or(bytes));
     key.filter(|_| fits).map(Some).ok_or_else(|| {

@@ -224,6 +224,7 @@ mod tests {
         match load(words) {
             Ok(Startup::Run(store)) => Ok(store),
             Ok(Startup::Print(text)) => Err(text),
+            Ok(Startup::Demo(args)) => Err(format!("{args:?}")),
             Ok(asked) => Err(format!("{asked:?}")),
             Err(error) => Err(error.to_string()),
         }

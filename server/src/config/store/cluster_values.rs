@@ -277,6 +277,7 @@ fn restore(name: &str, own: &[u8], settings: &mut Settings) {
 fn why_not_for_cluster(row: &Parameter) -> Option<&'static str> {
     let is_own = row.section == Section::Joining
         || row.name.starts_with("tls-")
+        || row.name == "backup-key-file"
         || row.name == "sentinel-announce";
     Some(if is_secret(row.name.as_bytes()) {
         "it is a secret, which would be in the log in clear; set it on each node, or use ACL SETUSER \
