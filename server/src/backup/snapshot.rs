@@ -44,16 +44,22 @@ pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
 /// # Errors
 /// A group has no leader.
 pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
-    for group in groups {
-        // Any read that every group answers will do.
-        internal_request::run(core, group.id(), &[b"FUNCTION", b"DUMP"])
-            .map_err(|failure| CommandError::composed(failure.to_string()))?;
-        if !group.standing().serves() {
-            // Another member has answered.
-            return Err(BEHIND);
-        }
-    }
-    Ok(())
+    // A read that groups of every level answer, though not at the end of a move.
+    groups
+        .iter()
+        .try_for_each(|it| catch_up_by(core, it, &[b"FUNCTION", b"DUMP"]))
+}
+
+/// Like [`catch_up`] for one group, by this read.
+pub(super) fn catch_up_by(
+    core: &NodeCore,
+    group: &Group,
+    read: &[&[u8]],
+) -> Result<(), CommandError> {
+    internal_request::run(core, group.id(), read)
+        .map_err(|failure| CommandError::composed(failure.to_string()))?;
+    // Otherwise another member has answered.
+    group.standing().serves().then_some(()).ok_or(BEHIND)
 }
 
 /// Calls `look` while none of the groups can change. Blocks.
