@@ -97,7 +97,12 @@ impl Admin {
         ensure!(count <= MAX_ELEMENTS, "an answer of {count} elements");
         let mut lines = Vec::new();
         for _ in 0..count {
-            let is_null = self.stream.fill_buf()?.starts_with(b"$-1");
+            let is_null = loop {
+                match self.stream.fill_buf() {
+                    Err(error) if error.kind() == std::io::ErrorKind::Interrupted => {}
+                    next => break next?.starts_with(b"$-1"),
+                }
+            };
             let line = self.answer(depth);
             lines.push(if is_null { String::new() } else { line? });
         }

@@ -55,7 +55,7 @@ pub use error::{Error, WalError};
 pub use identity::{ClusterId, Identity, Membership};
 pub use ids::{ConfigurationId, GroupId, LogIndex, NodeId};
 pub use level::Level;
-pub use sys::forget_cached;
+pub use sys::{forget_cached, uninterrupted};
 pub use version::Version;
 pub use wal::{
     CutTail, DEFAULT_RESERVE_BYTES, MAX_APPEND_BYTES, Recovery, SyncTimes, Visit, Wal, WalOptions,

@@ -9,6 +9,20 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+/// Repeats a call that a signal has interrupted. The system never does that for a socket with a
+/// timeout, not even if the process was only stopped and continued.
+///
+/// # Errors
+/// Any other error of the call.
+pub fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            outcome => return outcome,
+        }
+    }
+}
+
 /// Takes an exclusive lock of an open file without waiting; `false` if another open file holds it.
 /// The lock ends with the last descriptor of this open file, also when the process dies.
 pub(crate) fn try_lock(file: &File) -> io::Result<bool> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bailiwick_frame::put_request;
 use bailiwick_frame::reply::{self, Resp2Frame};
+use bailiwick_replication::uninterrupted;
 use rustls::{ClientConnection, StreamOwned};
 
 /// Timeout for connecting.
@@ -91,7 +92,7 @@ impl RedisClient {
             let len = self.read.len();
             // A long reply is read in growing steps.
             self.read.resize(len + READ_BYTES.max(len / 2), 0);
-            let got = self.stream.read(&mut self.read[len..]);
+            let got = uninterrupted(|| self.stream.read(&mut self.read[len..]));
             self.read.truncate(len + got.as_ref().unwrap_or(&0));
             if got? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());

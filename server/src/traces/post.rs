@@ -87,8 +87,11 @@ fn read_head(stream: &mut TcpStream, deadline: Instant) -> io::Result<String> {
         is_other || bytes.windows(3).any(|end| end == b"\n\r\n")
     };
     while !is_enough(&response[..filled]) {
-        stream.set_read_timeout(Some(time_left(deadline)?))?;
-        match stream.read(&mut response[filled..]).map_err(name_timeout)? {
+        let read = bailiwick_replication::uninterrupted(|| {
+            stream.set_read_timeout(Some(time_left(deadline)?))?;
+            stream.read(&mut response[filled..])
+        });
+        match read.map_err(name_timeout)? {
             0 if filled == 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             0 => break,
             count => filled += count,

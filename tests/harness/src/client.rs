@@ -301,13 +301,24 @@ impl Client {
 
     fn receive(&mut self) -> Result<usize> {
         let mut chunk = [0; 64 * 1024];
-        let count = match self.stream.read(&mut chunk) {
+        let count = match uninterrupted(|| self.stream.read(&mut chunk)) {
             // A close looks like this if the server had not read all bytes.
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => 0,
             other => other.context("no reply")?,
         };
         self.received.extend_from_slice(&chunk[..count]);
         Ok(count)
+    }
+}
+
+/// Repeats a read that was interrupted, as one with a timeout can be when a child process ends.
+///
+/// # Errors
+/// Any other error of the read.
+pub fn uninterrupted(mut read: impl FnMut() -> std::io::Result<usize>) -> std::io::Result<usize> {
+    match read() {
+        Err(error) if error.kind() == std::io::ErrorKind::Interrupted => uninterrupted(read),
+        outcome => outcome,
     }
 }
 

@@ -461,14 +461,14 @@ mod tests {
         stream
             .set_read_timeout(Some(Duration::from_millis(50)))
             .unwrap();
-        let silent = matches!(stream.read(&mut [0]), Err(error)
+        let silent = matches!(crate::client::uninterrupted(|| stream.read(&mut [0])), Err(error)
             if error.kind() == io::ErrorKind::WouldBlock);
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
         silent
     }
 
     fn is_closed(stream: &mut TcpStream) -> bool {
-        match stream.read(&mut [0]) {
+        match crate::client::uninterrupted(|| stream.read(&mut [0])) {
             Ok(count) => count == 0,
             Err(error) => error.kind() == io::ErrorKind::ConnectionReset,
         }
@@ -485,7 +485,10 @@ mod tests {
         answered(&mut stream, &bytes);
         thread.join().unwrap();
         stream.shutdown(std::net::Shutdown::Write).unwrap();
-        assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+        assert_eq!(
+            crate::client::uninterrupted(|| stream.read(&mut [0])).unwrap(),
+            0
+        );
     }
 
     #[test]

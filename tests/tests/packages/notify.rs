@@ -3,6 +3,7 @@
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use bailiwick_harness::client::uninterrupted;
 use bailiwick_harness::server::{DEADLINE, Launch, directory, wait_until};
 
 fn reporting_to(socket: &str) -> Launch {
@@ -23,7 +24,7 @@ fn a_node_asks_for_time_until_it_is_ready_and_says_when_it_stops() {
         socket.set_read_timeout(Some(DEADLINE)).unwrap();
         let mut messages = std::iter::repeat_with(|| {
             let mut buffer = [0; 1024];
-            let length = socket.recv(&mut buffer).unwrap();
+            let length = uninterrupted(|| socket.recv(&mut buffer)).unwrap();
             String::from_utf8_lossy(&buffer[..length]).into_owned()
         });
         let extends = |message: &str| message.starts_with("EXTEND_TIMEOUT_USEC=");

@@ -192,7 +192,7 @@ impl LoneNode {
         bytes.clear();
         while ReplyRef::only(&bytes).is_none() && bytes.len() < REPLY_BYTES_MAX {
             let mut piece = [0; 4096];
-            match self.stream.read(&mut piece)? {
+            match bailiwick_replication::uninterrupted(|| self.stream.read(&mut piece))? {
                 0 => return Err(io::ErrorKind::UnexpectedEof.into()),
                 count => bytes.extend_from_slice(&piece[..count]),
             }
