@@ -12,14 +12,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 /// Nodes in one process have one wall clock, so they may share this one, too.
 static OF_PROCESS: CausalClock = CausalClock::new();
 
-/// Least time between two steps that [`CausalClock::divide`] takes beyond the wall clocks.
+/// [`CausalClock::divide`] steps beyond the wall clocks once in this time on average, and this often
+/// in a row.
 const STEP_EVERY_MS: i64 = 100;
+const STEPS_IN_A_ROW: i64 = 32;
 
 /// A hybrid logical clock, in milliseconds since 1970. It needs no counter, as a cut never falls
 /// between entries of the same moment.
 #[derive(Debug)]
 pub struct CausalClock {
     latest_ms: AtomicI64,
+    /// The time by which the steps so far would have been taken at the average rate.
     stepped_ms: AtomicI64,
 }
 
@@ -81,12 +84,23 @@ impl CausalClock {
     }
 
     /// Returns a moment before all entries that this node causes from now on. It includes those that
-    /// the node has seen, except for their last millisecond if calls follow each other closely: these
+    /// the node has seen, except for their last millisecond in a long burst of calls: these
     /// must not drive the clock ahead of time.
     pub fn divide(&self, time_ms: i64) -> i64 {
-        let slot = time_ms - time_ms % STEP_EVERY_MS;
-        let may_step = self.stepped_ms.swap(slot, Ordering::Relaxed) != slot;
-        let moment_ms = time_ms.max(self.moment_at(time_ms) - i64::from(!may_step));
+        let step = |stepped_ms: i64| {
+            (stepped_ms - time_ms < STEPS_IN_A_ROW * STEP_EVERY_MS)
+                .then_some(stepped_ms.max(time_ms) + STEP_EVERY_MS)
+        };
+        let mut moment_ms = self.moment_at(time_ms);
+        let relaxed = Ordering::Relaxed;
+        if moment_ms > time_ms
+            && self
+                .stepped_ms
+                .fetch_update(relaxed, relaxed, step)
+                .is_err()
+        {
+            moment_ms -= 1;
+        }
         self.raise(moment_ms + 1);
         moment_ms
     }
@@ -109,11 +123,10 @@ mod tests {
     fn dividing_separates_past_and_future_and_does_not_outrun_time() {
         let clock = CausalClock::new();
         clock.raise(5_020);
-        for _ in 0..1000 {
-            assert_eq!(
-                (clock.divide(5_000), clock.moment_at(5_000)),
-                (5_020, 5_021)
-            );
+        for call in 0..1000 {
+            let moment_ms = 5_020 + call.min(STEPS_IN_A_ROW - 1);
+            assert_eq!(clock.divide(5_000), moment_ms);
+            assert_eq!(clock.moment_at(5_000), moment_ms + 1);
         }
     }
 }

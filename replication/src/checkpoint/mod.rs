@@ -58,7 +58,7 @@ const END: u32 = u32::MAX;
 pub struct CheckpointHeader {
     /// The last log index whose effects are included.
     pub index: LogIndex,
-    /// The log's time at that index, in milliseconds.
+    /// The log's time at that index in milliseconds, or the latest moment of its entries if that is later.
     pub log_time_ms: u64,
     pub group: GroupId,
     /// The configuration of the group at that index.

@@ -52,11 +52,7 @@ fn run_all(client: &mut Lines, lines: &[&str]) {
 
 /// A moment after all that this client has done, and before all that it does next.
 fn moment(client: &mut Lines) -> String {
-    // Writes of the same millisecond may fall on either side: see the limits in restore.md.
-    let leave_millisecond = || std::thread::sleep(std::time::Duration::from_millis(3));
-    leave_millisecond();
     let reply = client.call("SNAPSHOT MOMENT");
-    leave_millisecond();
     reply.split_once('|').unwrap().1.to_owned()
 }
 

@@ -3,7 +3,7 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -72,6 +72,8 @@ pub struct Shared {
     pub(super) readers: ReaderPort,
     /// They get each entry after it is executed, under the lock of the state.
     pub(super) taps: LogTaps,
+    /// The latest moment of the entries that this run has applied; written under the same lock.
+    pub(super) moment_ms: AtomicI64,
 }
 
 impl Shared {
@@ -104,6 +106,7 @@ impl Shared {
             hooks,
             standby: Arc::default(),
             taps: LogTaps::default(),
+            moment_ms: AtomicI64::new(0),
         }
     }
 

@@ -1,5 +1,6 @@
 //! What a backup reads of a group: new entries from a tap, and earlier ones from the log.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -18,6 +19,9 @@ impl Shared {
     #[inline]
     pub(super) fn note_moment(&self, entry: &[u8]) -> i64 {
         let moment_ms = moment_of(entry);
+        if moment_ms > self.moment_ms.load(Ordering::Relaxed) {
+            self.moment_ms.store(moment_ms, Ordering::Relaxed);
+        }
         if let Some(clock) = self.hooks.causal_clock {
             clock.raise(moment_ms);
         }

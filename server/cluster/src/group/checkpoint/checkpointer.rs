@@ -371,7 +371,7 @@ impl Group {
         self.checkpoints
             .started_ms
             .store(clock_ms(), Ordering::Release);
-        let (frozen, changes, log_bytes, memory_bytes) = {
+        let (frozen, moment_ms, changes, log_bytes, memory_bytes) = {
             // Changes are counted under the state's lock; the log may be a little ahead.
             let state = self.shared.state.read();
             if self.shared.lacks_keys() {
@@ -381,13 +381,15 @@ impl Group {
             let changes = self.shared.totals.changes.load(Ordering::Relaxed);
             let log_bytes = self.shared.totals.log_bytes.load(Ordering::Relaxed);
             let memory_bytes = state.keyspace.memory_bytes() as u64;
-            (FrozenState::of(&state), changes, log_bytes, memory_bytes)
+            let moment_ms = self.shared.moment_ms.load(Ordering::Relaxed);
+            let frozen = FrozenState::of(&state);
+            (frozen, moment_ms, changes, log_bytes, memory_bytes)
         };
         let (index, keys) = (frozen.applied, frozen.len());
         let created_at_ms = clock_ms();
         let header = CheckpointHeader {
             index,
-            log_time_ms: frozen.time_ms as u64,
+            log_time_ms: frozen.time_ms.max(moment_ms) as u64,
             group: self.id,
             configuration: frozen.configuration,
             content_version: frozen.content_version(),

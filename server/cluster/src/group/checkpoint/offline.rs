@@ -159,9 +159,8 @@ impl StoppedNode {
         for it in listed.into_iter().filter(|it| it.index >= trimmed) {
             match CheckpointReader::open(&it.path) {
                 Ok((header, _)) => points.push(StartingPoint {
-                    moment_ms: self
-                        .moment_at(group, it.index)
-                        .unwrap_or(header.log_time_ms as i64),
+                    moment_ms: (self.moment_at(group, it.index).unwrap_or(0))
+                        .max(header.log_time_ms as i64),
                     path: Some(it.path),
                 }),
                 Err(error) => *refused += &format!("; {error}"),

@@ -140,9 +140,8 @@ impl EntryBuilder {
         }
         let (origin, sequence, floor) = draft.own;
         let mut own = writer.proposal(origin, sequence, floor);
-        // A genesis or a seal must be the first item, and nothing of another group has led to it.
-        let Housekeeping { genesis, seal, .. } = draft.housekeeping;
-        let may_lead = head.level >= Level::V7 && genesis.is_none() && seal.is_none();
+        // A seal is the only item of its entry, and changes no key.
+        let may_lead = head.level >= Level::V7 && draft.housekeeping.seal.is_none();
         if let Some(clock) = shared.hooks.causal_clock.filter(|_| may_lead)
             && let lead_ms @ 1.. = clock.moment_at(head.time_ms).abs_diff(head.time_ms)
         {

@@ -8,7 +8,7 @@
 //!           | TRANSACTION watched* command*         all or nothing after the watches are checked
 //!           | EXPIRE limit                          remove expired keys
 //!           | EVICT database key                    evict a key to free memory
-//!           | GENESIS databases hash-seed group     the first item of every log
+//!           | GENESIS databases hash-seed group     begins every log
 //!           | SEAL configuration members            the next membership of the group
 //!           | DIGEST index digest u64               digest of the state
 //!           | REFUSE_GROWTH                         refuse proxied items that need memory
