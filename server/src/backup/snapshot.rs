@@ -14,6 +14,7 @@ use bailiwick_keyspace::Frozen;
 use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::rdb::file::put;
 use bailiwick_keyspace::rdb::{self, Crc};
+use bailiwick_replication::Level;
 use bailiwick_state_machine::authority::Place;
 use bailiwick_state_machine::commands::{CommandError, dump_libraries};
 use bailiwick_state_machine::state::State;
@@ -44,22 +45,17 @@ pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
 /// # Errors
 /// A group has no leader.
 pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
-    // A read that groups of every level answer, though not at the end of a move.
-    groups
-        .iter()
-        .try_for_each(|it| catch_up_by(core, it, &[b"FUNCTION", b"DUMP"]))
-}
-
-/// Like [`catch_up`] for one group, by this read.
-pub(super) fn catch_up_by(
-    core: &NodeCore,
-    group: &Group,
-    read: &[&[u8]],
-) -> Result<(), CommandError> {
-    internal_request::run(core, group.id(), read)
-        .map_err(|failure| CommandError::composed(failure.to_string()))?;
-    // Otherwise another member has answered.
-    group.standing().serves().then_some(()).ok_or(BEHIND)
+    let read: &[&[u8]] = match core.host().is_some_and(|it| it.lowest_level() < Level::V6) {
+        true => &[b"FUNCTION", b"DUMP"],
+        // Unlike that one, it is not held up by a move or a lock.
+        false => &[b"_COPIES"],
+    };
+    groups.iter().try_for_each(|group| {
+        internal_request::run(core, group.id(), read)
+            .map_err(|failure| CommandError::composed(failure.to_string()))?;
+        // Otherwise another member has answered.
+        group.standing().serves().then_some(()).ok_or(BEHIND)
+    })
 }
 
 /// Calls `look` while none of the groups can change. Blocks.

@@ -17,7 +17,7 @@ use bailiwick_state_machine::policy::Within;
 use bailiwick_state_machine::state::decode_head;
 
 use super::content::{OpenContent, SnapshotContent, position_of, refused};
-use super::snapshot::{catch_up_by, own_groups};
+use super::snapshot::{catch_up, own_groups};
 use crate::clock;
 
 /// A stream that this node has.
@@ -150,8 +150,7 @@ impl TappedStream {
         let sealed = Moment(now_ms.max(clock.moment_at(now_ms) - 1)).max(at_least);
         // The leader hears of this with the read. So all that follows from a later entry is after the seal.
         clock.raise(sealed.0 + 1);
-        // No move or lock holds this read up.
-        catch_up_by(core, group, &[b"_COPIES"]).map_err(refused)?;
+        catch_up(core, std::slice::from_ref(group)).map_err(refused)?;
         let (state, tuning) = (group.state(), group.tuning());
         if state.keyspace.databases() == 0 {
             return Err(refused("the group has no entry yet"));
