@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::{Head, StreamId, USERS, Users, numbers};
+use crate::layout::{Head, StreamId, USERS, Users, UsersName};
 use crate::moment::Moment;
 use crate::repository::Repository;
 
@@ -127,26 +127,40 @@ impl Catalog {
     /// The users that a node had at a moment, or else the first that were recorded.
     ///
     /// # Errors
-    /// The target fails, or the object is damaged.
+    /// The target fails, or the object is damaged, or may be one that is missing.
     pub fn users(&self, at: Moment) -> Result<Users, Error> {
+        let all = self.user_objects()?;
+        let before = all.range(..=at).next_back();
+        let since = before.map_or(Moment(0), |it| *it.0);
+        // Several in a row may be lost, so one that is named after this moment counts, too.
+        let next = all.range(since..).find(|it| *it.0 > at);
+        let until = next.map_or(Moment::END, |it| *it.0);
+        let heads = self.generations(StreamId::ROOT).iter();
+        let mut named = (heads.map(|it| (&it.repository, it.head.users)))
+            .chain(all.values().map(|it| (it.0, it.1.previous)));
+        if let Some((repository, lost)) = named.find(|it| since < it.1 && it.1 < until) {
+            return Err(repository.damage(&format!("{USERS}/{:020}", lost.0), "is missing"));
+        }
+        match before.or(next) {
+            Some((_, (repository, name))) => repository.get_json(&name.to_string()),
+            None => Err(self.repositories[0].damage(USERS, "is missing")),
+        }
+    }
+
+    pub(crate) fn user_objects(&self) -> Result<BTreeMap<Moment, (&Repository, UsersName)>, Error> {
         let mut all = BTreeMap::new();
         for repository in &self.repositories {
             for name in repository.list(USERS)? {
-                all.extend(numbers(&name).map(|[ms]| (Moment(ms as i64), (repository, name))));
+                all.extend(UsersName::parse(&name).map(|it| (it.moment, (repository, it))));
             }
         }
-        let found = all.range(..=at).next_back().or(all.first_key_value());
-        for generation in self.generations(StreamId::ROOT) {
-            let last = generation.head.users;
-            if last <= at && found.is_some_and(|it| *it.0 < last) {
-                let name = format!("{USERS}/{:020}", last.0);
-                return Err(generation.repository.damage(&name, "is missing"));
-            }
-        }
-        match found {
-            Some((_, (repository, name))) => repository.get_json(&format!("{USERS}/{name}")),
-            None => Err(self.repositories[0].damage(USERS, "is missing")),
-        }
+        Ok(all)
+    }
+
+    /// The first moment of the root group.
+    pub(crate) fn earliest(&self) -> Option<Moment> {
+        let generations = self.generations(StreamId::ROOT).iter();
+        generations.filter_map(|it| Some(*it.span()?.start())).min()
     }
 
     /// The groups that existed when the root group was last backed up.

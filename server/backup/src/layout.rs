@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! OWNER                                  the database that may write here
-//! users/<moment>                         its users from then on
+//! users/<moment>[-<previous>]            its users from then on; names the object before it
 //! <stream>/<moment>-<random>/            a generation: a run of a log without a gap
 //!     head                               how far it is complete; the only object that is replaced
 //!     log/<last>-<first>-<moment>        entries, as an `EntryRun` has them
@@ -167,6 +167,32 @@ impl SegmentName {
 impl fmt::Display for SegmentName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "log/{:020}-{}-{}", self.last, self.first, self.moment.0)
+    }
+}
+
+/// The name of an object of users. Each names its predecessor, so that a loss shows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UsersName {
+    pub(crate) moment: Moment,
+    /// 0 for the first.
+    pub(crate) previous: Moment,
+}
+
+impl UsersName {
+    pub(crate) fn parse(name: &str) -> Option<Self> {
+        let numbers = numbers(name).or_else(|| numbers(name).map(|[ms]| [ms, 0]))?;
+        let [moment, previous] = numbers.map(|ms| Moment(ms as i64));
+        Some(Self { moment, previous })
+    }
+}
+
+impl fmt::Display for UsersName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{USERS}/{:020}", self.moment.0)?;
+        match self.previous.0 {
+            0 => Ok(()),
+            ms => write!(f, "-{ms}"),
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::{Head, OWNER, StreamId, USERS, numbers};
+use crate::layout::{Head, OWNER, StreamId, USERS, UsersName, numbers};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::GenerationWriter;
@@ -36,12 +36,11 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
             trim(generation, limit)?;
         }
     }
+    // A snapshot from before the limit needs its users.
+    let limit = catalog.earliest().unwrap_or(Moment(0)).min(limit);
     for repository in &catalog.repositories {
-        let (names, limit) = (repository.list(USERS)?, format!("{:020}", limit.0));
-        if let Some(in_force) = names
-            .iter()
-            .rfind(|it| numbers::<1>(it).is_some() && **it <= limit)
-        {
+        let is_old = |name: &&String| UsersName::parse(name).is_some_and(|it| it.moment <= limit);
+        if let Some(in_force) = repository.list(USERS)?.iter().rfind(is_old) {
             repository.delete_if(USERS, |name| *name < **in_force)?;
         }
     }

@@ -303,6 +303,39 @@ fn no_damaged_object_is_restored_and_verify_knows_what_is_left() {
 }
 
 #[test]
+fn lost_users_are_never_replaced_by_those_of_another_moment() {
+    let (mut world, mut past) = (World::new(), Vec::new());
+    for round in 0..4 {
+        let users = Users::from([("app".to_owned(), round.to_string())]);
+        world.log.write();
+        world
+            .upload()
+            .advance(&mut world.log, Some(&users), KEEP)
+            .unwrap();
+        past.push((Moment(world.log.now_ms), users));
+    }
+    let objects = world.store.objects.0.lock().clone();
+    let names = Vec::from_iter(objects.keys().filter(|it| !it.starts_with("group")));
+    assert_eq!(names.len(), 5);
+    for lost in 0..1 << names.len() {
+        let mut left = objects.clone();
+        for at in (0..names.len()).filter(|at| lost >> at & 1 == 1) {
+            left.remove(names[at]);
+        }
+        *world.store.objects.0.lock() = left;
+        let catalog = world.catalog().unwrap();
+        let found = verify::verify(&catalog, &mut ()).unwrap();
+        assert_eq!(found.damage.is_empty(), lost == 0, "{lost:b}");
+        for (at, users) in &past {
+            assert!(
+                catalog.users(*at).map_or(lost != 0, |it| it == *users),
+                "{lost:b}"
+            );
+        }
+    }
+}
+
+#[test]
 fn pruning_bounds_a_backup_and_spares_one_that_has_stopped() {
     let mut world = World::new();
     let mut upload = world.upload();

@@ -74,7 +74,8 @@ struct Current {
     /// Moment and size of the newest snapshot.
     snapshot: Option<(Moment, u64)>,
     log_bytes: u64,
-    users: Option<(Moment, Users)>,
+    /// The moment of the last object of users, and its content if this upload has written it.
+    users: (Moment, Option<Users>),
     running: Option<JoinHandle<Result<(Moment, u64), Error>>>,
     failure: Option<(Moment, Error)>,
     is_given_up: Arc<AtomicBool>,
@@ -140,13 +141,16 @@ impl Upload {
                 self.repository.place()
             )));
         };
-        if let Some(users) =
-            users.filter(|it| current.users.as_ref().is_none_or(|last| last.1 != **it))
+        if let Some(users) = users
+            && current.users.1.as_ref() != Some(users)
+            && current.users.0 < head.sealed
         {
-            current.writer.put_users(head.sealed, users)?;
-            current.users = Some((head.sealed, users.clone()));
+            current
+                .writer
+                .put_users(head.sealed, current.users.0, users)?;
+            current.users = (head.sealed, Some(users.clone()));
         }
-        head.users = current.users.as_ref().map_or(Moment(0), |it| it.0);
+        head.users = current.users.0;
         let had_snapshot = current.snapshot.is_some();
         current.tend_snapshot(source, head.sealed, keep, &self.permit);
         head.has_snapshot = current.snapshot.is_some();
@@ -277,6 +281,7 @@ fn resume(
     let (repository, folder) = (repository.clone(), generation.folder.clone());
     let mut current = Current::new(GenerationWriter { repository, folder }, index + 1, now);
     current.snapshot = Some((snapshot.moment, manifest.bytes));
+    current.users.0 = head.users;
     // Each entry has a byte at least.
     current.log_bytes = index - snapshot.index;
     Ok(Some(current))
@@ -290,7 +295,7 @@ impl Current {
             reviewed: now,
             snapshot: None,
             log_bytes: 0,
-            users: None,
+            users: (Moment(0), None),
             running: None,
             failure: None,
             is_given_up: Arc::default(),

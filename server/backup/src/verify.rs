@@ -10,7 +10,7 @@ use bailiwick_open::Archive;
 use crate::catalog::{Catalog, Spans, union};
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::StreamId;
+use crate::layout::{OWNER, StreamId};
 use crate::moment::Moment;
 use crate::restore::Watcher;
 use crate::restore::replay::{GroupReplay, Replay};
@@ -44,8 +44,19 @@ pub fn verify(catalog: &Catalog, watcher: &mut dyn Watcher) -> Result<Findings, 
         }
         findings.spans.insert(id, union(good.into_iter()));
     }
-    if !catalog.generations(StreamId::ROOT).is_empty() {
-        findings.note(catalog.users(Moment::END))?;
+    if let Some(earliest) = catalog.earliest() {
+        let later = catalog
+            .user_objects()?
+            .into_keys()
+            .filter(|it| *it > earliest);
+        for at in later.chain([earliest]) {
+            findings.note(catalog.users(at))?;
+        }
+    }
+    let generations = catalog.streams.values().flatten();
+    let used = BTreeMap::from_iter(generations.map(|it| (it.repository.place(), &it.repository)));
+    for repository in used.into_values() {
+        findings.note(repository.get_json::<u64>(OWNER))?;
     }
     Ok(findings)
 }

@@ -3,7 +3,7 @@
 use bailiwick_replication::log_tap::{EntryRun, entries_in};
 
 use crate::error::Error;
-use crate::layout::{Head, Manifest, OWNER, SegmentName, SnapshotName, StreamId, USERS, Users};
+use crate::layout::{Head, Manifest, OWNER, SegmentName, SnapshotName, StreamId, Users, UsersName};
 use crate::moment::Moment;
 use crate::object::random;
 use crate::repository::Repository;
@@ -136,13 +136,13 @@ impl GenerationWriter {
             .put_json(&format!("{}/{name}", self.folder), manifest)
     }
 
-    /// Records the users from a moment on.
+    /// Records the users from a moment on. `previous` is the moment of the last record, or 0.
     ///
     /// # Errors
     /// The target fails.
-    pub fn put_users(&self, moment: Moment, users: &Users) -> Result<(), Error> {
+    pub fn put_users(&self, moment: Moment, previous: Moment, users: &Users) -> Result<(), Error> {
         self.repository
-            .put_json(&format!("{USERS}/{:020}", moment.0), users)
+            .put_json(&UsersName { moment, previous }.to_string(), users)
     }
 }
 

@@ -112,7 +112,7 @@ pub(super) fn capture(
             next = writer.put_log(&EntryRun::new(u64::from_le_bytes(*first), entries.to_vec()))?;
         }
         if let Some(users) = plan.users.as_ref().filter(|_| id == StreamId::ROOT) {
-            writer.put_users(at, users)?;
+            writer.put_users(at, Moment(0), users)?;
         }
         begun.push((writer, number, position, head));
     }

@@ -102,6 +102,9 @@ fn explain(error: object_store::Error) -> io::Error {
     let tag = |name: &str| cause.split_once(&format!("<{name}>"))?.1.split('<').next();
     let text = match tag("Code") {
         Some(code) => format!("{code}: {}", tag("Message").unwrap_or_default()),
+        None if cause.contains("timed out") => {
+            format!("{cause}; a slow target needs a higher AWS_TIMEOUT")
+        }
         None => cause.clone(),
     };
     let text = text.replace(char::is_control, " ");
