@@ -22,6 +22,7 @@ use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::DefaultGuard;
 use tracing_subscriber::field::MakeExt as _;
+use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -171,8 +172,11 @@ where
             .boxed(),
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     };
+    // The client for S3 reports each of its retries. The backup logs their failure once.
+    let quiet = Targets::new().with_default(LevelFilter::TRACE);
+    let quiet = quiet.with_target("object_store", LevelFilter::WARN);
     // The level filter is outermost, so that lines below the level are not even formatted.
-    let subscriber = Registry::default().with(level).with(layer);
+    let subscriber = Registry::default().with(level).with(quiet).with(layer);
     let logging = Logging {
         level: handle,
         output: Output::StandardError,

@@ -11,7 +11,7 @@ use bailiwick_backup::{Repository, verify};
 
 use super::capture::{capture, plan_of};
 use super::progress::size;
-use super::reading::{Reading, open_targets};
+use super::reading::{Reading, no_common_moment, open_targets};
 use super::{Completion, Error};
 use crate::clock::now_ms;
 use crate::config::{BackupArgs, BackupPlace, NodeLogin};
@@ -87,7 +87,7 @@ fn show(catalog: &Catalog, spans: &BTreeMap<StreamId, Spans>) -> Result<Moment, 
     common
         .last()
         .map(|it| *it.end())
-        .ok_or_else(|| Error::Refused(super::reading::NO_COMMON_MOMENT.to_owned()))
+        .ok_or_else(|| no_common_moment(catalog, spans))
 }
 
 fn take(mut place: BackupPlace, login: &NodeLogin) -> Result<Completion, Error> {
@@ -120,10 +120,15 @@ fn take(mut place: BackupPlace, login: &NodeLogin) -> Result<Completion, Error> 
     }
     let bytes: u64 = repositories.iter().map(Repository::written_bytes).sum();
     reading.conclude(&format!(
-        "backup of {} written to {} ({})",
+        "backup of {} written to {} ({}, {})",
         captured.at,
         list_text(&place.targets),
-        size(bytes as f64)
+        size(bytes as f64),
+        if place.key_file.is_empty() {
+            "not encrypted"
+        } else {
+            "encrypted"
+        }
     ));
     Ok(reading.completion())
 }

@@ -1,26 +1,37 @@
 //! [`Reading`]: what the tools that read a backup tell their user.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use bailiwick_backup::catalog::{Catalog, Spans};
+use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
 use bailiwick_backup::{Error as BackupError, Repository};
 use bailiwick_cluster::open::OpenSettings;
 
-use super::Completion;
 use super::progress::Progress;
+use super::{Completion, Error};
 use crate::backup::read_key;
 use crate::config::BackupPlace;
-
-pub(super) const NO_COMMON_MOMENT: &str = "there is no moment that all groups have in common. If \
-    regions or nodes have targets of their own, name them all; restore --partial takes what is there";
 
 /// The progress and the warnings of a run.
 pub(super) struct Reading {
     pub(super) progress: Progress,
     bytes: u64,
     warnings: BTreeSet<String>,
+}
+
+/// The error for a backup whose streams have these spans, and no moment in common.
+pub(super) fn no_common_moment(catalog: &Catalog, spans: &BTreeMap<StreamId, Spans>) -> Error {
+    let missing = spans.iter().filter(|it| it.1.is_empty());
+    let missing =
+        Vec::from_iter(missing.map(|it| format!("; nothing of {}", catalog.title(*it.0))));
+    Error::Refused(format!(
+        "there is no moment that all groups have in common{}. If regions or nodes have targets of \
+         their own, name them all; restore --partial takes what is there",
+        missing.concat()
+    ))
 }
 
 pub(super) fn open_targets(place: &BackupPlace) -> Result<Vec<Repository>, BackupError> {

@@ -23,12 +23,15 @@ impl Node {
         );
     }
 
-    /// Like [`Node::audit`], if the command is FLUSHALL or FLUSHDB.
+    /// Like [`Node::audit`], if the command is FLUSHALL, FLUSHDB or the commit of a restore.
     #[inline]
     pub(crate) fn audit_flush(&self, client: &Client, command: CommandRef, database: usize) {
         match command.fan_out {
             FanOut::Flush if command.name == "flushall" => self.audit(client, command, "all keys"),
             FanOut::Flush => self.audit(client, command, &format!("database {database}")),
+            FanOut::Stage if command.name == "stagecommit" => {
+                self.audit(client, command, "the keys of a restore")
+            }
             _ => {}
         }
     }

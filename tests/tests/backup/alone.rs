@@ -96,6 +96,26 @@ fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
         0,
         "PREFIX SET \"doc:\" FEED",
     );
+    let (other, at) = (server::start(&[]).unwrap(), moment(client));
+    expect_tool(
+        &[
+            "restore",
+            &target,
+            "--at",
+            &at,
+            "--to",
+            &other.port().to_string(),
+        ],
+        0,
+        "FEED",
+    );
+    let unread = other
+        .lines()
+        .call("XREADGROUP GROUP mirror one STREAMS changes >");
+    assert!(
+        unread.contains("start") && !unread.contains("doc:1"),
+        "{unread}"
+    );
 }
 
 #[test]
@@ -109,7 +129,8 @@ fn a_restore_neither_evicts_keys_nor_falls_back_to_older_users() {
         client,
         &[
             "ACL SETUSER app on",
-            "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru",
+            "CONFIG SET maxmemory 5mb maxmemory-policy allkeys-lru",
+            "SETRANGE large 3000000 x",
         ],
     );
     // A round that is under way may have read the users before.
@@ -119,11 +140,17 @@ fn a_restore_neither_evicts_keys_nor_falls_back_to_older_users() {
         1,
         "could be evicted",
     );
+    run_all(client, &["CONFIG SET maxmemory 1gb"]);
+    expect_tool(
+        &["restore", &target, "--at", "latest", "--to", &port],
+        0,
+        "1 keys",
+    );
     drop(node);
     let users = fs::read_dir(Path::new(&target).join("users")).unwrap();
     let newest = users.map(|it| it.unwrap().path()).max().unwrap();
     fs::remove_file(&newest).unwrap();
-    expect_tool(&["backup", "verify", &target], 3, newest.to_str().unwrap());
+    expect_tool(&["backup", "verify", &target], 3, "users/0");
 }
 
 #[test]

@@ -22,6 +22,23 @@ use crate::node_client::{NodeClient, NodeError};
 /// Maximum wait for a new prefix to reach its group.
 const ARRIVAL: Duration = Duration::from_secs(10);
 
+/// When a rule is set. Those that place keys come first. A feed that is set afterwards finds its
+/// stream, with its entries and consumer groups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RuleTime {
+    BeforeKeys,
+    AfterKeys,
+}
+
+impl RuleTime {
+    fn of(rule: &[u8]) -> Self {
+        match rule {
+            b"WITHIN" | b"EACH" => Self::BeforeKeys,
+            _ => Self::AfterKeys,
+        }
+    }
+}
+
 /// Whether the database had anything that a node alone cannot have.
 pub(super) fn needs_cluster(image: &Image) -> bool {
     !homes(image).is_empty()
@@ -118,6 +135,16 @@ pub(super) fn restore_prefixes(
             }
         }
     }
+    restore_rules(client, image, RuleTime::BeforeKeys, reading)?;
+    check_residency(client, image)
+}
+
+pub(super) fn restore_rules(
+    client: &mut NodeClient,
+    image: &Image,
+    time: RuleTime,
+    reading: &mut Reading,
+) -> Result<(), Error> {
     for (prefix, policy) in image
         .root()
         .authority
@@ -127,12 +154,14 @@ pub(super) fn restore_prefixes(
     {
         for rule in policy.rules() {
             // The regions of a new cluster may have other names.
-            if rule[0] != b"WITHIN" || !is_confined(client, prefix)? {
+            if RuleTime::of(&rule[0]) == time
+                && (rule[0] != b"WITHIN" || !is_confined(client, prefix)?)
+            {
                 order(client, "SET", prefix, rule, reading)?;
             }
         }
     }
-    check_residency(client, image)
+    Ok(())
 }
 
 /// Keys that were confined to regions go only where they are confined again.

@@ -15,7 +15,7 @@ use crate::acl;
 use crate::clock::now_ms;
 use crate::config::RestoreArgs;
 use crate::import_export::Error;
-use crate::import_export::reading::{NO_COMMON_MOMENT, Reading, open_targets};
+use crate::import_export::reading::{Reading, no_common_moment, open_targets};
 
 /// A moment that is this close to now may still be on its way to the target.
 const UPLOAD_DELAY: Duration = Duration::from_secs(8);
@@ -49,7 +49,7 @@ pub(super) fn read(
         .map_or_else(|| latest(&catalog, args.accepts_gaps, reading), Ok)?;
     let at = announce(at, reading);
     let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
-    let image = image.map_err(|error| explain(error, &catalog, at, reading))?;
+    let image = image.map_err(|error| explain(error, &catalog, at, args.accepts_gaps, reading))?;
     let users = match catalog.users(at) {
         Err(error) if error.is_damage() => {
             reading.warn(format_args!(
@@ -121,11 +121,17 @@ fn latest(catalog: &Catalog, accepts_gaps: bool, reading: &mut Reading) -> Resul
             reading.progress.say(&format!("note: the backup of {behind} ends first; others reach {newest}, which --partial takes"));
             Ok(at)
         }
-        None => Err(Error::Refused(NO_COMMON_MOMENT.to_owned())),
+        None => Err(no_common_moment(catalog, &spans)),
     }
 }
 
-fn explain(error: BackupError, catalog: &Catalog, at: Moment, reading: &mut Reading) -> Error {
+fn explain(
+    error: BackupError,
+    catalog: &Catalog,
+    at: Moment,
+    is_partial: bool,
+    reading: &mut Reading,
+) -> Error {
     let advice = match &error {
         BackupError::Damaged { .. } => {
             reading
@@ -136,6 +142,7 @@ fn explain(error: BackupError, catalog: &Catalog, at: Moment, reading: &mut Read
                 Err(_) => "bailiwick backup verify finds the last good moment".to_owned(),
             }
         }
+        BackupError::Uncovered(_) if is_partial => nearest(&catalog.spans()[&StreamId::ROOT], at),
         BackupError::Uncovered(_) => {
             nearest(&catalog.common(&catalog.spans()), at) + ". --partial takes what is there"
         }

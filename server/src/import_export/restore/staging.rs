@@ -3,6 +3,7 @@
 //! `docs/internals/staging.md` has the other side. The id of a restore is a number that rises, followed
 //! by a hash of what is restored. So a second run of the same restore finds the keys of the first.
 
+use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
 use bailiwick_backup::moment::Moment;
@@ -23,6 +24,8 @@ const BATCH_BYTES: usize = 2 << 20;
 const HASH_BITS: u32 = 29;
 /// Time for which a step is repeated while a group has no leader, or keys are moving.
 const PATIENCE: Duration = Duration::from_secs(30);
+/// Time after which the user is told why.
+const SILENCE: Duration = Duration::from_secs(2);
 
 pub(super) struct Staging<'a> {
     client: &'a mut NodeClient,
@@ -230,10 +233,13 @@ fn ask(client: &mut NodeClient, command: &str, prefix: &[u8]) -> Result<i64, Nod
 
 /// Repeats a step that may be taken twice, while its error is one that passes.
 pub(super) fn patiently<T>(mut step: impl FnMut() -> Result<T, NodeError>) -> Result<T, NodeError> {
-    let until = Instant::now() + PATIENCE;
+    let (began, mut is_silent) = (Instant::now(), true);
     loop {
         match step() {
-            Err(error) if is_passing(&error) && Instant::now() < until => {
+            Err(error) if is_passing(&error) && began.elapsed() < PATIENCE => {
+                if began.elapsed() > SILENCE && std::mem::take(&mut is_silent) {
+                    let _ = writeln!(io::stderr(), "{error}; trying for {PATIENCE:?}");
+                }
                 std::thread::sleep(Duration::from_millis(200))
             }
             outcome => return outcome,
