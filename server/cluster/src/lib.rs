@@ -27,6 +27,8 @@ pub mod group_replicas;
 pub mod handoff;
 pub mod health;
 pub mod joining;
+pub mod limit_sharing;
+pub mod limits;
 pub mod near;
 pub mod node_core;
 pub mod node_key;

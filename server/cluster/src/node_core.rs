@@ -54,6 +54,8 @@ pub struct NodeCore {
     pub surveys: crate::directory::Surveys,
     /// The rules of prefixes.
     pub policies: Arc<NodePolicies>,
+    /// The requests of limited prefixes, and what other nodes use of their limits.
+    pub limits: crate::limits::NodeLimits,
     place: OnceLock<Place>,
     /// Set once the node's log is open.
     cluster_node: Arc<OnceLock<Arc<ClusterNode>>>,
@@ -100,6 +102,7 @@ impl NodeCore {
             near: Arc::default(),
             remote: Arc::default(),
             policies: Arc::default(),
+            limits: crate::limits::NodeLimits::default(),
             surveys: crate::directory::Surveys::default(),
             remembered_databases: AtomicUsize::new(0),
             cluster_node,

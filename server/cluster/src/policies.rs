@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
 use bailiwick_replication::GroupId;
@@ -12,6 +13,8 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct NodePolicies {
     newest: ArcSwap<Policies>,
+    /// True once there has been a rule `MAXOPS`.
+    may_limit_rates: AtomicBool,
     /// The versions that groups are known to have logged.
     logged: Mutex<BTreeMap<GroupId, u64>>,
 }
@@ -23,8 +26,16 @@ impl NodePolicies {
         self.newest.load()
     }
 
+    /// Whether there may be a rule `MAXOPS`. It costs less than a look at the policies.
+    #[inline]
+    pub fn may_limit_rates(&self) -> bool {
+        self.may_limit_rates.load(Ordering::Relaxed)
+    }
+
     /// Puts these in force, unless newer ones are.
     pub fn install(&self, policies: Policies) {
+        self.may_limit_rates
+            .fetch_or(!policies.rate_limits().is_empty(), Ordering::Relaxed);
         let policies = Arc::new(policies);
         self.newest
             .rcu(|present| std::cmp::max_by_key(present, &policies, |it| it.version()).clone());

@@ -13,6 +13,12 @@ use super::Entry;
 /// Initial counter of a new key, high enough that the key is not evicted before it can be used.
 const LFU_INITIAL: u8 = 5;
 
+/// Redis's defaults, for prefixes that count frequencies on a node that does not.
+const USUAL_FREQUENCY: AccessPolicy = AccessPolicy::Frequency {
+    log_factor: 10,
+    decay_minutes: 1,
+};
+
 /// How accesses are recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub enum AccessPolicy {
@@ -47,6 +53,20 @@ impl AccessClock {
             policy,
             now_s: (now_ms / 1000) as u32,
             random: Cell::new(random),
+        }
+    }
+
+    /// Returns a clock with the same time that records frequencies, or else the last access.
+    pub(crate) fn recording(&self, counts_frequency: bool) -> Self {
+        let policy = match (counts_frequency, self.policy) {
+            (false, _) => AccessPolicy::Recency,
+            (true, AccessPolicy::Recency) => USUAL_FREQUENCY,
+            (true, own) => own,
+        };
+        Self {
+            policy,
+            now_s: self.now_s,
+            random: Cell::new(self.random()),
         }
     }
 
@@ -95,18 +115,26 @@ impl AccessClock {
         }
     }
 
-    /// Returns the seconds since the last access; meaningful under [`AccessPolicy::Recency`].
+    /// Returns the seconds since the last access, in whole minutes if frequencies are recorded.
     #[must_use]
     pub fn idle_s(&self, entry: &Entry) -> u32 {
+        if self.counts_frequency() {
+            return 60 * self.idle_minutes(entry.access());
+        }
         // If the clock was set back, the age must not become a century.
         let age_s = self.now_s.wrapping_sub(entry.access());
         if age_s > u32::MAX / 2 { 0 } else { age_s }
     }
 
-    /// Returns the access count after decay; meaningful under [`AccessPolicy::Frequency`].
+    /// Returns the access count after decay. If none is recorded, it is that of a key used once.
     #[must_use]
     pub fn frequency(&self, entry: &Entry) -> u8 {
-        self.decayed(entry.access())
+        match self.policy {
+            AccessPolicy::Frequency { .. } => self.decayed(entry.access()),
+            AccessPolicy::Recency => {
+                u32::from(LFU_INITIAL).saturating_sub(self.idle_s(entry) / 60) as u8
+            }
+        }
     }
 
     /// Whether frequencies are recorded.
@@ -132,11 +160,15 @@ impl AccessClock {
         let AccessPolicy::Frequency { decay_minutes, .. } = self.policy else {
             return 0;
         };
-        let minutes = (self.now_minutes().wrapping_sub(access >> 8)) & 0xffff;
-        // Another thread or replica may be in the next minute already.
-        let minutes = if minutes == 0xffff { 0 } else { minutes };
+        let minutes = self.idle_minutes(access);
         let periods = minutes.checked_div(decay_minutes).unwrap_or(0);
         (access as u8).saturating_sub(periods.min(255) as u8)
+    }
+
+    fn idle_minutes(&self, access: u32) -> u32 {
+        let minutes = (self.now_minutes().wrapping_sub(access >> 8)) & 0xffff;
+        // Another thread or replica may be in the next minute already.
+        if minutes == 0xffff { 0 } else { minutes }
     }
 
     fn now_minutes(&self) -> u32 {

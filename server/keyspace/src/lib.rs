@@ -19,6 +19,7 @@
 )]
 
 mod access;
+mod account_sampler;
 mod awaited;
 mod cache;
 mod canonical_int;
@@ -38,6 +39,7 @@ pub mod injected_bug;
 mod int_set;
 mod key_hash;
 mod layout;
+mod ledger;
 pub mod list;
 mod listing;
 mod packed;
@@ -51,6 +53,7 @@ mod same_bytes;
 mod sampler;
 #[cfg(test)]
 mod samples;
+mod scopes;
 mod segment;
 mod set;
 pub mod slot_range;
@@ -60,6 +63,7 @@ mod table;
 mod value;
 
 pub use access::{AccessClock, AccessPolicy};
+pub use account_sampler::AccountSampler;
 pub use awaited::Awaited;
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
@@ -72,6 +76,7 @@ pub use garbage::Garbage;
 pub use hash::{Hash, HashField, HashRef};
 pub use key_hash::KeyHash;
 pub use layout::{Layout, Threshold, Thresholds};
+pub use ledger::{Account, AccountRule, AccountShare, AccountUsage, Ledger};
 pub use list::List;
 pub use listing::{FrozenKeyspace, FrozenPartition};
 pub use packed::Parts;
@@ -82,6 +87,7 @@ pub use prefetch::LOOK_AHEAD;
 pub use prefix_map::PrefixMap;
 pub use same_bytes::same_bytes;
 pub use sampler::Sampler;
+pub use scopes::{Scope, Scopes, child_at};
 pub use segment::{SEGMENT_MAX_ENTRIES, Segment, SharedSegment};
 pub use set::{Member, Set};
 pub use slot_range::{RangeMap, SlotRange};

@@ -178,6 +178,12 @@ impl Table {
         self.segments[self.segment_index(hash)].get(hash, key)
     }
 
+    /// Returns an entry whose key has this hash.
+    pub(crate) fn with_hash(&self, hash: KeyHash) -> Option<&Entry> {
+        self.segment(hash)
+            .find(hash, |entry| self.hash(entry.key()) == hash)
+    }
+
     /// Returns the segment and the hash of a key.
     #[inline(always)]
     pub(crate) fn locate(&self, key: &[u8]) -> (&Segment, KeyHash) {

@@ -55,6 +55,14 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
                 plan::write(&plan, out);
             }
         }
+        RemoteRequest::Limits(report) => {
+            let now_ns = bailiwick_cluster::group::clock::boot_ns();
+            if member_of(ROOT_GROUP).is_some_and(|root| root.standing().leads())
+                && let Some(answer) = node.core.limits.board.lock().post(&report, now_ns)
+            {
+                out.bulk(&answer);
+            }
+        }
         RemoteRequest::Placement => {
             if let Some(root) = member_of(ROOT_GROUP)
                 && let Some(state) = root.state_unless_held()

@@ -173,23 +173,9 @@ pub(super) fn choose(text: &str, words: &'static [&'static str]) -> Result<usize
     found.ok_or(Invalid::Choice(words))
 }
 
-/// Parses a number of bytes: digits and a unit. As in Redis, `k`, `m` and `g` are powers of 1000,
-/// `kb`, `mb` and `gb` powers of 1024, in any case.
+/// Parses a number of bytes, with the units of Redis.
 pub(super) fn parse_memory(text: &str) -> Result<u64, Invalid> {
-    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-    let (number, unit) = text.split_at(digits);
-    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return Err(Invalid::Memory),
-    };
-    let number: u64 = number.parse().map_err(|_| Invalid::Memory)?;
-    number.checked_mul(factor).ok_or(Invalid::Memory)
+    bailiwick_state_machine::policy::parse_bytes(text).ok_or(Invalid::Memory)
 }
 
 /// Joins words as `a, b or c`.

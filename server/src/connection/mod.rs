@@ -152,6 +152,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         last_batch: LastBatch::default(),
         meter: Meter::of(worker),
         trace: None,
+        throttled: None,
     };
     let task = tokio::task::spawn_local(current_span::scope(connection.run()));
     client.set_abort(task.abort_handle());
@@ -223,6 +224,8 @@ pub(crate) struct Connection {
     meter: Option<Box<Meter>>,
     /// The span of the running requests, if they are traced.
     trace: Option<Box<BatchTrace>>,
+    /// `None` if `MAXOPS` lets all requests of the batch run.
+    throttled: Option<Box<execute::Throttled>>,
 }
 
 impl Drop for Connection {

@@ -12,6 +12,7 @@ mod cluster;
 mod commands;
 mod exposition;
 mod groups;
+mod limits;
 mod open;
 mod planner;
 mod readers;
@@ -60,6 +61,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     transactions::write(node, &mut out);
     readers::write(node, &mut out);
     backup::write(node, &mut out);
+    limits::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(RESIDENCY, node);

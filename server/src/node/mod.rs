@@ -13,6 +13,7 @@ mod error_counts;
 mod following;
 pub mod key_sizes;
 mod key_turns;
+pub(crate) mod limit_figures;
 mod monitor;
 mod pause;
 pub mod prefix_stats;

@@ -1,12 +1,13 @@
-//! The rules of prefixes in the status, each with its readers.
+//! The rules of prefixes in the status, each with its readers and the use of its limits.
 
 use bailiwick_state_machine::policy::Policy;
 use serde::{Deserialize, Serialize};
 
 use super::report::PREFIXES_MAX;
 use super::snapshot::ClusterStatus;
-use super::text::{prefix_id, prefix_name};
+use super::text::{prefix_id, prefix_name, size};
 use crate::node::Node;
+use crate::node::limit_figures::LimitFigures;
 
 /// A prefix with rules of its own.
 #[derive(Serialize, Deserialize)]
@@ -18,6 +19,19 @@ pub(crate) struct PolicyStatus {
     /// The options of `PREFIX SET` that set its rules.
     pub(crate) policy: String,
     pub(crate) readers: Vec<ReaderStatus>,
+    /// The sums over all nodes; `None` without limits.
+    #[serde(default)]
+    pub(crate) limits: Option<LimitFigures>,
+    /// The same for people.
+    #[serde(default)]
+    pub(crate) usage: String,
+}
+
+impl PolicyStatus {
+    /// Whether some of its keys cannot be written for `MAXMEMORY`.
+    pub(crate) fn is_full(&self) -> bool {
+        self.limits.is_some_and(|it| it.full > 0)
+    }
 }
 
 /// The reader of one group in one region.
@@ -36,8 +50,16 @@ pub(super) fn of(node: &Node, status: &ClusterStatus) -> Vec<PolicyStatus> {
     let describe = |(prefix, policy): (&[u8], &Policy)| {
         let name = prefix_name(prefix);
         let regions = policy.readers.as_ref().map(|it| &it.regions);
+        let id = prefix_id(prefix);
+        let reported = status
+            .nodes
+            .iter()
+            .filter_map(|it| it.report.as_ref()?.limits.get(&id));
+        let limits = reported.copied().reduce(LimitFigures::plus);
         PolicyStatus {
-            id: prefix_id(prefix),
+            id,
+            limits,
+            usage: limits.map_or_else(String::new, |it| usage(policy, it)),
             policy: policy.to_string(),
             readers: regions.map_or_else(Vec::new, |it| readers(status, &name, it)),
             name,
@@ -45,6 +67,20 @@ pub(super) fn of(node: &Node, status: &ClusterStatus) -> Vec<PolicyStatus> {
     };
     let policies = node.core.policies();
     policies.iter().take(PREFIXES_MAX).map(describe).collect()
+}
+
+fn usage(policy: &Policy, it: LimitFigures) -> String {
+    let memory = policy
+        .limits
+        .memory_bytes
+        .map(|_| format!("{}, {} evicted", size(it.used_bytes), it.evicted_keys));
+    let ops = policy.limits.ops.map(|_| {
+        format!(
+            "{} delayed, {} refused",
+            it.delayed_requests, it.refused_requests
+        )
+    });
+    Vec::from_iter(memory.into_iter().chain(ops)).join(", ")
 }
 
 fn readers(status: &ClusterStatus, name: &str, regions: &[String]) -> Vec<ReaderStatus> {

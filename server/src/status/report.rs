@@ -17,6 +17,7 @@ use super::spread::{self, RangesReport};
 use super::text::prefix_id;
 use crate::backup::BackupReport;
 use crate::config::EvictionPolicy;
+use crate::node::limit_figures::LimitFigures;
 use crate::node::{Node, system};
 use crate::residency::breaches;
 
@@ -46,6 +47,9 @@ pub(crate) struct NodeReport {
     pub(crate) groups: Vec<GroupReport>,
     /// This node's copies of each open prefix.
     pub(crate) open: ByPrefix<CopiesReport>,
+    /// Of this node's clients, and the groups that it leads.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) limits: ByPrefix<LimitFigures>,
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
@@ -171,6 +175,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         .iter()
         .map(|it| it.processed.load(Ordering::Relaxed));
     let placement = placement(node);
+    let limits = node.limit_figures(|group| group.standing().leads());
     NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         uptime_ms: node.started.elapsed().as_millis() as u64,
@@ -189,6 +194,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         traffic: traffic(node, &prefixes),
         groups,
         open: of_open_prefixes(node),
+        limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
         breaches: breaches::of(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),

@@ -26,7 +26,7 @@ const NODE_HEADINGS: &[&str] = &[
 const GROUP_HEADINGS: &[&str] = &["GROUP", "LEADER", "MEMBERS", "RULE", "KEYS", "SIZE"];
 const PREFIX_HEADINGS: &[&str] = &["PREFIX", "HOME", "KEYS", "SIZE", "STATE"];
 const SLOT_HEADINGS: &[&str] = &["SPREAD PREFIX", "SLOTS", "GROUP", "KEYS", "SIZE", "STATE"];
-const POLICY_HEADINGS: &[&str] = &["KEYS UNDER", "RULES", "READERS"];
+const POLICY_HEADINGS: &[&str] = &["KEYS UNDER", "RULES", "READERS", "USE"];
 const STEP_HEADINGS: &[&str] = &["STEP", "STATE", "REASON"];
 
 /// Returns the whole text.
@@ -65,8 +65,9 @@ fn policies(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
             it.name.clone(),
             it.policy.clone(),
             Vec::from_iter(it.readers.iter().map(reader)).join("; "),
+            it.usage.clone(),
         ],
-        has_trouble: it.readers.iter().any(|it| it.age_ms.is_none()),
+        has_trouble: it.is_full() || it.readers.iter().any(|it| it.age_ms.is_none()),
     };
     match Vec::from_iter(status.policies.iter().map(row)) {
         rows if rows.is_empty() => Vec::new(),

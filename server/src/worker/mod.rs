@@ -278,6 +278,7 @@ async fn remove_expired(worker: Rc<Worker>) {
     let mut proposal = ticket.proposal();
     loop {
         tokio::time::sleep(worker.node.core.pace(EXPIRE_EVERY)).await;
+        bailiwick_cluster::limit_sharing::tend(&worker.node.core);
         let enabled = worker.node.active_expire.load(Ordering::Relaxed);
         let paused = worker.node.pause.until_ms(true, clock::now_ms()).is_some();
         if !enabled || paused {
@@ -290,6 +291,7 @@ async fn remove_expired(worker: Rc<Worker>) {
         for group in groups {
             proposal = remove_expired_of(&group, &ticket, proposal).await;
             proposal = shrink(&group, &ticket, proposal).await;
+            proposal = keep_limits(&group, &ticket, proposal).await;
         }
     }
 }
@@ -334,6 +336,19 @@ async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> 
     // Without progress it ends for now: writers that keep up with it evict by themselves.
     while (target.saturating_add(1)..before).contains(&group.memory_bytes()) && group.can_evict() {
         before = group.memory_bytes();
+        proposal.request.target = group.id().into();
+        proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
+        proposal = ticket.submit(proposal).await;
+        proposal.request.items.clear();
+        tokio::task::yield_now().await;
+    }
+    proposal
+}
+
+/// Like [`shrink`], for the limits of prefixes. Other groups have their turn after a few entries.
+async fn keep_limits(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> Box<Proposal> {
+    const ENTRIES_MAX: usize = 4;
+    for _ in (0..ENTRIES_MAX).take_while(|_| group.has_limits_to_keep()) {
         proposal.request.target = group.id().into();
         proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;

@@ -82,6 +82,9 @@ const PREFIX_KEYS: &[&str] = &[
     "feed",
     "maxlen",
     "values",
+    "maxmemory",
+    "maxmemory-policy",
+    "maxops",
 ];
 
 /// Parses the cluster that a text describes, or returns all faults.

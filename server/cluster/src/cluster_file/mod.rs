@@ -360,6 +360,16 @@ impl PrefixEntry {
                 table["follow"] = value(i64::from(seconds));
             }
         }
+        let limits = self.policy.limits;
+        if let Some(bytes) = limits.memory_bytes {
+            table["maxmemory"] = value(bytes.to_string());
+        }
+        if let Some(eviction) = limits.eviction {
+            table["maxmemory-policy"] = value(eviction.name());
+        }
+        if let Some(ops) = limits.ops {
+            table["maxops"] = value(ops as i64);
+        }
         if let Some(feed) = &self.policy.feed {
             table["feed"] = value(&*String::from_utf8_lossy(&feed.stream));
             table["maxlen"] = value(feed.max_len as i64);

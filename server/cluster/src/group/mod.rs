@@ -21,6 +21,7 @@
 //! If it is stalled, clients are still answered (`stall`). If the log fails in any other way the
 //! process stops: from then on, acknowledged writes and the content of the disk could differ.
 
+mod accounts;
 pub mod batch_clients;
 pub(crate) mod checkpoint;
 pub mod clock;

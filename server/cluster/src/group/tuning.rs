@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_replication::DEFAULT_RESERVE_BYTES;
+pub use bailiwick_state_machine::policy::Eviction;
 use bailiwick_state_machine::state::EntryName;
 use bailiwick_state_machine::state::ReplyLimits;
 
@@ -17,31 +18,6 @@ pub enum Fsync {
     Interval,
     /// When the system decides to.
     Never,
-}
-
-/// The key that is evicted when memory is short.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub enum Eviction {
-    /// None; writes that need memory are refused.
-    #[default]
-    None,
-    /// The least recently used, of all keys or of those with an expiry.
-    LeastRecent {
-        /// Only keys with an expiry.
-        volatile: bool,
-    },
-    /// The least frequently used.
-    LeastFrequent {
-        /// Only keys with an expiry.
-        volatile: bool,
-    },
-    /// Any.
-    Random {
-        /// Only keys with an expiry.
-        volatile: bool,
-    },
-    /// The one that expires first.
-    NearestExpiry,
 }
 
 /// A group's settings.

@@ -37,6 +37,8 @@ pub enum RemoteRequest {
     Check(Vec<u8>),
     /// The same, after it has purged its files.
     Purge(Vec<u8>),
+    /// What a node uses of the limits of prefixes, for the root group's leader.
+    Limits(Vec<u8>),
     /// The counts of a node's requests.
     Survey(SurveyOrder),
     /// The state of a node's continuous backup.
@@ -71,6 +73,7 @@ impl RemoteRequest {
             Self::Purge(_) => (17, Vec::new()),
             Self::Backup => (50, Vec::new()),
             Self::Capture(_) => (51, Vec::new()),
+            Self::Limits(_) => (60, Vec::new()),
             Self::Survey(it) => (40, vec![it.id, it.parent, it.salt, it.keep_ms]),
         };
         out.push(kind);
@@ -79,7 +82,9 @@ impl RemoteRequest {
             .for_each(|number| put_varint(out, number));
         match self {
             Self::Change(_, change, guard) => change.put(*guard, out),
-            Self::Check(it) | Self::Purge(it) | Self::Capture(it) => put_bytes(out, it),
+            Self::Check(it) | Self::Limits(it) | Self::Purge(it) | Self::Capture(it) => {
+                put_bytes(out, it)
+            }
             _ => {}
         }
     }
@@ -112,6 +117,7 @@ impl RemoteRequest {
             [17] => Self::Purge(reader.string()?.to_vec()),
             [50] => Self::Backup,
             [51] => Self::Capture(reader.string()?.to_vec()),
+            [60] => Self::Limits(reader.string()?.to_vec()),
             [40] => Self::Survey(SurveyOrder {
                 id: reader.varint()?,
                 parent: reader.varint()?,

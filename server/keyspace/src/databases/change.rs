@@ -57,7 +57,7 @@ impl Keyspace {
         self.partitions[slot].note(database, key);
         self.taps.note(database, key);
         self.awaited.note_set(database, key);
-        self.change_table(slot, database, change)
+        self.change_key(slot, database, key, change)
     }
 
     /// Changes a key's table in a partition, if the table exists. The caller decides whether the
@@ -79,7 +79,7 @@ impl Keyspace {
         let partition = &mut self.partitions[slot];
         partition.note(database, key);
         self.taps.note(database, key);
-        Some(self.change_table(slot, database, change))
+        Some(self.change_key(slot, database, key, change))
     }
 
     /// Subtracts a partition from the totals.

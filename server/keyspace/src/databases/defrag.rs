@@ -1,5 +1,7 @@
 //! The walk over all tables for [defragmentation](crate::defrag).
 
+use std::collections::BTreeMap;
+
 use super::Keyspace;
 use crate::defrag::{DefragCursor, DefragStep, Mover, Placement};
 
@@ -15,8 +17,16 @@ impl Keyspace {
         while let Some(partition) = self.partitions.get(cursor.partition) {
             let (mut slot, mut database) = (cursor.partition, cursor.database);
             if database < partition.tables.len() {
-                let walk = |table: &mut crate::Table| table.defragment(cursor, &mut mover);
-                match self.change_table(slot, database, walk) {
+                let mut resized = BTreeMap::new();
+                let step = self.change_table(slot, database, |table| {
+                    table.defragment(cursor, &mut mover, |entry, before| {
+                        resized.entry(entry.key().to_vec()).or_insert(before);
+                    })
+                });
+                for (key, before) in resized {
+                    self.book(slot, database, &key, before);
+                }
+                match step {
                     DefragStep::Done => database += 1,
                     step => return step,
                 }

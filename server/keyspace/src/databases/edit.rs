@@ -39,6 +39,7 @@ impl Keyspace {
     ) -> Edit<()> {
         let version = self.version.wrapping_add(1);
         let mut has_changed = false;
+        let clock = &*self.clock_for(key, clock);
         let edit = self.change(database, key, |table| {
             table.edit(key, version, clock, accepts, &mut |object| {
                 has_changed = change(object);

@@ -9,6 +9,7 @@
 //! The state behind WATCH is in `watch`; changes of tables and their totals are in `change`;
 //! partitions come and go in `partitions`, and new ones get their keys in `sorting`.
 
+mod booking;
 mod change;
 mod defrag;
 mod edit;
@@ -33,8 +34,8 @@ pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;
 use super::{
-    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, NewValue, PrefixMap, RangeMap, Stamp, Table,
-    Thresholds, Visibility,
+    Awaited, Entry, Expiry, Garbage, KeyHash, Layout, Ledger, NewValue, PrefixMap, RangeMap, Stamp,
+    Table, Thresholds, Visibility,
 };
 use crate::slot_range::covers;
 use change::Totals;
@@ -88,6 +89,8 @@ pub struct Keyspace {
     pub awaited: Awaited,
     /// Reads that the other replicas are to count. Not part of the state.
     pub read_log: ReadLog,
+    /// The memory of prefixes with limits.
+    pub ledger: Ledger,
     taps: taps::Taps,
     /// True while the commands of a Redis master run, for which no key has expired.
     pub ignores_expiry: bool,
@@ -133,6 +136,7 @@ impl Keyspace {
             garbage: Vec::new(),
             awaited: Awaited::default(),
             read_log: ReadLog::default(),
+            ledger: Ledger::default(),
             taps: taps::Taps::default(),
             ignores_expiry: false,
             undo: None,
@@ -184,7 +188,7 @@ impl Keyspace {
     /// Returns the memory used by all databases in bytes, including keys that are still arriving.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.memory_bytes
+        size_of::<Self>() + self.memory_bytes + self.ledger.memory_bytes
     }
 
     /// Returns the entry of `key` unless it has expired at `now_ms`.
@@ -285,15 +289,18 @@ impl Keyspace {
                 {
                     continue;
                 }
-                let mut keys: Vec<Box<[u8]>> = Vec::new();
+                let mut keys: Vec<(Box<[u8]>, u64)> = Vec::new();
                 removed += self.change_table(slot, database, |table| {
-                    let note = |entry: &Entry| keys.push(entry.key().into());
+                    let note =
+                        |entry: &Entry| keys.push((entry.key().into(), entry.booked_bytes()));
                     table.remove_expired(now_ms, limit - removed, note)
                 });
-                keys.iter().for_each(|key| gone(database, key));
-                let partition = &mut self.partitions[slot];
-                for key in &keys {
-                    partition.note(database, key);
+                for (key, bytes) in &keys {
+                    gone(database, key);
+                    if self.ledger.rules.covers(key) {
+                        self.book(slot, database, key, *bytes);
+                    }
+                    self.partitions[slot].note(database, key);
                     self.taps.note(database, key);
                     self.awaited.note_change(database, key);
                 }
@@ -332,6 +339,7 @@ impl Keyspace {
             let cleared = self.change_table(slot, database, |table| {
                 std::mem::replace(table, Table::new(seed))
             });
+            self.unbook_table(slot, database);
             self.partitions[slot].note_all();
             self.taps.note_all();
             match &mut self.undo {
@@ -351,6 +359,7 @@ impl Keyspace {
             if self.partitions[slot].tables.len() > first.min(second) {
                 self.add_tables(slot, last);
                 self.partitions[slot].tables.swap(first, second);
+                self.rebook(slot);
                 self.partitions[slot].note_all();
             }
         }

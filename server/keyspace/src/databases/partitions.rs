@@ -265,9 +265,11 @@ impl Keyspace {
     /// Changes a partition as a whole, and updates the totals.
     pub(super) fn update<R>(&mut self, slot: usize, change: impl FnOnce(&mut Partition) -> R) -> R {
         self.discount(slot);
+        self.unbook(slot);
         self.unlist(slot);
         let result = change(&mut self.partitions[slot]);
         self.count(slot);
+        self.begin_passes(slot, |_| true);
         self.list(slot);
         result
     }

@@ -84,7 +84,7 @@ impl Keyspace {
             let key = reader.string()?;
             let access = u32::from_le_bytes(reader.array()?);
             if let Some(entry) = self.entry(database, key) {
-                clock.merge(entry, access);
+                self.clock_for(key, clock).merge(entry, access);
             }
         }
         Ok(())

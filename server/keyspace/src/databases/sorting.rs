@@ -246,9 +246,13 @@ impl Keyspace {
             });
             let has_strays = !strays.is_empty();
             for (slot, entry) in strays {
-                self.change_table(source, database, |table| drop(table.remove(entry.key())));
+                self.change_key(source, database, entry.key(), |table| {
+                    drop(table.remove(entry.key()))
+                });
                 self.add_tables(slot, database);
-                self.change_table(slot, database, |table| table.adopt(entry));
+                self.change_key(slot, database, entry.key(), |table| {
+                    table.adopt(entry.clone())
+                });
             }
             if has_strays && self.partitions[source].tables[database].is_empty() {
                 // It would keep all its segments.

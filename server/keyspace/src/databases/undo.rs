@@ -214,6 +214,7 @@ impl Keyspace {
                     let filled =
                         self.change_table(slot, database, |held| std::mem::replace(held, table));
                     self.garbage.push(Garbage::Table(filled));
+                    self.rebook(slot);
                 }
                 Step::Swapped(first, second) => self.swap(first, second),
             }

@@ -2,14 +2,16 @@
 
 use super::Table;
 use crate::defrag::{DefragCursor, DefragStep, Mover};
-use crate::{Segment, SharedSegment};
+use crate::{Entry, Segment, SharedSegment};
 
 impl Table {
-    /// Walks on from the cursor's segment; `Done` at the end of this table.
+    /// Walks on from the cursor's segment; `Done` at the end of this table. `resized` gets the
+    /// entries whose size has changed, with what was booked for them.
     pub(crate) fn defragment(
         &mut self,
         cursor: &mut DefragCursor,
         mover: &mut Mover<'_>,
+        mut resized: impl FnMut(&Entry, u64),
     ) -> DefragStep {
         while let Some(segment) = self.segments.get_mut(cursor.segment) {
             let Some(segment) = SharedSegment::get_mut(segment) else {
@@ -22,9 +24,12 @@ impl Table {
                     if mover.is_spent() {
                         return DefragStep::More;
                     }
-                    let before = entry.memory_bytes();
+                    let (before, booked) = (entry.memory_bytes(), entry.booked_bytes());
                     has_more = entry.defragment(cursor.piece, mover);
                     self.heap_bytes = self.heap_bytes - before + entry.memory_bytes();
+                    if entry.memory_bytes() != before {
+                        resized(entry, booked);
+                    }
                     cursor.piece += 1;
                 }
                 (cursor.entry, cursor.piece) = (cursor.entry + 1, 0);

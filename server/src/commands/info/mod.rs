@@ -7,6 +7,7 @@
 
 mod backup;
 pub(super) mod keyspace;
+mod limits;
 mod master;
 mod newer;
 mod readers;
@@ -169,6 +170,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Readers",
         by_default: false,
         content: Content::Node(readers::section),
+    },
+    InfoSection {
+        title: "Limits",
+        by_default: false,
+        content: Content::Node(limits::section),
     },
     InfoSection {
         title: "Keyspace",

@@ -7,6 +7,7 @@
 pub(super) mod children;
 mod feeds;
 mod in_doubt;
+mod limits;
 pub(super) mod open_info;
 pub(super) mod policy;
 mod readers;
@@ -142,6 +143,10 @@ fn order_open(
     context.blocking(move |out| {
         rules.check_in_place(&node, &prefix)?;
         rules.check_feeds(&node, &prefix, |feed, all| feed.check_open(all, &prefix))?;
+        rules
+            .policies(&node, &prefix)?
+            .check_open_limits(&prefix)
+            .map_err(policy::refused)?;
         let options = match rules.confines() {
             true => open::order::confined(
                 &node.core,
@@ -347,8 +352,20 @@ pub(super) fn info(context: &mut NodeContext<'_>) -> NodeOutcome {
             open_info::write(&node, &record, &settings, out);
             return Ok(());
         }
-        let report = Report::of(&node, &prefix)?;
-        report::write(&node, &report, out);
+        match Report::of(&node, &prefix) {
+            Ok(report) => report::write(&node, &report, out),
+            // A limit needs no home of its own.
+            Err(error)
+                if error == report::no_prefix(&prefix) && limits::is_limited(&node, &prefix) =>
+            {
+                let rules = policy::PolicyReport::of(&node, &prefix);
+                out.map(1 + rules.pairs());
+                out.bulk(b"prefix");
+                out.bulk(&prefix);
+                rules.write(out);
+            }
+            Err(error) => return Err(error),
+        }
         Ok(())
     })
 }

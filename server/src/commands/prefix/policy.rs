@@ -9,12 +9,14 @@ use bailiwick_cluster::planner;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
 use bailiwick_frame::Encoder;
+use bailiwick_keyspace::Scopes;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::policy::{
-    Feed, FeedShape, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
+    Feed, FeedShape, LimitChange, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
 };
 
+use super::limits::{self, LimitReport};
 use super::open_info::text;
 use super::readers::ReaderList;
 use super::{feeds, is_prefix, tell, without_literal};
@@ -189,8 +191,14 @@ pub(in crate::commands) fn list(context: &mut NodeContext<'_>) -> NodeOutcome {
     Ok(Flow::Continue)
 }
 
-/// The rules that hold for a prefix, its readers and the feeds below it, as a part of `PREFIX INFO`.
-pub(super) struct PolicyReport(Policy, Option<ReaderList>, Vec<(Vec<u8>, String)>);
+/// The rules that hold for a prefix, its readers, the feeds below it and the use of its limits, as a
+/// part of `PREFIX INFO`.
+pub(super) struct PolicyReport(
+    Policy,
+    Option<ReaderList>,
+    Vec<(Vec<u8>, String)>,
+    Option<LimitReport>,
+);
 
 impl PolicyReport {
     pub(super) fn of(node: &Node, prefix: &[u8]) -> Self {
@@ -202,13 +210,19 @@ impl PolicyReport {
         let policies = node.core.policies();
         let below = policies.under(prefix).filter(|it| it.0 != prefix);
         let feeds = below.filter_map(|(at, it)| Some((at.to_vec(), it.feed.as_ref()?.to_string())));
-        Self(policy, readers, feeds.collect())
+        Self(
+            policy,
+            readers,
+            feeds.collect(),
+            LimitReport::of(node, prefix),
+        )
     }
 
     /// The number of pairs that it writes.
     pub(super) fn pairs(&self) -> usize {
         usize::from(self.0 != Policy::default())
             + usize::from(self.1.is_some())
+            + usize::from(self.3.is_some())
             + usize::from(!self.2.is_empty())
     }
 
@@ -217,6 +231,7 @@ impl PolicyReport {
             text("policy", &self.0.to_string(), out);
         }
         self.1.iter().for_each(|readers| readers.write(out));
+        self.3.iter().for_each(|limits| limits.write(out));
         if !self.2.is_empty() {
             out.bulk(b"feeds");
             out.map(self.2.len());
@@ -251,7 +266,23 @@ fn enact(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
 
 /// Refuses to remove a rule that only a shorter prefix has, since it would go on to hold.
 fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -> Outcome {
+    let limited_by = |rules: &Scopes<u64>| {
+        rules
+            .get(prefix)
+            .map(|_| prefix)
+            .or_else(|| Some(rules.of(prefix).next()?.prefix))
+    };
     let removed = [
+        (
+            "MAXMEMORY",
+            change.limits.memory_bytes == Some(None),
+            limited_by(policies.memory_limits()),
+        ),
+        (
+            "MAXOPS",
+            change.limits.ops == Some(None),
+            limited_by(policies.rate_limits()),
+        ),
         (
             "WITHIN",
             change.within == Some(None),
@@ -291,6 +322,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
     // All other rules are about places, of which a node alone has one.
     if (PolicyChange {
         feed: None,
+        limits: LimitChange::default(),
         ..change.clone()
     }) != PolicyChange::default()
     {
@@ -301,6 +333,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
         return Err(RULES_NEED_UPGRADE);
     }
     feeds::check_rights(context, &change)?;
+    limits::check_rights(context, &change)?;
     (change.regions()).try_for_each(|region| planner::order::check_region(&node.core, region))?;
     Ok(change)
 }
@@ -383,6 +416,10 @@ fn check_feasible(
 
     if change.feed.is_some() {
         feeds::check_feasible(node, next, prefix)?;
+    }
+
+    if let Some(Some(_)) = change.limits.memory_bytes {
+        limits::check_feasible(node, next, prefix)?;
     }
 
     if let Some(Some(_)) = change.readers {

@@ -32,6 +32,7 @@ mod reads;
 mod renaming;
 mod resumption;
 mod scatter;
+mod throttle;
 mod track;
 mod transaction;
 mod watch;
@@ -64,6 +65,7 @@ use overtaking::TiedKeys;
 pub(super) use reads::Reads;
 pub(super) use resumption::Resumption;
 use scatter::Scatter;
+pub(super) use throttle::Throttled;
 use whole_transaction::is_multi;
 
 /// Maximum number of reply bytes that a panic shows.
@@ -149,7 +151,13 @@ impl Connection {
         self.resumption.begin_batch();
         // Number of reads that may be scattered. Long replies narrow it, so that few are dropped.
         let mut window = usize::MAX;
+        let mut needs_turns = self.guard.worker.node.core.policies.may_limit_rates();
         while next < self.proposal().request.requests.len() {
+            if (std::mem::take(&mut needs_turns) || self.lacks_turn(next))
+                && let Some(wait) = self.take_turns(next)
+            {
+                Box::pin(self.await_turns(wait)).await?;
+            }
             let (reached, stop) = self.run_here(next, window);
             next = reached;
             self.check_evicted()?;
@@ -345,7 +353,7 @@ impl Connection {
             if !self.splices.is_empty() {
                 break Stop::Propose;
             }
-            if next < proposal.request.requests.len() {
+            if next < proposal.request.requests.len() && self.throttled.is_none() {
                 next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
             }
         };
@@ -380,6 +388,11 @@ impl Connection {
         let room = &proposal.outcome.room;
         let args = requests.args(at, buffer);
         let database = self.session.database;
+        if self.throttled.is_some()
+            && let Some(step) = self.step_throttled((at, args), !items.is_empty(), out)
+        {
+            return step;
+        }
         match self.disposition(run, args, (!items.is_empty()).then_some(*target), out) {
             Disposition::Keyed(id, command) => {
                 let handler = id

@@ -80,6 +80,7 @@ impl Connection {
     fn is_observed(&self, run: &Run<'_>) -> bool {
         self.guard.worker.node.attention.any()
             || self.session.needs_attention()
+            || self.throttled.is_some()
             || self.session.tracking.is_some()
             || run.reads.watches_fast()
     }

@@ -1,4 +1,4 @@
-// The rules of prefixes with their readers, and advice on where prefixes should live.
+// The rules of prefixes with their readers and the use of their limits, and advice on where prefixes should live.
 
 import { call } from "./api.js";
 import { ask, toast } from "./dialog.js";
@@ -16,9 +16,10 @@ export function showRules({ cluster, policies }) {
     h("td.name", {}, h("code", {}, rule.name || "all keys")),
     h("td", {}, h("code", {}, rule.policy)),
     h("td.wide", {}, rule.readers.map(readerLine)),
+    h("td", {}, h(rule.limits?.full > 0 ? "small.state.warn" : "small", {}, rule.usage)),
     h("td.actions", {}, h("button", { "aria-label": `Change rules of ${rule.name}`, onclick: () => setRules(rule) }, "Change"))));
   const note = rows.length === 0 ? "No prefix has a rule." : rows.length < policies.length && `${rows.length} are shown; PREFIX POLICIES lists all.`;
-  render(byId("rules"), rows.length > 0 && table(["Prefix", "Rules", "Readers", ""], rows), note && h("p.note", {}, note));
+  render(byId("rules"), rows.length > 0 && table(["Prefix", "Rules", "Readers", "Use", ""], rows), note && h("p.note", {}, note));
 }
 
 function readerLine({ region, group, node, age_ms: age }) {
@@ -30,7 +31,7 @@ function setRules(rule) {
   const field = (label, name, value) => h("label.field", {}, label, h("input", { name, value, autocapitalize: "off", spellcheck: "false" }));
   ask({
     title: rule ? `Rules of ${rule.name || "all keys"}` : "New rule",
-    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60, FEED eu:changes with or without MAXLEN 1000 and VALUES. NO in place of the argument removes a rule.",
+    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60, FEED eu:changes with or without MAXLEN 1000 and VALUES, MAXMEMORY 100mb with or without MAXMEMORY-POLICY allkeys-lru, MAXOPS 5000. NO in place of the argument removes a rule.",
     fields: [!rule && field("Prefix", "prefix", ""), field("Rules", "rules", rule?.policy)],
     verb: "Set",
     async submit({ prefix, rules }) {

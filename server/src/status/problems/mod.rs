@@ -2,6 +2,7 @@
 //! `bailiwick status` both come from here.
 
 mod backup;
+mod limits;
 mod maintenance;
 mod readers;
 
@@ -85,6 +86,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(backup::problems(status));
     status.backup = backup::summary(status);
     found.extend(gaps);
+    found.extend(limits::problems(status));
     found.extend(maintenance::problems(status));
     found.sort_by_key(|problem| problem.severity);
     if let Some(next) = found.get(PROBLEMS_MAX) {

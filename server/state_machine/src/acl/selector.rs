@@ -320,6 +320,12 @@ impl Selector {
         self.has_all_keys || self.keys.iter().any(covers)
     }
 
+    /// Whether the limits of a prefix may be changed. That takes the rights to a shorter prefix, or
+    /// a tenant could lift its own.
+    pub(super) fn allows_limits(&self, prefix: &[u8]) -> bool {
+        self.allows_prefix(&prefix[..prefix.len().saturating_sub(1)])
+    }
+
     /// Whether the home of a prefix may be changed: all keys with it must be writable. A selector
     /// without patterns is that of an operator who places data without seeing it, and is not limited.
     fn allows_prefix(&self, prefix: &[u8]) -> bool {

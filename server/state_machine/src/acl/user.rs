@@ -239,6 +239,15 @@ impl Rules {
         self.selectors.iter().any(|it| it.allows_feed(prefix, rule))
     }
 
+    /// Whether the user may change limits with this call of `PREFIX SET` or `PREFIX CREATE`.
+    #[must_use]
+    pub fn may_limit(&self, command: CommandRef, args: Args<'_>) -> bool {
+        let mut selectors = self.selectors.iter();
+        selectors.any(|it| {
+            it.allows_limits(args.arg(2)) && it.denies(command, args, Level::CURRENT).is_none()
+        })
+    }
+
     /// Whether nothing is denied.
     pub(super) fn allows_all(&self) -> bool {
         self.selectors.iter().any(Selector::allows_all)

@@ -111,20 +111,20 @@ mod tests {
         authority.set_policies(Policies::default().with(b"eu:doc:", &change).unwrap());
         for prefix in ["eu:d", "eu:doc:", "eu:doc:1", "eu:log"] {
             let refusal = authority.delegate(prefix.as_bytes(), ROOT);
-            assert!(matches!(refusal, Err(Refusal::Feed(_))), "{prefix}");
+            assert!(matches!(refusal, Err(Refusal::Rule(_))), "{prefix}");
         }
-        assert!(matches!(authority.spread(b""), Err(Refusal::Feed(_))));
+        assert!(matches!(authority.spread(b""), Err(Refusal::Rule(_))));
         assert!(authority.delegate(b"eu:", ROOT).is_ok());
         let open = authority.open_record(b"eu:").unwrap().next(OpenStage::Open);
         assert!(matches!(
             authority.change_open(open, false),
-            Err(Refusal::Feed(_))
+            Err(Refusal::Rule(_))
         ));
         assert!(authority.delegate(b"eu:other:", ROOT).is_ok());
         authority.spread(b"").unwrap();
         assert!(matches!(
             authority.drop_prefix(b"eu:"),
-            Err(Refusal::Feed(_))
+            Err(Refusal::Rule(_))
         ));
     }
 }

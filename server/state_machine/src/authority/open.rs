@@ -208,6 +208,7 @@ impl Authority {
     fn check_may_open(&self, prefix: &[u8]) -> Result<(), Refusal> {
         self.refuse_in_family(prefix)?;
         self.refuse_open_feed(prefix)?;
+        self.policies.check_open_limits(prefix)?;
         let phase = self.domain_or_empty(prefix).owned.map(|owned| owned.phase);
         if let Some(Phase::Leaving { to } | Phase::Frozen { to, .. }) = phase {
             return Err(Refusal::Moving(prefix.to_vec(), to));

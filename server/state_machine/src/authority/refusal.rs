@@ -66,9 +66,9 @@ pub enum Refusal {
     /// The prefix has this rule, and so has to stay a prefix.
     #[error("ERR the rule {0} needs its prefix; remove it first with PREFIX SET and WITHIN NO")]
     Confined(String),
-    /// Keys would be parted from the stream of their feed.
+    /// A rule could not be kept, such as a feed whose keys would be parted from its stream.
     #[error("ERR {0}")]
-    Feed(#[from] PolicyError),
+    Rule(#[from] PolicyError),
     /// The arguments are invalid.
     #[error("ERR {0}")]
     Invalid(&'static str),

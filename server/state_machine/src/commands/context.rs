@@ -113,8 +113,15 @@ impl<'a> ReadContext<'a> {
     /// Records an access to an entry of the connection's database, for all replicas.
     #[inline]
     pub fn count_access(&self, entry: &Entry) {
+        let has_changed = match self.keyspace.ledger.has_clocks() {
+            true => self
+                .keyspace
+                .clock_for(entry.key(), self.clock)
+                .touch(entry),
+            false => self.clock.touch(entry),
+        };
         // A script in the log reads on every replica anyway.
-        if self.clock.touch(entry) && self.chance.is_none() {
+        if has_changed && self.chance.is_none() {
             self.keyspace.read_log.note(self.database, entry);
         }
     }

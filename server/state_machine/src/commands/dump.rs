@@ -144,7 +144,11 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         }
     }
     if let Some(entry) = ctx.peek(key) {
-        entry.set_access(ctx.clock.backdated(options.idle_s, options.frequency));
+        entry.set_access(
+            ctx.keyspace
+                .clock_for(key, ctx.clock)
+                .backdated(options.idle_s, options.frequency),
+        );
     }
     out.ok();
     Ok(())

@@ -63,6 +63,7 @@ mod key_uses;
 mod keys;
 mod lcs;
 mod levels;
+pub(crate) mod limits;
 mod list;
 mod list_edit;
 mod list_move;

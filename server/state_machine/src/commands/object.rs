@@ -110,20 +110,22 @@ fn encoding(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 
 fn freq(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     inspect(ctx, args, out, |entry, out| {
-        if !ctx.clock.counts_frequency() {
+        let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
+        if !clock.counts_frequency() {
             return Err(FREQUENCY_UNKNOWN);
         }
-        out.integer(i64::from(ctx.clock.frequency(entry)));
+        out.integer(i64::from(clock.frequency(entry)));
         Ok(())
     })
 }
 
 fn idletime(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     inspect(ctx, args, out, |entry, out| {
-        if ctx.clock.counts_frequency() {
+        let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
+        if clock.counts_frequency() {
             return Err(IDLE_TIME_UNKNOWN);
         }
-        out.integer(i64::from(ctx.clock.idle_s(entry)));
+        out.integer(i64::from(clock.idle_s(entry)));
         Ok(())
     })
 }

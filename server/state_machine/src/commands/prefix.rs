@@ -62,7 +62,8 @@ static SUBCOMMANDS: &[Command] = &[
                  [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule] [WITHIN region [region ...]] \
                  [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
-                 [FEED stream [MAXLEN count] [VALUES [bytes]]] [LITERAL]",
+                 [FEED stream [MAXLEN count] [VALUES [bytes]]] [MAXMEMORY size] \
+                 [MAXMEMORY-POLICY policy] [MAXOPS rate] [LITERAL]",
         handler: Handler::Node(NodeCommand::PrefixCreate),
         ..SUB
     },
@@ -165,7 +166,8 @@ static SUBCOMMANDS: &[Command] = &[
                  FORGET node-id [node-id ...] | COPIES copies | READ quorum | WRITE quorum | \
                  CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO> | \
                  WITHIN region [region ...] | READERS region [region ...] [FRESH] | \
-                 EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [VALUES [bytes]]> \
+                 EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [VALUES [bytes]] | \
+                 MAXMEMORY size | MAXMEMORY-POLICY policy | MAXOPS rate> \
                  [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),
         ..SUB

@@ -60,6 +60,7 @@ static TABLES: &[&[Command]] = &[
     super::expire::COMMANDS,
     super::listing::COMMANDS,
     super::feeds::COMMANDS,
+    super::limits::COMMANDS,
     super::flush::COMMANDS,
     super::staging::COMMANDS,
     super::follow::COMMANDS,

@@ -115,7 +115,7 @@ impl WriteContext<'_> {
         match found {
             Some(entry) => {
                 Counters::add(&self.counters.hits, 1);
-                self.clock.touch(entry);
+                self.keyspace.clock_for(key, self.clock).touch(entry);
             }
             None => Counters::add(&self.counters.misses, 1),
         }
@@ -175,7 +175,7 @@ impl WriteContext<'_> {
             self.record_change(self.database, key, matches!(expiry, Expiry::At(_)));
         }
         self.keyspace
-            .set(self.database, key, value, expiry, self.clock.fresh());
+            .set(self.database, key, value, expiry, self.fresh_access(key));
         Counters::add(&self.counters.changes, 1);
     }
 
@@ -185,7 +185,7 @@ impl WriteContext<'_> {
         self.drop_if_expired(self.database, key);
         let sum = self
             .keyspace
-            .increment(self.database, key, by, self.clock.fresh())?;
+            .increment(self.database, key, by, self.fresh_access(key))?;
         self.note_change(self.database, key, false);
         Counters::add(&self.counters.changes, 1);
         Some(sum)
@@ -265,7 +265,7 @@ impl WriteContext<'_> {
             Some(ValueRef::String(bytes)) => Some(raw(bytes.to_vec())),
             Some(ValueRef::Int(number)) => Some(raw(number.to_string().into_bytes())),
             None => {
-                let (value, access) = (raw(Vec::new()), self.clock.fresh());
+                let (value, access) = (raw(Vec::new()), self.fresh_access(key));
                 self.keyspace
                     .set(self.database, key, value, Expiry::Keep, access);
                 None
@@ -362,7 +362,10 @@ impl WriteContext<'_> {
         let (result, changes) = change(&mut value);
         if !value.is_empty() {
             self.note_change(self.database, key, false);
-            let (value, access) = (NewValue::Object(value.into_object()), self.clock.fresh());
+            let (value, access) = (
+                NewValue::Object(value.into_object()),
+                self.fresh_access(key),
+            );
             self.keyspace
                 .set(self.database, key, value, Expiry::None, access);
             Counters::add(&self.counters.changes, changes);
@@ -411,6 +414,12 @@ impl WriteContext<'_> {
         if entry.value().type_name() != kind {
             key_changes.announce(database, key, (class::TYPE_CHANGED, "type_changed"));
         }
+    }
+
+    /// Returns the access field for a key that is written now.
+    #[inline(always)]
+    pub(super) fn fresh_access(&self, key: &[u8]) -> u32 {
+        self.keyspace.clock_for(key, self.clock).fresh()
     }
 
     /// Returns the layout of values in the keyspace.

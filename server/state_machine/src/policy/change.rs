@@ -1,9 +1,18 @@
 //! [`PolicyChange`]: the options of `PREFIX SET` that add, replace or remove rules.
 
-use super::{Each, FeedRule, Policy, PolicyError, Readers};
+use super::{Each, FeedRule, LimitChange, Policy, PolicyError, Readers};
 
 /// The words with which a rule begins.
-const RULE_NAMES: [&str; 5] = ["WITHIN", "READERS", "EACH", "FOLLOW", "FEED"];
+const RULE_NAMES: [&str; 8] = [
+    "WITHIN",
+    "READERS",
+    "EACH",
+    "FOLLOW",
+    "FEED",
+    "MAXMEMORY",
+    "MAXMEMORY-POLICY",
+    "MAXOPS",
+];
 
 /// The longest period of `FOLLOW`: a week.
 const PERIOD_SECONDS_MAX: u32 = 7 * 24 * 3600;
@@ -23,6 +32,7 @@ pub struct PolicyChange {
     pub delimiter: Option<Option<u8>>,
     pub follow_seconds: Option<Option<u32>>,
     pub feed: Option<Option<FeedRule>>,
+    pub limits: LimitChange,
 }
 
 /// Whether a rule begins with this word.
@@ -66,7 +76,8 @@ impl PolicyChange {
             } else if is(name, "FEED") {
                 change.feed.replace(take_feed(&mut words)?).is_some()
             } else {
-                return Err(PolicyError::unexpected(name));
+                let taken = change.limits.take(name, &mut words)?;
+                taken.ok_or_else(|| PolicyError::unexpected(name))?
             };
             if is_repeated {
                 let name = name.to_ascii_uppercase();
@@ -88,6 +99,7 @@ impl PolicyChange {
             delimiter: policy.each.map(|it| Some(it.delimiter)),
             follow_seconds: policy.each.map(|it| it.follow_seconds),
             feed: policy.feed.clone().map(Some),
+            limits: LimitChange::of(policy.limits),
         }
     }
 
@@ -101,7 +113,7 @@ impl PolicyChange {
     /// Returns the changed policy.
     ///
     /// # Errors
-    /// It would have `FOLLOW` without `EACH`.
+    /// It would have `FOLLOW` without `EACH`, or limits that are incomplete.
     pub fn apply(&self, old: Policy) -> Result<Policy, PolicyError> {
         let delimiter = self.delimiter.unwrap_or(old.each.map(|it| it.delimiter));
         if delimiter.is_none() && self.follow_seconds.flatten().is_some() {
@@ -110,7 +122,9 @@ impl PolicyChange {
             ));
         }
         let followed = old.each.and_then(|it| it.follow_seconds);
+        let changes_each = delimiter != old.each.map(|it| it.delimiter);
         Ok(Policy {
+            limits: self.limits.apply(old.limits, changes_each)?,
             within: self.within.clone().unwrap_or(old.within),
             readers: self.readers.clone().unwrap_or(old.readers),
             feed: self.feed.clone().unwrap_or(old.feed),
@@ -130,7 +144,7 @@ impl PolicyError {
             false if is(word, "MAXLEN") || is(word, "VALUES") => {
                 format!("{shown} follows the stream of FEED, once")
             }
-            false => format!("expected WITHIN, READERS, EACH, FOLLOW or FEED, not '{shown}'"),
+            false => format!("expected one of {}, not '{shown}'", RULE_NAMES.join(", ")),
         })
     }
 }

@@ -6,6 +6,9 @@
 //!         | READERS u8 | regions | is fresh u8
 //!         | EACH u8 | delimiter u8 | seconds of FOLLOW, or 0
 //!         | FEED u8 | stream | MAXLEN | bytes of VALUES, or 0
+//!         | MAXMEMORY u8 | bytes
+//!         | EVICTION u8 | name of the policy
+//!         | MAXOPS u8 | requests a second
 //! regions = count | name*
 //! ```
 //!
@@ -15,13 +18,16 @@ use std::collections::BTreeMap;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 
-use super::{Each, FeedRule, Policy, Readers};
+use super::{Each, Eviction, FeedRule, Policy, Readers};
 
 const END: u8 = 0;
 const WITHIN: u8 = 1;
 const READERS: u8 = 2;
 const EACH: u8 = 3;
 const FEED: u8 = 4;
+const MAXMEMORY: u8 = 5;
+const EVICTION: u8 = 6;
+const MAXOPS: u8 = 7;
 
 pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -45,6 +51,18 @@ pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
             put_bytes(&mut out, &feed.stream);
             put_varint(&mut out, feed.max_len);
             put_varint(&mut out, feed.value_bytes.unwrap_or(0).into());
+        }
+        if let Some(bytes) = policy.limits.memory_bytes {
+            out.push(MAXMEMORY);
+            put_varint(&mut out, bytes);
+        }
+        if let Some(eviction) = policy.limits.eviction {
+            out.push(EVICTION);
+            put_bytes(&mut out, eviction.name().as_bytes());
+        }
+        if let Some(ops) = policy.limits.ops {
+            out.push(MAXOPS);
+            put_varint(&mut out, ops);
         }
         out.push(END);
     }
@@ -90,6 +108,11 @@ fn take_policy(reader: &mut Reader<'_>) -> Result<Policy, DecodeError> {
                     value_bytes,
                 });
             }
+            [MAXMEMORY] => policy.limits.memory_bytes = Some(reader.varint()?),
+            [EVICTION] => {
+                policy.limits.eviction = Some(Eviction::named(reader.string()?).ok_or(malformed)?);
+            }
+            [MAXOPS] => policy.limits.ops = Some(reader.varint()?),
             _ => return Err(malformed),
         }
     }

@@ -3,7 +3,7 @@
 use super::{FEED_DATABASE, Feed, FeedShape, Policies, Policy};
 
 /// Maximum length of a prefix, as for those that groups own.
-pub(super) const PREFIX_BYTES_MAX: usize = 512;
+const PREFIX_BYTES_MAX: usize = 512;
 
 /// Maximum size of all policies. Each change carries them to every node and group.
 const TABLE_BYTES_MAX: usize = 256 * 1024;

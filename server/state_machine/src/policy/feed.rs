@@ -7,11 +7,10 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::LazyLock;
 
-use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::hash_slot::tag_of;
 use bailiwick_keyspace::slot_range::RANGES;
+use bailiwick_keyspace::{SlotRange, child_at};
 
-use super::combination::PREFIX_BYTES_MAX;
 use super::{Policies, PolicyError};
 
 /// The database that has the streams of all feeds.
@@ -236,9 +235,4 @@ impl fmt::Display for FeedRule {
         self.value_bytes
             .map_or(Ok(()), |it| write!(f, " VALUES {it}"))
     }
-}
-
-fn child_at<'k>(parent: &[u8], delimiter: u8, key: &'k [u8]) -> Option<&'k [u8]> {
-    let rest = key[..key.len().min(PREFIX_BYTES_MAX)].strip_prefix(parent)?;
-    Some(&key[..=parent.len() + rest.iter().position(|it| *it == delimiter)?])
 }

@@ -12,7 +12,9 @@
 mod change;
 mod codec;
 mod combination;
+mod eviction;
 mod feed;
+mod limits;
 #[cfg(test)]
 mod tests;
 mod within;
@@ -20,13 +22,15 @@ mod within;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use bailiwick_keyspace::PrefixMap;
 use bailiwick_keyspace::codec::DecodeError;
+use bailiwick_keyspace::{PrefixMap, Scopes};
 
 use crate::cluster_table::ClusterTable;
 pub use change::{PolicyChange, is_rule_name};
 pub use combination::PolicyError;
+pub use eviction::Eviction;
 pub use feed::{FEED_DATABASE, Feed, FeedRule, FeedShape};
+pub use limits::{LimitChange, PrefixLimits, parse_bytes};
 pub use within::Within;
 
 /// The rules of one prefix.
@@ -37,6 +41,7 @@ pub struct Policy {
     pub readers: Option<Readers>,
     pub each: Option<Each>,
     pub feed: Option<FeedRule>,
+    pub limits: PrefixLimits,
 }
 
 /// Copies that answer reads, and do not vote.
@@ -70,6 +75,9 @@ pub struct Policies {
     stream_heads: PrefixMap<(Vec<u8>, FeedRule)>,
     /// The prefixes of both, so that a write of any other key costs one look-up.
     fed: PrefixMap<()>,
+    memory_limits: Scopes<u64>,
+    evictions: PrefixMap<Eviction>,
+    rate_limits: Scopes<u64>,
 }
 
 impl Policies {
@@ -144,6 +152,7 @@ impl Policies {
             readers: self.readers(key).map(|(_, it)| it.clone()),
             each: self.each(key).map(|(_, it)| *it),
             feed: Feed::of(self, key).map(|it| it.rule.clone()),
+            limits: self.nearest_limits(key),
         }
     }
 
@@ -222,7 +231,15 @@ impl Policies {
             .iter()
             .map(|(at, it)| (it.head().to_vec(), (at.to_vec(), it.clone())));
         let fed = feeds.iter().flat_map(|(at, it)| [at, it.head()]);
+        let scopes = |limit: fn(PrefixLimits) -> Option<u64>| {
+            Scopes::from_iter(own.iter().filter_map(|(at, it)| {
+                Some((&at[..], it.each.map(|it| it.delimiter), limit(it.limits)?))
+            }))
+        };
         Self {
+            memory_limits: scopes(|it| it.memory_bytes),
+            evictions: of(&own, |it| it.limits.eviction),
+            rate_limits: scopes(|it| it.ops),
             stream_heads: heads.collect(),
             fed: fed.map(|it| (it.to_vec(), ())).collect(),
             feeds,
@@ -265,6 +282,9 @@ impl Policy {
             ]
             .concat()
         });
+        // Limits mean something else without their `EACH`, so both are set or refused together.
+        let each = Vec::from_iter(each.flatten().chain(words(self.limits.to_string())));
+        let each = Some(each).filter(|it| !it.is_empty());
         within.chain(readers).chain(each).chain(feed).collect()
     }
 }
@@ -285,6 +305,7 @@ impl fmt::Display for Policy {
             words.extend(each.follow_seconds.map(|it| format!("FOLLOW {it}")));
         }
         words.extend(self.feed.as_ref().map(FeedRule::to_string));
+        words.extend((!self.limits.is_empty()).then(|| self.limits.to_string()));
         f.write_str(&words.join(" "))
     }
 }

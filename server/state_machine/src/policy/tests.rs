@@ -1,4 +1,5 @@
 mod feeds;
+mod limits;
 
 use super::*;
 

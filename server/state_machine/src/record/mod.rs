@@ -43,6 +43,8 @@ const KIND_MASK: u8 = 0x7f;
 const EXPIRES: u8 = 0x80;
 /// First byte of an item that stands in place of a record and says that a key is deleted.
 pub(crate) const GONE: u8 = KIND_MASK;
+/// First byte of an item that names a prefix over its `MAXMEMORY`. No record begins with it.
+pub(crate) const FULL: u8 = 0x68;
 /// First byte of an item that stands in place of a record and names the staged partition of the
 /// following records.
 pub(crate) const PARTITION: u8 = KIND_MASK - 1;

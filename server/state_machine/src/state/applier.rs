@@ -14,7 +14,7 @@ use crate::authority::Authority;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
     Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, WriteContext,
-    check_writable, effects, events, feeds,
+    check_writable, effects, events, feeds, limits,
 };
 use crate::configuration::Configuration;
 use crate::policy::{FEED_DATABASE, Feed};
@@ -155,6 +155,7 @@ impl<'a> Applier<'a> {
         let (head, mut ordinal) = (self.head, self.progress.ordinal);
         let key_changes = &self.counters.key_changes;
         let (context, mut ran) = (&mut self.write_context(database, script), Ran::NOTHING);
+        let has_limits = !context.authority.policies().memory_limits().is_empty();
         for args in calls {
             (ran.calls, ran.last_start) = (ran.calls + 1, out.position());
             let first_change = key_changes.is_on().then(|| key_changes.len());
@@ -162,7 +163,10 @@ impl<'a> Applier<'a> {
                 Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
                 None => check_writable(context.upstream.mode, command).and_then(|()| {
                     context.random = next_random(head, &mut ordinal);
-                    effects::run(context, command, handler, args, out)
+                    match has_limits {
+                        true => limits::run_bounded(context, command, handler, args, out),
+                        false => effects::run(context, command, handler, args, out),
+                    }
                 }),
             };
             if let Some(first_change) = first_change {
@@ -252,15 +256,22 @@ impl<'a> Applier<'a> {
         expired.set(expired.get() + removed as u64);
     }
 
-    /// Removes a key to make room, unless it has been frozen, locked or given to a feed since it was
-    /// chosen.
+    /// Removes a key to make room, unless it has been frozen, locked, given to a feed or protected by
+    /// the policy of its prefix since it was chosen.
     pub(super) fn evict(&mut self, database: usize, key: &[u8]) {
+        let (policies, keyspace) = (self.state.authority.policies(), &self.state.keyspace);
+        let is_spared = policies.memory_limits().covers(key)
+            && keyspace
+                .entry(database, key)
+                .is_some_and(|it| policies.spares(it));
         if self.state.authority.not_served(key).is_none()
+            && !is_spared
             && Feed::of_stream(self.state.authority.policies(), database, key).is_none()
             && !self.state.upstream.is_following()
             && self.state.keyspace.remove(database, key).is_some()
         {
             self.counters.effects.delete(database, key);
+            self.state.keyspace.ledger.note_evicted(key);
             let evicted = &self.counters.evicted;
             evicted.set(evicted.get() + 1);
             self.counters
@@ -300,6 +311,10 @@ impl<'a> Applier<'a> {
     /// Ends the entry and takes a digest of the state if one is due.
     pub(super) fn finish(self, takes_digests: bool) {
         self.counters.key_changes.record_for_feeds(None);
+        if !self.state.keyspace.ledger.claimed.is_empty() {
+            self.state.keyspace.ledger.claimed.clear();
+        }
+        self.state.keep_accounts();
         if self.counters.effects.is_on() {
             let effects = self.counters.effects.take();
             self.state.outlet.end_entry(&self.state.authority, &effects);

@@ -9,7 +9,7 @@
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
-//!         | [STAGE_ID u8 | id u64] | record* | staged*
+//!         | [STAGE_ID u8 | id u64] | (FULL u8 | prefix)* | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -38,7 +38,7 @@ use std::sync::Arc;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
-    CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, SharedSegment, Thresholds,
+    CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, PrefixMap, SharedSegment, Thresholds,
 };
 use bailiwick_replication::consensus::Mark;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
@@ -52,8 +52,8 @@ use crate::commands::Scripts;
 use crate::configuration::{Configuration, put_members, take_members};
 use crate::node_numbers::NodeNumbers;
 use crate::record::{
-    LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, take, take_bytes,
-    take_record,
+    FULL, LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, take,
+    take_bytes, take_record,
 };
 use crate::transactions::Transactions;
 use crate::upstream::Upstream;
@@ -101,6 +101,8 @@ pub struct FrozenState {
     creations: Vec<u32>,
     fence: u64,
     stage_id: u64,
+    /// The prefixes that are over their `MAXMEMORY`.
+    full: PrefixMap<()>,
     thresholds: Thresholds,
     /// Origins and configuration, encoded.
     group: Vec<u8>,
@@ -135,6 +137,7 @@ impl FrozenState {
             creations: creations.to_vec(),
             fence: state.keyspace.fence(),
             stage_id: state.keyspace.stage_id(),
+            full: state.keyspace.ledger.full().clone(),
             thresholds: state.keyspace.thresholds,
             group: group_part(state),
             databases: state.keyspace.databases(),
@@ -237,6 +240,10 @@ impl FrozenState {
         if self.stage_id > 0 {
             out.push(STAGE_ID);
             out.extend_from_slice(&self.stage_id.to_le_bytes());
+        }
+        for (prefix, ()) in self.full.iter() {
+            out.push(FULL);
+            put_bytes(&mut out, prefix);
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
@@ -399,7 +406,9 @@ impl Restorer {
 fn read_head(rest: &mut &[u8], version: u32) -> Result<Option<State>, Stop> {
     let mut cursor = *rest;
     match take_head(&mut cursor, version) {
-        Ok(state) => {
+        Ok(mut state) => {
+            // So the keys are booked as they are read.
+            state.keep_accounts();
             *rest = cursor;
             Ok(Some(state))
         }
@@ -570,6 +579,11 @@ fn read_record(
     if rest.first() == Some(&STAGE_ID) {
         let [_] = take(rest)?;
         keyspace.raise_stage_id(u64::from_le_bytes(take(rest)?));
+        return Ok(());
+    }
+    if rest.first() == Some(&FULL) {
+        let [_] = take(rest)?;
+        keyspace.ledger.mark(take_bytes(rest)?, true);
         return Ok(());
     }
     if rest.first() == Some(&SWAPS) {

@@ -12,6 +12,7 @@
 //! Reads that follow a write in a pipeline are not part of the entry: the proposing node runs them
 //! between the items, through a [`ReadView`], which can change nothing.
 
+mod accounts;
 mod applier;
 mod checkpoint;
 mod digest;

@@ -1,15 +1,17 @@
 //! [`WriteSet`]: keys as a transaction leaves them, or as a group lends them to it.
 //!
 //! ```text
-//! write set = fence | events | count change* | (record | GONE u8 database key)*
+//! write set = fence | events | count change* | (FULL u8 prefix)* | (record | GONE u8 database key)*
 //! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix
 //! ```
+
+use std::collections::BTreeSet;
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{Entry, Expiry, Layout, Stamp};
 
 use crate::record::{
-    GONE, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
+    FULL, GONE, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
 };
 
 /// The new state of one key.
@@ -97,6 +99,8 @@ pub(crate) struct WriteSet {
     /// These come first: `writes` has the keys as they are afterwards.
     pub(crate) databases: Vec<DatabaseChange>,
     pub(crate) writes: Vec<KeyWrite>,
+    /// In a loan: the prefixes of its keys that are over their `MAXMEMORY`.
+    pub(crate) full: BTreeSet<Box<[u8]>>,
 }
 
 impl WriteSet {
@@ -113,6 +117,10 @@ impl WriteSet {
         put_bytes(&mut out, &self.events);
         put_varint(&mut out, self.databases.len() as u64);
         self.databases.iter().for_each(|it| it.put(&mut out));
+        for prefix in &self.full {
+            out.push(FULL);
+            put_bytes(&mut out, prefix);
+        }
         for write in &self.writes {
             match &write.entry {
                 None => put_key_item(GONE, write.database, &write.key, &mut out),
@@ -138,7 +146,12 @@ impl WriteSet {
                 .map(|_| DatabaseChange::take(rest, databases))
                 .collect::<Option<_>>()?,
             writes: Vec::new(),
+            full: BTreeSet::new(),
         };
+        while rest.first() == Some(&FULL) {
+            let [_] = take(rest).ok()?;
+            set.full.insert(take_bytes(rest).ok()?.into());
+        }
         while let Some(&tag) = rest.first() {
             let (database, key, entry) = if tag == GONE {
                 let [_] = take(rest).ok()?;

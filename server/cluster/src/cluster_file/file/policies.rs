@@ -40,12 +40,17 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
             toml.string(entry, "feed", "eu:changes")?.value,
         ]);
     }
-    for key in ["maxlen", "values", "follow"] {
+    for key in ["maxlen", "values", "follow", "maxops"] {
         if let Some(item) = entry.table.get(key) {
             let number = item
                 .as_integer()
                 .map_or_else(|| shown(item), |it| it.to_string());
             words.extend([key.to_owned(), number]);
+        }
+    }
+    for (key, example) in [("maxmemory", "100mb"), ("maxmemory-policy", "allkeys-lru")] {
+        if entry.table.contains_key(key) {
+            words.extend([key.to_owned(), toml.string(entry, key, example)?.value]);
         }
     }
     let words = Vec::from_iter(words.iter().map(String::as_bytes));

@@ -17,6 +17,7 @@ use bailiwick_state_machine::state::{
 use bytes::Bytes;
 
 use super::eviction::{EvictionPlan, make_room};
+use super::limits::{LimitKeeper, LimitPlan};
 use crate::group::Shared;
 
 /// Proposals beyond this many bytes go into the next entry.
@@ -32,6 +33,7 @@ pub(crate) struct EntryBuilder {
     time_ms: i64,
     /// True if large arguments stay in their buffers.
     splices: bool,
+    limits: LimitKeeper,
 }
 
 /// What the orderer of the log knows about the next entry.
@@ -98,6 +100,7 @@ impl EntryBuilder {
             random,
             time_ms: 0,
             splices: false,
+            limits: LimitKeeper::default(),
         }
     }
 
@@ -127,6 +130,15 @@ impl EntryBuilder {
             Some(_) => self.make_room(shared, &state, head.time_ms),
             None => EvictionPlan::default(),
         };
+        let limits = match state.keyspace.ledger.has_due() && draft.request_bytes.is_some() {
+            true => self.limits.plan(
+                &state,
+                &shared.tuning(),
+                (head.time_ms, head.seed),
+                !draft.may_evict,
+            ),
+            false => LimitPlan::default(),
+        };
         drop(state);
         if !draft.may_evict {
             room.victims.clear();
@@ -149,8 +161,11 @@ impl EntryBuilder {
         }
         let idle_items = own.items();
         draft.housekeeping.write(&mut own);
-        for victim in &room.victims {
+        for victim in limits.victims.iter().chain(&room.victims) {
             own.evict(victim.database, &victim.key);
+        }
+        for (prefix, is_full) in &limits.marks {
+            own.full(prefix, *is_full);
         }
         let has_work = own.items() > idle_items;
         if room.short {

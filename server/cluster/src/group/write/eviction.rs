@@ -6,7 +6,7 @@
 
 use bailiwick_keyspace::{AccessClock, Entry, Sampler};
 use bailiwick_state_machine::commands::MemoryBudget;
-use bailiwick_state_machine::policy::{Feed, Policies};
+use bailiwick_state_machine::policy::Feed;
 use bailiwick_state_machine::state::State;
 
 use crate::group::memory::Allowance;
@@ -14,10 +14,10 @@ use crate::group::tuning::{Eviction, Tuning};
 
 /// Maximum number of keys that one log entry evicts; writes that still lack memory are refused for
 /// the moment.
-const MAX_VICTIMS: usize = 4096;
+pub(super) const MAX_VICTIMS: usize = 4096;
 
 /// Number of failed attempts to find a key in a database before the next one is tried.
-const MAX_MISSES: usize = 64;
+pub(super) const MAX_MISSES: usize = 64;
 
 /// Number of would-be victims by which a group's coldness is judged.
 const COLDNESS_VICTIMS: u64 = 8;
@@ -52,14 +52,12 @@ pub fn make_room(
     clock: &AccessClock,
     mut random: impl FnMut() -> u64,
 ) -> EvictionPlan {
-    let (keyspace, policies) = (&state.keyspace, state.authority.policies());
-    let mut bytes = keyspace.memory_bytes() as u64;
+    let mut bytes = state.keyspace.memory_bytes() as u64;
     let mut room = EvictionPlan::default();
     let evicts = tuning.eviction != Eviction::None && bytes > allowance.target_bytes;
     let samplers = if evicts { samplers(state) } else { Vec::new() };
     while evicts && bytes > allowance.target_bytes && room.victims.len() < MAX_VICTIMS {
-        let Some((database, entry)) =
-            choose((&samplers, policies), tuning, clock, &room, &mut random)
+        let Some((database, entry)) = choose((&samplers, state), tuning, clock, &room, &mut random)
         else {
             break;
         };
@@ -83,10 +81,10 @@ pub fn make_room(
 /// same policy; `None` if no key can be evicted.
 pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u64> {
     let (samplers, none) = (samplers(state), EvictionPlan::default());
-    let keys = (&samplers[..], &**state.authority.policies());
+    let keys = (&samplers[..], state);
     let scores = (0..COLDNESS_VICTIMS).filter_map(|_| {
-        let (_, entry) = choose(keys, tuning, clock, &none, &mut || clock.random())?;
-        score(entry, tuning.eviction, clock)
+        let victim = choose(keys, tuning, clock, &none, &mut || clock.random())?;
+        priority(state, victim, tuning.eviction, clock)
     });
     let (sum, count) = scores.fold((0, 0), |(sum, count), it| (sum + u128::from(it), count + 1));
     sum.checked_div(count).map(|mean| mean as u64)
@@ -100,7 +98,7 @@ fn samplers(state: &State) -> Vec<Sampler<'_>> {
 }
 
 fn choose<'a>(
-    (samplers, policies): (&[Sampler<'a>], &Policies),
+    (samplers, state): (&[Sampler<'a>], &State),
     tuning: &Tuning,
     clock: &AccessClock,
     room: &EvictionPlan,
@@ -116,13 +114,7 @@ fn choose<'a>(
             let Some(entry) = sampler.random(random()) else {
                 break;
             };
-            // It would take the entries about evictions with it, and MAXLEN bounds it.
-            if Feed::of_stream(policies, database, entry.key()).is_some() {
-                continue;
-            }
-            // Readers could not be told in time.
-            let score = score(entry, tuning.eviction, clock);
-            let Some(score) = score.filter(|_| !policies.is_fresh(entry.key())) else {
+            let Some(score) = priority(state, (database, entry), tuning.eviction, clock) else {
                 continue;
             };
             wanted -= 1;
@@ -140,19 +132,24 @@ fn choose<'a>(
     best.map(|(_, database, entry)| (database, entry))
 }
 
-/// The eviction priority of the entry; `None` if the policy protects it.
-fn score(entry: &Entry, eviction: Eviction, clock: &AccessClock) -> Option<u64> {
-    let expires_at_ms = entry.expires_at_ms();
-    let only_volatile = match eviction {
-        Eviction::None => return None,
-        Eviction::LeastRecent { volatile }
-        | Eviction::LeastFrequent { volatile }
-        | Eviction::Random { volatile } => volatile,
-        Eviction::NearestExpiry => true,
-    };
-    if only_volatile && expires_at_ms.is_none() {
+/// The eviction priority of a key in a database; `None` if it has to stay.
+pub(super) fn priority(
+    state: &State,
+    (database, entry): (usize, &Entry),
+    eviction: Eviction,
+    clock: &AccessClock,
+) -> Option<u64> {
+    let (policies, key) = (state.authority.policies(), entry.key());
+    // The stream of a feed would take the entries about evictions with it, and MAXLEN bounds it. The
+    // readers of a fresh key could not be told in time.
+    if !eviction.allows(entry)
+        || policies.spares(entry)
+        || Feed::of_stream(policies, database, key).is_some()
+        || policies.is_fresh(key)
+    {
         return None;
     }
+    let (clock, expires_at_ms) = (state.keyspace.clock_for(key, clock), entry.expires_at_ms());
     Some(match eviction {
         Eviction::LeastRecent { .. } => u64::from(clock.idle_s(entry)),
         Eviction::LeastFrequent { .. } => 255 - u64::from(clock.frequency(entry)),

@@ -108,7 +108,9 @@ fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
         }
         // It has expired since, and was not written.
         (Some(entry), None) if entry.version() == 0 => return,
-        (Some(entry), _) => ctx.keyspace.put(database, key, entry, ctx.clock.fresh()),
+        (Some(entry), _) => ctx
+            .keyspace
+            .put(database, key, entry, ctx.fresh_access(key)),
         (None, _) => drop(ctx.keyspace.remove(database, key)),
     }
     ctx.note_changes(1);

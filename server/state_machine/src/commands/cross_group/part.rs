@@ -136,7 +136,9 @@ impl<'a> ParsedPart<'a> {
             key: entry.key().into(),
             entry: Some(entry.clone()),
         });
+        let full = lent.iter().flat_map(|key| keyspace.ledger.full_above(key));
         let values = WriteSet {
+            full: full.map(Box::from).collect(),
             fence: keyspace.fence(),
             writes: writes.collect(),
             ..WriteSet::default()

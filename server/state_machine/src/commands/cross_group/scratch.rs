@@ -19,6 +19,7 @@ use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
 use crate::commands::{
     CommandError, Handler, Outcome, ReadContext, ScriptInput, WriteContext, check_writable, events,
+    limits,
 };
 use crate::transactions::{KeyWrite, WriteSet};
 
@@ -50,6 +51,7 @@ impl<'a> Scratch<'a> {
         };
         scratch.keyspace.thresholds = from.thresholds;
         scratch.keyspace.raise_fence(from.fence());
+        scratch.keyspace.ledger.copy_marks(&from.ledger);
         for (database, entry) in part.entries(own, from, now_ms) {
             scratch.add(database, entry);
         }
@@ -57,6 +59,9 @@ impl<'a> Scratch<'a> {
             let values = WriteSet::decode(loan.values, from.seed(), from.databases());
             let values = values.ok_or(MALFORMED)?;
             scratch.keyspace.raise_fence(values.fence);
+            for prefix in &values.full {
+                scratch.keyspace.ledger.mark(prefix, true);
+            }
             for write in &values.writes {
                 scratch.add(write.database, write.entry.as_ref().ok_or(MALFORMED)?);
             }
@@ -103,6 +108,9 @@ impl<'a> Scratch<'a> {
         ctx: &mut WriteContext<'_>,
         out: &mut Encoder<'_>,
     ) -> Outcome {
+        for step in &part.steps {
+            limits::check_room(&self.keyspace, &step.command, step.args)?;
+        }
         let script = ScriptInput {
             scope: Some(&self.scope),
             may_be_killed: false,

@@ -30,7 +30,7 @@ use rules::Executed;
 /// Number of keys up to which a flush of one group among several is sent key by key.
 const MAX_FLUSHED_KEYS: usize = 100_000;
 
-/// Runs a writing command, and records its effects if they are wanted.
+/// Runs a writing command unless its prefix is full, and records its effects if they are wanted.
 #[inline]
 pub(crate) fn run(
     ctx: &mut WriteContext<'_>,
@@ -39,6 +39,7 @@ pub(crate) fn run(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
+    super::limits::check_room(ctx.keyspace, command, args)?;
     match ctx.counters.effects.is_on() {
         true => run_recorded(ctx, command, handler, args, out),
         false => handler(ctx, args, out),

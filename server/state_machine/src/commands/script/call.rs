@@ -551,8 +551,12 @@ fn run_keyspace_command(
             });
             (context.database, context.may_wait) = before;
             context.is_scripted = false;
-            if matches!(outcome, Err(CommandError::NoRoom)) {
-                running.ended = Some(Ended::NoRoom);
+            match &outcome {
+                Err(CommandError::NoRoom) => running.ended = Some(Ended::NoRoom),
+                Err(CommandError::Full(prefix)) => {
+                    running.ended = Some(Ended::Full(prefix.clone()))
+                }
+                _ => {}
             }
             outcome
         }

@@ -67,6 +67,8 @@ pub(super) enum Ended {
     Budget,
     /// Its writes need more memory than its entry may take.
     NoRoom,
+    /// It would add to this prefix, which is full.
+    Full(Box<[u8]>),
     /// It was killed, at this source location.
     Killed(Option<(String, i64)>),
 }

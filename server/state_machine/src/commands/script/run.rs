@@ -318,6 +318,7 @@ fn error_of(ended: Ended, name: Name<'_>) -> CommandError {
         Ended::NotServed(not_served) => CommandError::NotServed(Box::new(not_served)),
         Ended::Several => CommandError::CROSSSLOT,
         Ended::NoRoom => CommandError::NoRoom,
+        Ended::Full(prefix) => CommandError::Full(prefix),
         Ended::Logged => CommandError::Logged,
         Ended::Asks(question) => CommandError::NotServed(Box::new(NotServed::Asks {
             question: question.bytes().to_vec(),

@@ -10,8 +10,8 @@ use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use super::super::Member;
 use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
-    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, GENESIS,
-    MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
+    AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
+    GENESIS, MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
     REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::MemoryBudget;
@@ -30,6 +30,8 @@ pub(crate) enum LoggedItem<'a> {
     Command(LoggedCall, Option<Protocol>),
     Transaction(Box<LoggedTransaction<'a>>, Option<Protocol>),
     RefuseGrowth,
+    /// Whether a prefix is over its `MAXMEMORY` from now on.
+    Full(&'a [u8], bool),
     Budget(MemoryBudget),
     /// See [`moment_of`](super::moment_of). No state depends on it.
     Moment,
@@ -329,6 +331,7 @@ impl<'a> ItemReader<'a> {
                 LoggedItem::Transaction(self.transaction(true)?, Some(protocol))
             }
             REFUSE_GROWTH => LoggedItem::RefuseGrowth,
+            FULL => LoggedItem::Full(reader.string()?, reader.array()? != [0]),
             BUDGET => LoggedItem::Budget(MemoryBudget {
                 growth_bytes: reader.varint()?,
                 script_bytes: reader.varint()?,

@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use super::super::Member;
 use super::{
-    AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, GENESIS, MAX_PENDING_PROPOSALS,
-    MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
-    ProxiedStep, REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
+    MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
+    PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, SEAL, STEP_ANSWERED,
+    STEP_COMMAND, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
@@ -200,6 +201,13 @@ impl<'a> ProposalWriter<'a> {
     /// Adds an item that refuses all later proxied commands of the entry that need memory.
     pub fn refuse_growth(&mut self) {
         self.item(REFUSE_GROWTH);
+    }
+
+    /// Adds whether a prefix is over its `MAXMEMORY` until further notice; from level 7 on.
+    pub fn full(&mut self, prefix: &[u8], is_full: bool) {
+        self.item(FULL);
+        put_bytes(self.out, prefix);
+        self.out.push(is_full.into());
     }
 
     /// Adds the lead of the entry's [moment](super::moment_of) over its time, as its first item; from

@@ -285,6 +285,9 @@ impl<'a> Execution<'a> {
                 self.applier.serve();
             }
             LoggedItem::Moment => {}
+            LoggedItem::Full(prefix, is_full) => {
+                applier.state.keyspace.ledger.mark(prefix, is_full)
+            }
             LoggedItem::RefuseGrowth => applier.progress.refuses_growth = true,
             LoggedItem::Budget(budget) => {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);

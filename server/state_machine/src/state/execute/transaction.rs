@@ -13,7 +13,7 @@ use super::error::EntryFault;
 use super::item::{Execution, SKIPPED, look_up, unknown};
 use super::sink::ReplySink;
 use crate::authority::NotServed;
-use crate::commands::{CommandError, CountersMark, ScriptInput, finds_keys};
+use crate::commands::{CommandError, CountersMark, ScriptInput, finds_keys, limits};
 use crate::state::entry::LoggedTransaction;
 use crate::state::{LoggedStep, TransactionRefusal, as_step};
 
@@ -56,9 +56,17 @@ impl Execution<'_> {
         let lacks_memory = commands.iter().any(|(it, _)| applier.lacks_memory_for(it));
         applier.is_proxied = false;
         let all = commands.iter().map(|(command, args)| (&**command, *args));
+        let room = all
+            .clone()
+            .try_for_each(|(it, args)| limits::check_room(&applier.state.keyspace, it, args));
         let refusal = applier.view().check_transaction(&transaction.watched, all);
-        let no_memory = || TransactionRefusal::Failed(CommandError::OUT_OF_MEMORY.aborting_exec());
-        if let Some(refusal) = refusal.err().or_else(|| lacks_memory.then(no_memory)) {
+        let no_memory = if lacks_memory {
+            Some(CommandError::OUT_OF_MEMORY)
+        } else {
+            room.err()
+        };
+        let no_memory = no_memory.map(|it| TransactionRefusal::Failed(it.aborting_exec()));
+        if let Some(refusal) = refusal.err().or(no_memory) {
             let is_served = !matches!(refusal, TransactionRefusal::NotServed(_));
             sink.refuse_transaction(refusal);
             if protocol.is_some() {

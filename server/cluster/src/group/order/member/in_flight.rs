@@ -9,7 +9,8 @@
 //!
 //! * Nothing overlaps a *barrier*: an entry that changes what the next one would be built from. It
 //!   begins the log, raises the level, ends waiters, moves prefixes, or may use up a memory budget.
-//! * An entry that overlaps others evicts nothing: they may have changed its victims.
+//! * An entry that overlaps others evicts nothing for `maxmemory`: they may have changed its victims.
+//!   Those for the limit of a prefix are checked against its policy again when they are evicted.
 //! * The entries that it overlaps are fewer than [`MAX_ENTRIES`] and smaller than [`MAX_BYTES`]
 //!   together. So `maxmemory` is exceeded by no more than that, beside one entry and its budget.
 //! * Only entries of the present leadership are in flight. Those of earlier ones are applied before

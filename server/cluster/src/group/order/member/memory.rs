@@ -12,8 +12,8 @@ use bailiwick_replication::{Level, NodeId};
 
 use super::Member;
 use super::message::Message;
+use crate::group::Tuning;
 use crate::group::memory::{Allowance, MemoryPressure};
-use crate::group::{Eviction, Tuning};
 
 /// Longest time between two reports of pressure, in nanoseconds.
 const REPORT_NS: u64 = 1_000_000_000;
@@ -29,6 +29,7 @@ pub(super) struct MemoryReports {
     of: BTreeMap<NodeId, (MemoryPressure, u64)>,
     told: Option<(MemoryPressure, u64)>,
     reads_told_at: u64,
+    notes_reads: bool,
 }
 
 impl MemoryReports {
@@ -43,6 +44,9 @@ impl Member {
     pub(super) fn exchange_memory(&mut self, now: u64) {
         let is_idle = self.memory.told.is_none() && self.memory.of.is_empty();
         if is_idle && self.shared.tuning().max_memory_bytes == 0 {
+            if self.shared.has_policies() || self.memory.notes_reads {
+                self.report_reads(&self.shared.tuning.load_full(), now);
+            }
             return;
         }
         let tuning = self.shared.tuning.load_full();
@@ -88,18 +92,17 @@ impl Member {
 
     fn report_reads(&mut self, tuning: &Tuning, now: u64) {
         let has_limit = tuning.max_memory_bytes > 0;
-        if has_limit && now < self.memory.reads_told_at + READS_NS {
+        if now < self.memory.reads_told_at + READS_NS {
             return;
         }
-        let goes_by_use = matches!(
-            tuning.eviction,
-            Eviction::LeastRecent { .. } | Eviction::LeastFrequent { .. }
-        );
+        let goes_by_use = tuning.eviction.counts_frequency().is_some();
         let Some(state) = self.shared.state_unless_held() else {
             return;
         };
         let read_log = &state.keyspace.read_log;
-        read_log.switch(has_limit && goes_by_use && !self.peers.is_empty());
+        let is_wanted = has_limit && goes_by_use || state.keyspace.ledger.has_clocks();
+        self.memory.notes_reads = is_wanted && !self.peers.is_empty();
+        read_log.switch(self.memory.notes_reads);
         let notes = read_log.take(&AccessClock::new(tuning.access, 0, 0));
         drop(state);
         self.memory.reads_told_at = now;

@@ -1,0 +1,346 @@
+//! [`Ledger`]: the memory of the keys under each prefix that has a limit.
+//!
+//! Such a prefix need not have a partition of its own, so its keys are booked one by one
+//! (`databases::booking`). Sizes differ between replicas, so **only the marks of full prefixes are
+//! replicated state**: the leader sets them by its own accounts, through the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use crate::{KeyHash, PrefixMap, Scope, Scopes};
+
+/// Estimated memory of a [`Holding`] with its account, and of each hash in it.
+const HOLDING_BYTES: usize = 512;
+const HASH_BYTES: usize = 16;
+
+/// What a keyspace has to know of a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AccountRule {
+    pub limit_bytes: u64,
+    pub evicts: bool,
+    /// What the access clocks of the keys record; `None` for the same as those of other keys.
+    pub counts_frequency: Option<bool>,
+}
+
+/// What the keys in other groups leave of a limit. Invariant: `free_bytes <= fair_bytes`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AccountShare {
+    pub free_bytes: u64,
+    /// What is left once they have evicted what they have beyond an equal part.
+    pub fair_bytes: u64,
+}
+
+/// Figures of an account, or of all accounts of a rule.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AccountUsage {
+    pub keys: u64,
+    pub bytes: u64,
+    pub evicted_keys: u64,
+}
+
+/// The keys of one scope in this group. There is at least one.
+#[derive(Default)]
+pub struct Account {
+    pub usage: AccountUsage,
+    /// Changes when keys come that were not written here, and so may still count in another group; 0
+    /// if none have.
+    pub arrival: u64,
+    /// `None` if the whole limit is for this group.
+    pub share: Option<AccountShare>,
+    /// By slot of the partition, and database.
+    pub(crate) holdings: BTreeMap<(usize, usize), Box<Holding>>,
+}
+
+/// The keys of an account in one table.
+#[derive(Default)]
+pub(crate) struct Holding {
+    pub(crate) keys: u64,
+    bytes: u64,
+    /// For finding them among the others; empty if the table can have no others.
+    pub(crate) hashes: BTreeSet<KeyHash>,
+}
+
+/// The change of one key.
+#[derive(Clone, Copy)]
+pub(crate) struct Booking<'a> {
+    pub(crate) table: (usize, usize),
+    /// The bytes with which all keys of the table begin.
+    pub(crate) head: &'a [u8],
+    pub(crate) hash: KeyHash,
+    /// Before and after; 0 for an absent key.
+    pub(crate) bytes: (u64, u64),
+    pub(crate) is_arrival: bool,
+}
+
+/// The accounts of a keyspace. It has no more of them than keys under each rule.
+///
+/// Invariant: a key is booked under a rule if its partition is served, unless a pass over that
+/// partition for that rule has yet to reach it. So an account is never too high.
+#[derive(Default)]
+pub struct Ledger {
+    pub(crate) rules: Scopes<AccountRule>,
+    /// The version of the policies from which the rules are.
+    pub(crate) version: u64,
+    /// The rules that decide what access clocks record.
+    pub(crate) clocks: Scopes<bool>,
+    /// The position of each pass, by slot of the partition and prefix of the rule.
+    pub(crate) passes: BTreeMap<usize, BTreeMap<Box<[u8]>, u64>>,
+    accounts: BTreeMap<Box<[u8]>, Account>,
+    /// By prefix of the rule.
+    totals: BTreeMap<Box<[u8]>, AccountUsage>,
+    full: PrefixMap<()>,
+    /// The scopes that may have to evict, or whose mark may be wrong.
+    due: BTreeSet<Box<[u8]>>,
+    arrivals: u64,
+    pub(crate) memory_bytes: usize,
+    /// What the commands of the present log entry have claimed for each scope.
+    pub claimed: BTreeMap<Box<[u8]>, u64>,
+}
+
+impl Account {
+    /// Returns this group's share of a limit.
+    #[must_use]
+    pub fn share_of(&self, limit_bytes: u64) -> AccountShare {
+        self.share.unwrap_or(AccountShare {
+            free_bytes: limit_bytes,
+            fair_bytes: limit_bytes,
+        })
+    }
+}
+
+impl Ledger {
+    /// Returns the version that its rules were given with.
+    #[must_use]
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Returns the account of a scope, if it has keys.
+    #[must_use]
+    pub fn account(&self, name: &[u8]) -> Option<&Account> {
+        self.accounts.get(name)
+    }
+
+    /// Returns the figures of the rule with this prefix, or else of the child with this name.
+    #[must_use]
+    pub fn usage(&self, name: &[u8]) -> AccountUsage {
+        let of_child = || Some(self.account(name)?.usage);
+        self.totals
+            .get(name)
+            .copied()
+            .or_else(of_child)
+            .unwrap_or_default()
+    }
+
+    /// Whether some keys have yet to be booked.
+    #[must_use]
+    #[inline]
+    pub fn is_counting(&self) -> bool {
+        !self.passes.is_empty()
+    }
+
+    /// Whether a rule goes by the use of keys.
+    #[must_use]
+    #[inline]
+    pub fn has_clocks(&self) -> bool {
+        !self.clocks.is_empty()
+    }
+
+    /// Returns the scopes that must not grow.
+    #[must_use]
+    #[inline]
+    pub fn full(&self) -> &PrefixMap<()> {
+        &self.full
+    }
+
+    /// Returns those of them in which a key is, the longest first.
+    pub fn full_above<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = &'k [u8]> {
+        std::iter::successors(self.full.longest(key), |it| self.full.parent(it.0)).map(|it| it.0)
+    }
+
+    /// Returns the number of full scopes that have this name, or the rule with this prefix.
+    #[must_use]
+    pub fn count_full(&self, name: &[u8]) -> u64 {
+        let scopes = self
+            .full
+            .under(name)
+            .filter_map(|it| self.rules.named(it.0));
+        scopes
+            .filter(|it| it.name == name || it.prefix == name)
+            .count() as u64
+    }
+
+    /// Sets or removes the mark of a full scope.
+    pub fn mark(&mut self, name: &[u8], is_full: bool) {
+        match is_full {
+            true => self.full.insert(name, ()),
+            false => self.full.remove(name),
+        };
+        self.review(name);
+    }
+
+    /// Gives a ledger without rules the marks of another one.
+    pub fn copy_marks(&mut self, from: &Self) {
+        self.full = from.full.clone();
+    }
+
+    /// Whether a leader has to look at any scope.
+    #[must_use]
+    #[inline]
+    pub fn has_due(&self) -> bool {
+        !self.due.is_empty()
+    }
+
+    /// Returns those scopes, in a circle that ends with `last`.
+    pub fn due_after(&self, last: &[u8]) -> impl Iterator<Item = &[u8]> + use<'_> {
+        let later = self.due.range::<[u8], _>((Excluded(last), Unbounded));
+        later
+            .chain(self.due.range::<[u8], _>((Unbounded, Included(last))))
+            .map(|it| &**it)
+    }
+
+    /// Sets the share of an account, unless keys have arrived since it was worked out.
+    pub fn set_share(&mut self, name: &[u8], arrival: u64, share: Option<AccountShare>) {
+        if let Some(account) = self
+            .accounts
+            .get_mut(name)
+            .filter(|it| it.arrival == arrival)
+        {
+            account.share = share;
+            self.review(name);
+        }
+    }
+
+    /// Counts the eviction of a key.
+    pub fn note_evicted(&mut self, key: &[u8]) {
+        for scope in self.rules.of(key) {
+            let own = self.accounts.get_mut(scope.name).map(|it| &mut it.usage);
+            for usage in own.into_iter().chain(self.totals.get_mut(scope.prefix)) {
+                usage.evicted_keys += 1;
+            }
+        }
+    }
+
+    /// Replaces the rules, and returns the prefixes of those whose keys have to be counted.
+    pub(crate) fn set_rules(&mut self, rules: Scopes<AccountRule>) -> BTreeSet<Box<[u8]>> {
+        let is_new = |prefix, delimiter| self.rules.get(prefix).is_none_or(|it| it.0 != delimiter);
+        let added = rules.iter().filter(|it| is_new(it.0, it.1)).map(|it| it.0);
+        // A child that loses its own rule falls under that of its parent.
+        let heirs = self.rules.iter().filter_map(|it| rules.named(it.0));
+        let heirs = heirs.filter(|it| it.name != it.prefix).map(|it| it.prefix);
+        let new = BTreeSet::from_iter(added.chain(heirs).map(Box::<[u8]>::from));
+        let mut names = Vec::from_iter(self.accounts.keys().cloned());
+        for name in &names {
+            let scope = rules.named(name).filter(|it| !new.contains(it.prefix));
+            if scope.is_none() {
+                self.drop_holdings(name, (0, 0), (usize::MAX, usize::MAX));
+            } else if scope.map(|it| it.rule) != self.rules.named(name).map(|it| it.rule)
+                && let Some(account) = self.accounts.get_mut(name)
+            {
+                account.share = None;
+            }
+        }
+        let total = |prefix: &[u8]| self.totals.get(prefix).copied().unwrap_or_default();
+        self.totals = rules.iter().map(|it| (it.0.into(), total(it.0))).collect();
+        self.clocks = rules
+            .iter()
+            .filter_map(|it| Some((it.0, None, it.2.counts_frequency?)))
+            .collect();
+        self.rules = rules;
+        names.extend(self.full.iter().map(|it| it.0.into()));
+        names.iter().for_each(|name| self.review(name));
+        new
+    }
+
+    /// Books the change of a key in one of its scopes.
+    pub(crate) fn book(&mut self, scope: Scope<'_, AccountRule>, booking: Booking<'_>) {
+        let (before, after) = booking.bytes;
+        let change = |keys: &mut u64, bytes: &mut u64| {
+            *keys = (*keys + u64::from(after > 0)).saturating_sub(u64::from(before > 0));
+            *bytes = (*bytes + after).saturating_sub(before);
+        };
+        if let Some(total) = self.totals.get_mut(scope.prefix) {
+            change(&mut total.keys, &mut total.bytes);
+        }
+        let account = match self.accounts.get_mut(scope.name) {
+            Some(account) => account,
+            None => self.accounts.entry(scope.name.into()).or_default(),
+        };
+        let is_over =
+            |it: &Account| it.usage.bytes > it.share_of(scope.rule.limit_bytes).free_bytes;
+        let was_over = is_over(account);
+        change(&mut account.usage.keys, &mut account.usage.bytes);
+        if booking.is_arrival {
+            self.arrivals += 1;
+            (account.arrival, account.share) = (self.arrivals, None);
+        }
+        let holding = account.holdings.entry(booking.table).or_insert_with(|| {
+            self.memory_bytes += HOLDING_BYTES;
+            Box::default()
+        });
+        change(&mut holding.keys, &mut holding.bytes);
+        if after == 0 && holding.hashes.remove(&booking.hash) {
+            self.memory_bytes -= HASH_BYTES;
+        } else if before == 0
+            && !booking.head.starts_with(scope.name)
+            && holding.hashes.insert(booking.hash)
+        {
+            self.memory_bytes += HASH_BYTES;
+        }
+        if holding.keys == 0 {
+            self.drop_holdings(scope.name, booking.table, booking.table);
+        } else if is_over(account) != was_over {
+            self.review(scope.name);
+        }
+    }
+
+    /// Takes the tables from `first` to `last`, whose keys begin with `head`, out of all accounts.
+    pub(crate) fn drop_tables(&mut self, head: &[u8], first: (usize, usize), last: (usize, usize)) {
+        let below = self.accounts.range::<[u8], _>((Excluded(head), Unbounded));
+        let below = below.take_while(|it| it.0.starts_with(head));
+        let below = below.filter(|it| it.1.holdings.range(first..=last).next().is_some());
+        let above = self.rules.of(head).map(|it| it.name.into());
+        for name in Vec::from_iter(below.map(|it| it.0.clone()).chain(above)) {
+            self.drop_holdings(&name, first, last);
+        }
+    }
+
+    fn drop_holdings(&mut self, name: &[u8], first: (usize, usize), last: (usize, usize)) {
+        let Some(account) = self.accounts.get_mut(name) else {
+            return;
+        };
+        let mut total = self
+            .rules
+            .named(name)
+            .and_then(|it| self.totals.get_mut(it.prefix));
+        while let Some((&table, holding)) = account.holdings.range(first..=last).next() {
+            for usage in total.as_deref_mut().into_iter().chain([&mut account.usage]) {
+                usage.keys = usage.keys.saturating_sub(holding.keys);
+                usage.bytes = usage.bytes.saturating_sub(holding.bytes);
+            }
+            self.memory_bytes -= HOLDING_BYTES + HASH_BYTES * holding.hashes.len();
+            account.holdings.remove(&table);
+        }
+        if account.holdings.is_empty() {
+            self.accounts.remove(name);
+        }
+        self.review(name);
+    }
+
+    /// Lists a scope as due, or takes it off the list.
+    fn review(&mut self, name: &[u8]) {
+        let both = self
+            .rules
+            .named(name)
+            .map(|it| it.rule)
+            .zip(self.account(name));
+        let over =
+            both.filter(|(rule, it)| it.usage.bytes > it.share_of(rule.limit_bytes).free_bytes);
+        if over.is_some() != self.full.get(name).is_some() || over.is_some_and(|it| it.0.evicts) {
+            self.due.insert(name.into());
+        } else {
+            self.due.remove(name);
+        }
+    }
+}

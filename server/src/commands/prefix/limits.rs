@@ -1,0 +1,118 @@
+//! `MAXMEMORY` and `MAXOPS` in the commands about prefixes.
+
+use bailiwick_cluster::routing::internal_request::{self, Reply, SentRequest};
+use bailiwick_frame::Encoder;
+use bailiwick_state_machine::authority::OpenStage;
+use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_state_machine::policy::{LimitChange, Policies, PolicyChange};
+
+use super::policy::refused;
+use super::report::number;
+use crate::commands::NodeContext;
+use crate::node::Node;
+
+/// The names of the numbers in a reply to `_USAGE`.
+const USAGE_FIELDS: [&str; 4] = ["keys", "used-memory", "evicted-keys", "full"];
+
+/// Refuses a change of limits by a user whom they are meant to limit.
+pub(super) fn check_rights(context: &NodeContext<'_>, change: &PolicyChange) -> Outcome {
+    if change.limits == LimitChange::default()
+        || context
+            .session
+            .user
+            .rules()
+            .may_limit(context.command, context.args)
+    {
+        return Ok(());
+    }
+    Err(CommandError::composed(format!(
+        "NOPERM The limits of '{}' need permission to write all keys of a shorter prefix",
+        context.args.arg(2).escape_ascii()
+    )))
+}
+
+/// Refuses `MAXMEMORY` for a prefix that has open keys, or is about to.
+pub(super) fn check_feasible(node: &Node, policies: &Policies, prefix: &[u8]) -> Outcome {
+    let Some(view) = node.core.cluster_node().map(|it| it.directory.snapshot()) else {
+        return Ok(());
+    };
+    let records = view.open().records().map(|it| &it.1);
+    records
+        .filter(|it| it.stage != OpenStage::Closed)
+        .filter(|it| it.prefix.starts_with(prefix) || prefix.starts_with(&it.prefix))
+        .try_for_each(|it| policies.check_open_limits(&it.prefix).map_err(refused))
+}
+
+/// The limits of exactly one prefix or child with their use, as a part of `PREFIX INFO`.
+pub(super) struct LimitReport(Vec<(&'static str, Option<u64>)>);
+
+impl LimitReport {
+    /// Asks the groups; `None` if it has no limits. Blocks.
+    pub(super) fn of(node: &Node, name: &[u8]) -> Option<Self> {
+        let ([memory, ops], mut fields) = (rules_of(node, name), Vec::new());
+        if let Some((_, limit)) = memory {
+            let sums = usage(node, name);
+            fields.push(("maxmemory", Some(limit)));
+            fields.extend(
+                (0..)
+                    .zip(USAGE_FIELDS)
+                    .map(|(at, field)| (field, sums.map(|it| it[at]))),
+            );
+        }
+        if let Some((prefix, limit)) = ops {
+            // Children are counted together.
+            let counts = (prefix == name).then(|| node.core.limits.rates.lock().counts(prefix));
+            fields.extend([
+                ("maxops", Some(limit)),
+                ("delayed-requests", counts.map(|it| it.delayed)),
+                ("refused-requests", counts.map(|it| it.refused)),
+            ]);
+        }
+        (!fields.is_empty()).then_some(Self(fields))
+    }
+
+    /// Writes one pair.
+    pub(super) fn write(&self, out: &mut Encoder<'_>) {
+        out.bulk(b"limits");
+        out.map(self.0.len());
+        for (name, value) in &self.0 {
+            out.bulk(name.as_bytes());
+            number(*value, out);
+        }
+    }
+}
+
+/// Whether exactly this prefix or child has a limit.
+pub(super) fn is_limited(node: &Node, name: &[u8]) -> bool {
+    rules_of(node, name) != [None, None]
+}
+
+/// `MAXMEMORY` and `MAXOPS` of a prefix or child, each with the prefix of its rule.
+fn rules_of<'k>(node: &Node, name: &'k [u8]) -> [Option<(&'k [u8], u64)>; 2] {
+    let policies = node.core.policies();
+    [policies.memory_limits(), policies.rate_limits()].map(|rules| {
+        let own = rules.get(name).map(|it| (name, it.1));
+        own.or_else(|| rules.named(name).map(|it| (it.prefix, it.rule)))
+    })
+}
+
+/// The sums over the groups that are not lost; `None` if one does not answer. Children can be in any.
+fn usage(node: &Node, name: &[u8]) -> Option<[u64; USAGE_FIELDS.len()]> {
+    let groups = node
+        .core
+        .known_groups()
+        .into_iter()
+        .filter(|it| !node.core.seems_lost(*it));
+    let sent =
+        Vec::from_iter(groups.map(|it| internal_request::send(&node.core, it, &[b"_USAGE", name])));
+    let mut sums = [0; USAGE_FIELDS.len()];
+    for reply in sent.into_iter().map(SentRequest::wait) {
+        let Ok(Reply::Simple(numbers)) = reply else {
+            return None;
+        };
+        for (sum, word) in sums.iter_mut().zip(numbers.split(' ')) {
+            *sum += word.parse::<u64>().ok()?;
+        }
+    }
+    Some(sums)
+}

@@ -1,0 +1,248 @@
+//! [`PrefixLimits`]: the rules `MAXMEMORY`, `MAXMEMORY-POLICY` and `MAXOPS`.
+//!
+//! A key counts against the limits of all prefixes above it. On a prefix with `EACH`, they are
+//! limits of each child.
+
+use std::fmt;
+
+use bailiwick_keyspace::{AccountRule, Entry, Scopes};
+
+use super::{Eviction, Policies, PolicyError};
+
+/// The highest `MAXOPS`: a request in each nanosecond.
+const OPS_MAX: u64 = 1_000_000_000;
+
+/// The limits of one prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PrefixLimits {
+    pub memory_bytes: Option<u64>,
+    pub eviction: Option<Eviction>,
+    /// Requests in a second.
+    pub ops: Option<u64>,
+}
+
+/// What to do with each limit: `None` leaves it, and `Some(None)` removes it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::option_option, reason = "to leave a rule is not to remove it")]
+pub struct LimitChange {
+    pub memory_bytes: Option<Option<u64>>,
+    pub eviction: Option<Option<Eviction>>,
+    pub ops: Option<Option<u64>>,
+}
+
+impl LimitChange {
+    /// Takes an option with its argument, and returns whether it was given before; `None` if it is
+    /// no limit.
+    pub(super) fn take(
+        &mut self,
+        name: &[u8],
+        words: &mut &[&[u8]],
+    ) -> Result<Option<bool>, PolicyError> {
+        Ok(Some(match &name.to_ascii_uppercase()[..] {
+            b"MAXMEMORY" => {
+                let parse = |it: &str| parse_bytes(it).filter(|it| (1..1 << 63).contains(it));
+                let bytes =
+                    take_argument(words, parse, "MAXMEMORY needs a size above 0, as in 100mb")?;
+                self.memory_bytes.replace(bytes).is_some()
+            }
+            b"MAXMEMORY-POLICY" => {
+                let need = format!(
+                    "MAXMEMORY-POLICY needs {}",
+                    Eviction::NAMED.map(|it| it.0).join(", ")
+                );
+                let eviction = take_argument(words, |it| Eviction::named(it.as_bytes()), &need)?;
+                self.eviction.replace(eviction).is_some()
+            }
+            b"MAXOPS" => {
+                let parse = |it: &str| it.parse().ok().filter(|it| (1..=OPS_MAX).contains(it));
+                let need = format!("MAXOPS needs 1 to {OPS_MAX} requests a second");
+                self.ops
+                    .replace(take_argument(words, parse, &need)?)
+                    .is_some()
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    pub(super) fn of(limits: PrefixLimits) -> Self {
+        Self {
+            memory_bytes: limits.memory_bytes.map(Some),
+            eviction: limits.eviction.map(Some),
+            ops: limits.ops.map(Some),
+        }
+    }
+
+    /// Returns the changed limits of a prefix, whose `EACH` may change with them.
+    pub(super) fn apply(
+        self,
+        old: PrefixLimits,
+        changes_each: bool,
+    ) -> Result<PrefixLimits, PolicyError> {
+        let keeps_any = old.memory_bytes.is_some() && self.memory_bytes.is_none()
+            || old.ops.is_some() && self.ops.is_none();
+        // The limit of one child would suddenly be that of all together, and evict most of them.
+        if changes_each && keeps_any {
+            return Err(PolicyError(
+                "EACH decides whether the limits of a prefix are those of each child; give them \
+                 again in the same command"
+                    .to_owned(),
+            ));
+        }
+        let memory_bytes = self.memory_bytes.unwrap_or(old.memory_bytes);
+        if memory_bytes.is_none() && self.eviction.flatten().is_some() {
+            return Err(PolicyError(
+                "MAXMEMORY-POLICY needs MAXMEMORY on the same prefix".to_owned(),
+            ));
+        }
+        Ok(PrefixLimits {
+            memory_bytes,
+            eviction: memory_bytes.and(self.eviction.unwrap_or(old.eviction)),
+            ops: self.ops.unwrap_or(old.ops),
+        })
+    }
+}
+
+impl Policies {
+    /// Returns the rules `MAXMEMORY`, in bytes.
+    #[must_use]
+    #[inline]
+    pub fn memory_limits(&self) -> &Scopes<u64> {
+        &self.memory_limits
+    }
+
+    /// Returns the rules `MAXOPS`.
+    #[must_use]
+    #[inline]
+    pub fn rate_limits(&self) -> &Scopes<u64> {
+        &self.rate_limits
+    }
+
+    /// Whether any prefix has a limit.
+    #[must_use]
+    pub fn has_limits(&self) -> bool {
+        !self.memory_limits.is_empty() || !self.rate_limits.is_empty()
+    }
+
+    /// Returns the `MAXMEMORY-POLICY` that a key or prefix has or inherits.
+    #[must_use]
+    pub fn eviction(&self, key: &[u8]) -> Option<Eviction> {
+        self.evictions.longest(key).map(|it| *it.1)
+    }
+
+    /// Whether the policy of its prefix keeps a key from being evicted, for whichever limit.
+    #[must_use]
+    pub fn spares(&self, entry: &Entry) -> bool {
+        self.eviction(entry.key())
+            .is_some_and(|it| !it.allows(entry))
+    }
+
+    /// Refuses that a prefix is open if some of its keys have `MAXMEMORY`.
+    pub fn check_open_limits(&self, open: &[u8]) -> Result<(), PolicyError> {
+        self.memory_limits
+            .overlapping(open)
+            .next()
+            .map_or(Ok(()), |prefix| {
+                Err(PolicyError(format!(
+                    "MAXMEMORY of '{}' does not go together with an open prefix '{}', which has no \
+                 leader to count and evict its keys",
+                    prefix.escape_ascii(),
+                    open.escape_ascii()
+                )))
+            })
+    }
+
+    /// Returns the rules by which a keyspace has to keep accounts.
+    pub(crate) fn account_rules(&self) -> Scopes<AccountRule> {
+        let rules = self
+            .memory_limits
+            .iter()
+            .map(|(prefix, delimiter, limit_bytes)| {
+                let eviction = self.eviction(prefix).unwrap_or_default();
+                let rule = AccountRule {
+                    limit_bytes,
+                    evicts: eviction != Eviction::None,
+                    counts_frequency: eviction.counts_frequency(),
+                };
+                (prefix, delimiter, rule)
+            });
+        rules.collect()
+    }
+
+    /// Returns the nearest limit of each kind at or above a prefix.
+    pub(super) fn nearest_limits(&self, prefix: &[u8]) -> PrefixLimits {
+        let nearest = |all: &Scopes<u64>| {
+            all.get(prefix)
+                .map(|it| it.1)
+                .or_else(|| Some(all.of(prefix).next()?.rule))
+        };
+        PrefixLimits {
+            memory_bytes: nearest(&self.memory_limits),
+            eviction: self.eviction(prefix),
+            ops: nearest(&self.rate_limits),
+        }
+    }
+}
+
+impl PrefixLimits {
+    /// Whether there is none.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The options of `PREFIX SET` that set them.
+impl fmt::Display for PrefixLimits {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let memory = self.memory_bytes.map(|bytes| {
+            let power = (bytes.trailing_zeros() as usize / 10).min(3);
+            format!(
+                "MAXMEMORY {}{}",
+                bytes >> (10 * power),
+                ["", "kb", "mb", "gb"][power]
+            )
+        });
+        let eviction = self
+            .eviction
+            .map(|it| format!("MAXMEMORY-POLICY {}", it.name()));
+        let ops = self.ops.map(|it| format!("MAXOPS {it}"));
+        f.write_str(&Vec::from_iter([memory, eviction, ops].into_iter().flatten()).join(" "))
+    }
+}
+
+/// Parses a number of bytes: digits and a unit. As in Redis, `k`, `m` and `g` are powers of 1000,
+/// `kb`, `mb` and `gb` powers of 1024, in any case.
+#[must_use]
+pub fn parse_bytes(text: &str) -> Option<u64> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (number, unit) = text.split_at(digits);
+    let factor: u64 = match unit.to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" => 1000,
+        "kb" => 1 << 10,
+        "m" => 1_000_000,
+        "mb" => 1 << 20,
+        "g" => 1_000_000_000,
+        "gb" => 1 << 30,
+        _ => return None,
+    };
+    let number: u64 = number.parse().ok()?;
+    number.checked_mul(factor)
+}
+
+fn take_argument<T>(
+    words: &mut &[&[u8]],
+    parse: impl FnOnce(&str) -> Option<T>,
+    need: &str,
+) -> Result<Option<T>, PolicyError> {
+    match words
+        .split_off_first()
+        .and_then(|it| std::str::from_utf8(it).ok())
+    {
+        Some(word) if word.eq_ignore_ascii_case("NO") => Ok(None),
+        word => word
+            .and_then(parse)
+            .map(Some)
+            .ok_or_else(|| PolicyError(format!("{need}, or NO"))),
+    }
+}
