@@ -20,6 +20,7 @@ mod follow;
 mod frameworks;
 mod http;
 mod large_values;
+mod limits;
 mod monitoring;
 mod node_commands;
 mod notifications;

@@ -189,6 +189,7 @@ fn an_upgrade_is_taken_back_and_done_again() {
             "SET eu: READERS local",
             "SET room: EACH :",
             "SET eu: FEED eu:changes",
+            "SET eu: MAXMEMORY 1mb MAXOPS 10",
         ] {
             let refusal = expect_error(&it.cluster, 1, &format!("PREFIX {rule}"), "ERR");
             assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");

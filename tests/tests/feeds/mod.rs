@@ -2,13 +2,13 @@
 
 mod alone;
 mod mirror;
-mod places;
+pub(crate) mod places;
 
 use bailiwick_harness::lines::Lines;
 
 /// Sends each line, and expects its reply to contain the text.
 #[track_caller]
-fn expect(client: &mut Lines, script: &[(&str, &str)]) {
+pub(crate) fn expect(client: &mut Lines, script: &[(&str, &str)]) {
     for (line, text) in script {
         let reply = client.call(line);
         assert!(reply.contains(text), "{line}: {reply}");

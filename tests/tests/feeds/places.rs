@@ -6,7 +6,7 @@ use bailiwick_harness::server::wait_until;
 use super::{column, expect};
 
 /// Node 1 in eu, and node 2 in us.
-fn two_regions() -> World {
+pub(crate) fn two_regions() -> World {
     let regions = ["eu", "us"].map(str::to_owned).to_vec();
     World::start(&Layout {
         regions,

@@ -1,0 +1,165 @@
+//! `MAXMEMORY` with several members, groups and kinds of prefixes.
+
+use bailiwick_harness::cluster::{Cluster, Options};
+use bailiwick_harness::server::{Launch, wait_until};
+
+use super::{FULL, await_figure, expect, figure, fill, pipeline, present};
+use crate::feeds::places::two_regions;
+
+#[test]
+fn reads_through_a_follower_keep_keys_and_the_next_leader_keeps_the_limits() {
+    let mut cluster =
+        Cluster::start(&Options::direct(3).with("--fsync", "never").steady()).unwrap();
+    let leader = cluster.wait_for_lasting_leader().unwrap();
+    let (client, of_leader) = (
+        &mut cluster.lines(leader % 3 + 1),
+        &mut cluster.lines(leader),
+    );
+    expect(
+        client,
+        &[
+            ("CONFIG CLUSTER SET maxmemory-samples 32", "+OK"),
+            ("PREFIX SET t: MAXMEMORY 10kb", "+OK"),
+            (
+                "PREFIX SET c: MAXMEMORY 30kb MAXMEMORY-POLICY allkeys-lfu",
+                "+OK",
+            ),
+        ],
+    );
+    assert_eq!(fill(client, "t:", 0..20), 11);
+    assert_eq!(fill(client, "c:", 0..1), 1);
+    wait_until("the leader knows of the reads", || {
+        pipeline(client, &vec!["STRLEN c:0".to_owned(); 200]);
+        of_leader.call("OBJECT FREQ c:0")[1..]
+            .parse::<u8>()
+            .unwrap()
+            > 12
+    })
+    .unwrap();
+    assert_eq!(fill(client, "c:", 1..150), 149);
+    cluster.kill(leader).unwrap();
+    cluster.wait_for_leader().unwrap();
+    assert_eq!(fill(client, "c:", 150..160), 10);
+    await_figure(client, "c:", "keys", 30);
+    expect(
+        client,
+        &[
+            ("SET t:new 1", FULL),
+            ("EXISTS c:0", ":1"),
+            ("DBSIZE", ":41"),
+        ],
+    );
+    cluster.restart(leader).unwrap();
+    cluster.wait_for_agreement().unwrap();
+}
+
+#[test]
+fn a_full_prefix_stops_transactions_across_groups_also_after_a_move() {
+    let world = two_regions();
+    let client = &mut world.cluster.lines(1);
+    expect(
+        client,
+        &[
+            ("PREFIX CREATE t: GROUP us MAXMEMORY 10kb", "+OK"),
+            ("SET eu:a 1", "+OK"),
+        ],
+    );
+    assert_eq!(fill(client, "t:", 0..20), 11);
+    let script = "EVAL \"redis.call('DEL',KEYS[1]) redis.call('SET','t:new',1)\" 1 eu:a";
+    let refusals = [
+        ("MSET eu:a 2 t:new 1", FULL),
+        ("RENAME eu:a t:new", FULL),
+        (script, FULL),
+        ("MULTI", "+OK"),
+        ("DEL eu:a", "+QUEUED"),
+        ("SET t:new 1", "+QUEUED"),
+        ("EXEC", FULL),
+        ("MGET eu:a t:new", "*2|$1|1|$-1"),
+        ("COPY t:0 eu:copy REPLACE", ":1"),
+    ];
+    for node in [1, 2] {
+        expect(&mut world.cluster.lines(node), &refusals);
+    }
+    expect(client, &[("PREFIX MOVE t: GROUP eu", "+OK")]);
+    wait_until("it has moved", || {
+        expect(client, &[("SET t:new 1", FULL)]);
+        world.owner(1, "t:").unwrap().group == "eu"
+    })
+    .unwrap();
+    world.wait_until_settled(1, "t:").unwrap();
+    expect(client, &refusals);
+    expect(
+        client,
+        &[
+            ("RENAME t:0 us:0", "+OK"),
+            ("EXISTS t:0", ":0"),
+            ("SET t:new 1", "+OK"),
+            ("PREFIX MOVE t: OPEN", "does not go together"),
+            ("PREFIX CREATE t:o OPEN", "does not go together"),
+            (
+                "PREFIX CREATE o: OPEN MAXMEMORY 1mb",
+                "does not go together",
+            ),
+            ("PREFIX CREATE o: OPEN", "+OK"),
+            ("PREFIX SET o MAXMEMORY 1mb", "does not go together"),
+            ("PREFIX SET o:a MAXMEMORY 1mb", "does not go together"),
+        ],
+    );
+}
+
+#[test]
+fn each_child_has_the_limit_and_groups_share_one_above_them() {
+    let world = two_regions();
+    let (eu, us) = (&mut world.cluster.lines(1), &mut world.cluster.lines(2));
+    expect(
+        eu,
+        &[
+            ("PREFIX SET t: MAXMEMORY 30kb", "+OK"),
+            ("PREFIX SET t:c EACH : MAXMEMORY 5kb", "+OK"),
+            ("PREFIX SET t:c3: MAXMEMORY 1mb", "+OK"),
+        ],
+    );
+    assert_eq!(fill(eu, "t:c1:", 0..10), 6);
+    assert_eq!(fill(us, "t:c2:", 0..10), 6);
+    expect(eu, &[("SET t:c2:new 1", "prefix 't:c2:'")]);
+    assert_eq!(figure(eu, "t:c2:", "keys"), Some(6));
+    assert_eq!(figure(eu, "t:c", "full"), Some(2));
+    assert_eq!(fill(us, "t:c3:", 0..19), 19);
+    await_figure(eu, "t:", "full", 2);
+    expect(
+        eu,
+        &[
+            ("SET t:c1:new 1", "prefix 't:c1:'"),
+            ("SET t:c3:new 1", FULL),
+            ("DEL t:c1:0", ":1"),
+        ],
+    );
+    await_figure(eu, "t:", "full", 0);
+}
+
+#[test]
+fn shards_share_the_limit_of_a_cache() {
+    let server = Launch::unsynced()
+        .unwrap()
+        .args(["--shards", "2"])
+        .start()
+        .unwrap();
+    let client = &mut server.lines();
+    wait_until("the rule is set", || {
+        client.call("PREFIX SET c: MAXMEMORY 40kb MAXMEMORY-POLICY allkeys-lru") == "+OK"
+    })
+    .unwrap();
+    assert_eq!(fill(client, "kept:", 0..50), 50);
+    wait_until("both groups have keys of it", || {
+        let owners = (0..200).map(|it| client.call(&format!("PREFIX OWNER c:{it}")));
+        let groups = Vec::from_iter(owners.map(|it| it.contains("shard")));
+        (75..125).contains(&groups.iter().filter(|it| **it).count())
+    })
+    .unwrap();
+    wait_until("they have the limit together", || {
+        assert_eq!(fill(client, "c:", 0..200), 200);
+        (38..=42).contains(&present(client, "c:", 0..200))
+    })
+    .unwrap();
+    assert_eq!(present(client, "kept:", 0..50), 50);
+}
