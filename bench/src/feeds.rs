@@ -104,7 +104,8 @@ fn measure(args: &FeedsArgs, cluster: &mut Cluster) -> Result<Vec<FeedFigures>> 
     Ok(figures.collect())
 }
 
-fn write_rate(address: SocketAddr) -> Result<f64> {
+/// Writes pipelines to `doc:` for a second, and returns the rate.
+pub(crate) fn write_rate(address: SocketAddr) -> Result<f64> {
     let write = move |writer: usize| -> Result<f64> {
         let lines =
             Vec::from_iter((0..PIPELINE).map(|it| format!("SET doc:{writer}:{it} v{it:063}")));

@@ -37,6 +37,7 @@ mod guard;
 mod homes;
 mod idle;
 mod interrupt;
+mod limits;
 mod lineup;
 mod link_encryption;
 mod load;
@@ -117,6 +118,8 @@ enum Command {
     FieldExpiry(field_expiry::FieldExpiryArgs),
     /// The write rate with and without a feed, and the delay of its consumer
     Feeds(feeds::FeedsArgs),
+    /// What a tenant far beyond its MAXOPS and MAXMEMORY does to its neighbour
+    Limits(limits::LimitsArgs),
     /// How long writes wait when the leader of three nodes is killed
     Failover(failover::FailoverArgs),
     /// Throughput of three nodes while a follower that missed writes catches up
@@ -210,6 +213,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::LatencyOfDeletes(args) => deletes::run(args),
         Command::FieldExpiry(args) => field_expiry::run(args),
         Command::Feeds(args) => feeds::run(args),
+        Command::Limits(args) => limits::run(args),
         Command::Failover(args) => failover::run(args),
         Command::Catchup(args) => catchup::run(args),
         Command::Grow(args) => grow::run(args),
