@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub struct NodePolicies {
     newest: ArcSwap<Policies>,
-    /// True once there has been a rule `MAXOPS`.
-    may_limit_rates: AtomicBool,
+    /// True once there has been a prefix with limits.
+    may_have_limits: AtomicBool,
     /// The versions that groups are known to have logged.
     logged: Mutex<BTreeMap<GroupId, u64>>,
 }
@@ -26,16 +26,16 @@ impl NodePolicies {
         self.newest.load()
     }
 
-    /// Whether there may be a rule `MAXOPS`. It costs less than a look at the policies.
+    /// Whether there may be a prefix with limits. It costs less than a look at the policies.
     #[inline]
-    pub fn may_limit_rates(&self) -> bool {
-        self.may_limit_rates.load(Ordering::Relaxed)
+    pub fn may_have_limits(&self) -> bool {
+        self.may_have_limits.load(Ordering::Relaxed)
     }
 
     /// Puts these in force, unless newer ones are.
     pub fn install(&self, policies: Policies) {
-        self.may_limit_rates
-            .fetch_or(!policies.rate_limits().is_empty(), Ordering::Relaxed);
+        self.may_have_limits
+            .fetch_or(policies.has_limits(), Ordering::Relaxed);
         let policies = Arc::new(policies);
         self.newest
             .rcu(|present| std::cmp::max_by_key(present, &policies, |it| it.version()).clone());

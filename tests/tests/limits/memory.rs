@@ -134,6 +134,7 @@ fn a_restart_repeats_the_refusals_and_keeps_the_limit() {
         &[("PREFIX SET t: MAXMEMORY 10kb", "+OK")],
     );
     assert_eq!(fill(&mut server.lines(), "t:", 0..20), 11);
+    expect(&mut server.lines(), &[("MSET other 1 t:new 1", FULL)]);
     // First from the log alone, then from a checkpoint with a refused write behind it.
     for _ in 0..2 {
         server.kill().unwrap();
@@ -141,7 +142,11 @@ fn a_restart_repeats_the_refusals_and_keeps_the_limit() {
         let client = &mut server.lines();
         expect(
             client,
-            &[("DBSIZE", ":11"), ("SAVE", "+OK"), ("SET t:new 1", FULL)],
+            &[
+                ("DBSIZE", ":11"),
+                ("SAVE", "+OK"),
+                ("MSET other 1 t:new 1", FULL),
+            ],
         );
         assert_eq!(figure(client, "t:", "used-memory"), Some(11 << 10));
     }

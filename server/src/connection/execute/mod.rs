@@ -151,7 +151,7 @@ impl Connection {
         self.resumption.begin_batch();
         // Number of reads that may be scattered. Long replies narrow it, so that few are dropped.
         let mut window = usize::MAX;
-        let mut needs_turns = self.guard.worker.node.core.policies.may_limit_rates();
+        let mut needs_turns = self.guard.worker.node.core.policies.may_have_limits();
         while next < self.proposal().request.requests.len() {
             if (std::mem::take(&mut needs_turns) || self.lacks_turn(next))
                 && let Some(wait) = self.take_turns(next)
@@ -409,6 +409,14 @@ impl Connection {
                 }
                 if !is_read {
                     run.reads.finish();
+                    if self.guard.worker.node.core.policies.may_have_limits()
+                        && items.is_empty()
+                        && let Some(error) = self.refusal_for_memory(id, command, args)
+                    {
+                        self.refuse(&error, args, out);
+                        self.end_caching(command);
+                        return Step::On;
+                    }
                     if run.tied.as_mut().is_some_and(|it| !it.admit(command, args)) {
                         return Step::Before(Stop::Propose);
                     }

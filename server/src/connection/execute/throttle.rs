@@ -1,4 +1,4 @@
-//! Holds up or refuses the requests of prefixes over their `MAXOPS`.
+//! Holds up or refuses the requests of prefixes over their limits, before they reach a group.
 //!
 //! A few requests of a batch take their turns together, and the connection sleeps until the last one.
 //! Meanwhile it reads nothing and holds nothing, so other clients do not notice it.
@@ -7,8 +7,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bailiwick_cluster::group::clock::boot_ns;
+use bailiwick_cluster::proposal::Target;
 use bailiwick_frame::Args;
-use bailiwick_state_machine::commands::{self, CommandError, Flag, Handler};
+use bailiwick_state_machine::commands::{self, CommandError, CommandRef, Flag, Handler};
 
 use super::{Step, Stop};
 use crate::connection::{Connection, End};
@@ -104,6 +105,26 @@ impl Connection {
             self.throttled = Some(Box::new(Throttled { refused, until }));
         }
         (wait_ns > 0).then(|| Duration::from_nanos(wait_ns))
+    }
+
+    /// Returns the error for a write into a full prefix, if this node leads its group. The log would
+    /// refuse it as well, but the neighbours would have to wait for that entry.
+    #[inline(never)]
+    pub(super) fn refusal_for_memory(
+        &self,
+        target: Target,
+        command: CommandRef,
+        args: Args<'_>,
+    ) -> Option<CommandError> {
+        let core = &self.guard.worker.node.core;
+        if !command.may_grow() || !core.policies().memory_limits().covers(args.get(1)?) {
+            return None;
+        }
+        let group = core
+            .group_replicas
+            .get(target)
+            .filter(|it| it.standing().leads())?;
+        group.try_state()?.refusal_for_limit(&command, args)
     }
 
     /// Sends the replies so far, and waits.

@@ -1,11 +1,28 @@
 //! Has the keyspace keep accounts for the rules `MAXMEMORY`. No replicated state depends on them.
 
+use bailiwick_frame::Args;
+
 use super::State;
+use crate::commands::{Command, CommandError, limits};
 
 /// Number of keys that one step looks at, which takes a few tenths of a millisecond.
 const STEP_KEYS: usize = 1024;
 
 impl State {
+    /// Returns the error if a command would add to a prefix that is full, and that has not made room since
+    /// it was marked.
+    #[must_use]
+    pub fn refusal_for_limit(&self, command: &Command, args: Args<'_>) -> Option<CommandError> {
+        let Err(CommandError::Full(name)) = limits::check_room(&self.keyspace, command, args)
+        else {
+            return None;
+        };
+        let limit_bytes = self.authority.policies().memory_limits().named(&name)?.rule;
+        let account = self.keyspace.ledger.account(&name)?;
+        let is_over = account.usage.bytes > account.share_of(limit_bytes).free_bytes;
+        (is_over && !self.upstream.is_following()).then_some(CommandError::Full(name))
+    }
+
     /// Brings the accounts a step closer to the rules and the keys, if they are behind.
     #[inline]
     pub fn keep_accounts(&mut self) {
