@@ -30,7 +30,7 @@ const CASES: [(&str, Option<&str>, u32); 6] = [
 const TENANT_CLIENTS: u32 = 4;
 /// The tenant begins with the first of its keys, which take more than its megabyte.
 const TENANT_KEYS: u32 = 100_000;
-const FIRST_KEYS: u32 = 10_000;
+const FIRST_KEYS: u32 = 6500;
 const NEIGHBOUR_KEYS: usize = 1000;
 /// Pause of every client between two sends.
 const INTERVAL: Duration = Duration::from_millis(1);

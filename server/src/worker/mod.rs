@@ -345,10 +345,10 @@ async fn shrink(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> 
     proposal
 }
 
-/// Like [`shrink`], for the limits of prefixes. Other groups have their turn after a few entries.
+/// Like [`shrink`], for the limits of prefixes. Other groups have their turn after a while.
 async fn keep_limits(group: &Group, ticket: &Ticket, mut proposal: Box<Proposal>) -> Box<Proposal> {
-    const ENTRIES_MAX: usize = 4;
-    for _ in (0..ENTRIES_MAX).take_while(|_| group.has_limits_to_keep()) {
+    let started = tokio::time::Instant::now();
+    while started.elapsed() < EXPIRE_EVERY / 2 && group.has_limits_to_keep() {
         proposal.request.target = group.id().into();
         proposal.request.items.push(Item::Expire(EXPIRE_LIMIT));
         proposal = ticket.submit(proposal).await;

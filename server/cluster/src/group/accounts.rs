@@ -22,7 +22,7 @@ impl Group {
         state.is_some_and(|state| {
             let moment = (self.time_ms(&state), fastrand::u64(..));
             !LimitKeeper::default()
-                .plan(&state, &self.tuning(), moment, false)
+                .plan(&state, &self.tuning(), moment, 0, false)
                 .is_empty()
         })
     }

@@ -130,14 +130,15 @@ impl EntryBuilder {
             Some(_) => self.make_room(shared, &state, head.time_ms),
             None => EvictionPlan::default(),
         };
-        let limits = match state.keyspace.ledger.has_due() && draft.request_bytes.is_some() {
-            true => self.limits.plan(
+        let limits = match draft.request_bytes {
+            Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
                 &state,
                 &shared.tuning(),
                 (head.time_ms, head.seed),
+                bytes,
                 !draft.may_evict,
             ),
-            false => LimitPlan::default(),
+            _ => LimitPlan::default(),
         };
         drop(state);
         if !draft.may_evict {

@@ -14,6 +14,10 @@ use crate::group::{Eviction, Tuning};
 
 /// Maximum number of prefixes that one entry looks at. They take turns.
 const PREFIXES_MAX: usize = 64;
+/// An entry evicts this many keys, and one more for so many bytes of its requests. So eviction keeps up
+/// with the writers, while a limit that was lowered holds up no neighbour for long.
+const BASE_VICTIMS: usize = 2 * PREFIXES_MAX;
+const REQUEST_BYTES_PER_VICTIM: usize = 16;
 /// Time for which no victims are sought in full prefixes after a search in vain.
 const RETRY_MS: i64 = 20;
 /// Number of samples without a victim after which a prefix counts as having none.
@@ -62,6 +66,7 @@ impl LimitKeeper {
         state: &State,
         tuning: &Tuning,
         (now_ms, seed): (i64, u64),
+        request_bytes: usize,
         overlaps: bool,
     ) -> LimitPlan {
         let (ledger, mut plan) = (&state.keyspace.ledger, LimitPlan::default());
@@ -84,13 +89,14 @@ impl LimitKeeper {
             .clone_into(&mut self.last);
         // What an inner prefix evicts may be enough for the one above it.
         names.sort_by_key(|it| Reverse(it.len()));
+        let victims = (BASE_VICTIMS + request_bytes / REQUEST_BYTES_PER_VICTIM).min(MAX_VICTIMS);
         let may_retry = now_ms >= self.retry_at_ms;
         for name in &names {
             let (was_full, before) = (ledger.full().get(name).is_some(), search.taken.len());
             let victims = if was_full && !may_retry {
                 0
             } else {
-                MAX_VICTIMS / names.len()
+                victims / names.len()
             };
             let is_full = search.relieve(name, victims).unwrap_or(was_full);
             if is_full != was_full {
