@@ -10,7 +10,7 @@ use std::os::fd::AsRawFd as _;
 use std::{env, process};
 
 use crate::config::Settings;
-use crate::node::system;
+use crate::system;
 
 /// The file in which scripts for redis-server look for a daemon without a `pidfile`.
 const DEFAULT_PIDFILE: &str = "/var/run/redis.pid";

@@ -22,7 +22,7 @@ pub(crate) fn greet(node: &Node, settings: &Settings) {
         listening = shown(&[Port::Plain]),
         tls,
         data = %settings.data.display(),
-        fsync = (settings.storage == Storage::Disk).then_some(match settings.fsync {
+        fsync = (settings.storage != Storage::Memory).then_some(match settings.fsync {
             Fsync::Always => "always",
             Fsync::Interval => "interval",
             Fsync::Never => "never",

@@ -60,6 +60,7 @@ mod signals;
 pub mod slowlog;
 mod status;
 pub mod status_command;
+mod system;
 mod systemd;
 pub mod tls;
 mod traces;

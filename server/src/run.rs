@@ -284,7 +284,9 @@ impl Running {
         let storage = self.node.settings.load().storage;
         self.stop();
         match storage {
-            Storage::Disk => tracing::info!("stopped; everything that was acknowledged is on disk"),
+            Storage::Disk | Storage::Tiered => {
+                tracing::info!("stopped; everything that was acknowledged is on disk")
+            }
             Storage::Memory => tracing::info!("stopped"),
         }
     }
@@ -311,9 +313,13 @@ fn open_data(now: &Settings, host: Option<&HostConfig>) -> Result<Option<DataDir
             DataDir::in_memory(&now.memory_dir, needed, membership)
                 .map_err(StartError::MemoryDir)?
         }
-        Storage::Disk if host.is_some() => DataDir::open_for(&now.data, membership)?,
-        Storage::Disk if now.joining.has_joined => DataDir::open_existing(&now.data)?,
-        Storage::Disk => DataDir::open(&now.data).map_err(StartError::of_data)?,
+        Storage::Disk | Storage::Tiered if host.is_some() => {
+            DataDir::open_for(&now.data, membership)?
+        }
+        Storage::Disk | Storage::Tiered if now.joining.has_joined => {
+            DataDir::open_existing(&now.data)?
+        }
+        Storage::Disk | Storage::Tiered => DataDir::open(&now.data).map_err(StartError::of_data)?,
     }))
 }
 
@@ -587,7 +593,7 @@ fn finish(node: &Node) {
     if *node.shutdown_orders().borrow() == Shutdown::Save {
         let begin = |group: &Arc<Group>| (group.clone(), group.checkpoints().request().0);
         // No start would read a checkpoint in memory.
-        let is_on_disk = node.settings.load().storage == Storage::Disk;
+        let is_on_disk = node.settings.load().storage != Storage::Memory;
         let lasting = group_replicas.values().filter(|_| is_on_disk);
         let begun: Vec<_> = lasting.map(begin).collect();
         node.saves

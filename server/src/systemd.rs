@@ -21,7 +21,8 @@ use std::time::Duration;
 use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::threads;
 
-use crate::node::{Node, system};
+use crate::node::Node;
+use crate::system;
 
 /// Time between two looks at the node, and the longest wait for room in the socket.
 const INTERVAL: Duration = Duration::from_millis(250);

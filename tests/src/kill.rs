@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use bailiwick_harness::client::{Address, Client, Value, request};
-use bailiwick_harness::server::{Directory, Launch, Server, directory};
+use bailiwick_harness::server::{ALL_COLD, Directory, Launch, Server, directory};
 use fastrand::Rng;
 
 /// The counter of all writers.
@@ -50,6 +50,8 @@ pub struct KillPlan {
     pub endings: Vec<Ending>,
     /// True to print the result of each round.
     pub verbose: bool,
+    /// True if nearly all values are on disk.
+    pub is_tiered: bool,
 }
 
 /// Statistics of a run.
@@ -77,7 +79,7 @@ pub fn run(plan: &KillPlan) -> Result<KillSummary> {
         .collect();
     let shared = Shared::default();
     let mut summary = KillSummary::default();
-    let launch = launch(&directory);
+    let launch = launch(&directory).args(ALL_COLD.into_iter().filter(|_| plan.is_tiered));
     for round in 1..=plan.rounds {
         let ending = plan.endings[rng.usize(..plan.endings.len())];
         let at = || format!("seed {}, round {round}, {ending:?}", plan.seed);

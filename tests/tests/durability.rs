@@ -17,6 +17,7 @@ fn kill_under_load_loses_nothing_that_was_acknowledged() {
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let summary = run(&KillPlan {
+        is_tiered: false,
         seed,
         rounds: 8,
         writers: 5,
@@ -32,6 +33,7 @@ fn an_orderly_end_under_load_exits_with_zero_and_loses_nothing() {
     let seed = fastrand::u64(..);
     println!("seed {seed}");
     let summary = run(&KillPlan {
+        is_tiered: false,
         seed,
         rounds: 4,
         writers: 4,

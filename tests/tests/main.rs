@@ -35,6 +35,7 @@ mod regions;
 mod residency;
 mod scripts;
 mod spreading;
+mod tier;
 mod tls;
 mod tools;
 mod transactions;

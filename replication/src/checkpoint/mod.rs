@@ -22,6 +22,7 @@
 //! that far.
 
 mod directory;
+mod encoder;
 mod partial;
 mod reader;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use directory::{
     Listed, Newest, Refused, list, newest, open_raw, remove_before, remove_leftovers, remove_old,
     remove_partials, verify,
 };
+pub use encoder::CheckpointEncoder;
 pub use partial::PartialCheckpoint;
 pub use reader::CheckpointReader;
 pub use writer::CheckpointWriter;

@@ -8,10 +8,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use super::{
-    BLOCK_HEAD_BYTES, CheckpointHeader, END, END_BYTES, MAX_BLOCK_BYTES, block_crc, directory,
-    encode_head,
-};
+use super::{CheckpointEncoder, CheckpointHeader, MAX_BLOCK_BYTES, directory};
 use crate::sys;
 
 /// Number of bytes written to the file at once.
@@ -28,10 +25,7 @@ pub struct CheckpointWriter {
     file: Option<File>,
     index: crate::LogIndex,
     buffer: Vec<u8>,
-    header_crc: u32,
-    blocks: u64,
-    /// Size of the file so far, including buffered bytes.
-    bytes: u64,
+    encoder: CheckpointEncoder,
     synced: u64,
 }
 
@@ -42,16 +36,14 @@ impl CheckpointWriter {
         directory::create(dir)?;
         let temporary = directory::temporary_path(dir, header.index);
         let file = File::create(&temporary)?;
-        let (head, header_crc) = encode_head(&header);
+        let (encoder, head) = CheckpointEncoder::begin(&header);
         Ok(CheckpointWriter {
             dir: dir.to_owned(),
             temporary,
             file: Some(file),
             index: header.index,
-            bytes: head.len() as u64,
             buffer: head,
-            header_crc,
-            blocks: 0,
+            encoder,
             synced: 0,
         })
     }
@@ -62,24 +54,18 @@ impl CheckpointWriter {
             let text = format!("a block of {} bytes is too large", payload.len());
             return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
         }
-        self.put(payload.len() as u32, payload)?;
-        self.blocks += 1;
-        self.bytes += (BLOCK_HEAD_BYTES + payload.len()) as u64;
-        Ok(())
+        self.put(payload)
     }
 
     /// The size of the file so far.
     pub fn bytes_written(&self) -> u64 {
-        self.bytes
+        self.encoder.bytes
     }
 
     /// Completes the checkpoint, makes it durable and gives it its name. Only the newest of the
     /// older ones is kept. Returns the path of the checkpoint.
     pub fn finish(mut self) -> io::Result<PathBuf> {
-        let mut end = [0; END_BYTES];
-        end[..8].copy_from_slice(&self.blocks.to_le_bytes());
-        end[8..].copy_from_slice(&self.bytes.to_le_bytes());
-        self.put(END, &end)?;
+        self.buffer.extend(self.encoder.end());
         self.flush()?;
         self.file().sync_all()?;
         let path = directory::path(&self.dir, self.index);
@@ -90,10 +76,8 @@ impl CheckpointWriter {
         Ok(path)
     }
 
-    fn put(&mut self, len: u32, payload: &[u8]) -> io::Result<()> {
-        let crc = block_crc(self.header_crc, self.blocks, len, payload);
-        self.buffer.extend_from_slice(&len.to_le_bytes());
-        self.buffer.extend_from_slice(&crc.to_le_bytes());
+    fn put(&mut self, payload: &[u8]) -> io::Result<()> {
+        self.buffer.extend(self.encoder.before_block(payload));
         if payload.len() < BUFFER_BYTES {
             self.buffer.extend_from_slice(payload);
         } else {
@@ -103,9 +87,9 @@ impl CheckpointWriter {
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush()?;
         }
-        if self.bytes - self.synced >= SYNC_BYTES {
+        if self.encoder.bytes - self.synced >= SYNC_BYTES {
             self.file().sync_data()?;
-            self.synced = self.bytes;
+            self.synced = self.encoder.bytes;
             // As for the log: the rest of the file can have these pages, instead of new ones. A
             // failure only costs that saving.
             let _ = sys::forget_cached(self.file(), None);

@@ -197,6 +197,12 @@ impl Meta {
         }
     }
 
+    /// That record for a member whose own data is damaged; `None` if it has nobody to ask.
+    #[must_use]
+    pub fn for_refetch(&self) -> Option<Meta> {
+        (self.configuration.members.len() > 1).then(|| self.anew(None))
+    }
+
     /// Notes that this log is a copy, which may lack any number of entries and votes. Returns false
     /// if that changes nothing: the node has no say in the group, or nobody to ask.
     pub fn suspect(&mut self, node: NodeId) -> bool {

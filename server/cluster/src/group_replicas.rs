@@ -92,6 +92,7 @@ impl GroupReplicas {
             first: OnceLock::new(),
             threads: Mutex::default(),
             hooks: GroupHooks {
+                tier: Arc::default(),
                 tracer: Some(tracer.clone()),
                 disk_space: Arc::default(),
                 memory: Arc::default(),
@@ -177,6 +178,19 @@ impl GroupReplicas {
     #[must_use]
     pub fn regions(&self) -> &NodeRegions {
         &self.hooks.regions
+    }
+
+    /// What the disk tiers of its groups share.
+    #[must_use]
+    #[inline]
+    pub fn tier(&self) -> &Arc<crate::group::NodeTier> {
+        &self.hooks.tier
+    }
+
+    /// Whether requests that take memory should wait until more values have gone to disk.
+    #[must_use]
+    pub fn lags_in_spilling(&self) -> bool {
+        self.hooks.lags_in_spilling(&self.tuning())
     }
 
     /// The memory of all the node's data.

@@ -16,6 +16,7 @@ mod defrag;
 mod edit;
 mod expiry;
 mod shape;
+mod stub;
 
 use std::sync::atomic::Ordering;
 
@@ -70,7 +71,7 @@ impl Entry {
         }
     }
 
-    /// The value.
+    /// The value. That of a stub is read first, unless [`Entry::load`] has done that.
     #[must_use]
     #[inline(always)]
     pub fn value(&self) -> ValueRef<'_> {
@@ -84,8 +85,11 @@ impl Entry {
                     .expect("a number has eight bytes");
                 ValueRef::Int(i64::from_ne_bytes(*word))
             }
-            _ => match self.shared_string() {
-                Some(bytes) if bytes.len() <= INLINE_MAX_BYTES => ValueRef::String(bytes),
+            _ => match self.0.object() {
+                Some(Object::SharedString(bytes)) if bytes.len() <= INLINE_MAX_BYTES => {
+                    ValueRef::String(bytes)
+                }
+                Some(Object::Cold(_)) => self.loaded_value(),
                 _ => ValueRef::Object(self.object()),
             },
         }
@@ -95,15 +99,22 @@ impl Entry {
     #[must_use]
     #[inline]
     pub fn shared_string(&self) -> Option<&Bytes> {
-        match self.0.object()? {
+        match self.separate_object()? {
             Object::SharedString(bytes) => Some(bytes),
             _ => None,
         }
     }
 
     /// The value, if it has an allocation of its own.
+    #[inline]
     pub(crate) fn separate_object(&self) -> Option<&Object> {
-        self.0.object()
+        self.holder().0.object()
+    }
+
+    /// Whether it has clones.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        !self.0.is_unshared()
     }
 
     /// Whether both share one block, which is not read.

@@ -5,7 +5,7 @@
 //!
 //! Modules use each other without circles, with one exception: the data is recursive. An
 //! [`Object`] may be a [`SortedSet`], which holds a [`Table`] of [`Entry`], and an entry may hold
-//! an object. So `access`, `entry`, `segment`, `sorted_set`, `table` and `value` need each other.
+//! an object. So `access`, `cold`, `entry`, `segment`, `sorted_set`, `table` and `value` need each other.
 //!
 //! [`rdb`] implements Redis's serialization format, [`codec`] the encoding of numbers and strings
 //! in Bailiwick's own formats, and [`PrefixMap`] finds the longest prefix of a key.
@@ -25,6 +25,7 @@ mod cache;
 mod canonical_int;
 mod change_log;
 pub mod codec;
+mod cold;
 mod databases;
 mod defrag;
 mod elements;
@@ -67,7 +68,10 @@ pub use account_sampler::AccountSampler;
 pub use awaited::Awaited;
 pub use canonical_int::parse_canonical_int;
 pub use change_log::ChangeLog;
-pub use databases::{CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, WatchState};
+pub use cold::{ColdStore, ColdValue, Locator, Unreadable};
+pub use databases::{
+    CREATION_SLOTS, KeyTap, Keyspace, ReadLog, SORT_STEP_KEYS, SegmentCursor, TierMove, WatchState,
+};
 pub use defrag::{DefragCursor, DefragStep, Placement};
 pub use elements::{Elements, Restore};
 pub use entry::{Entry, Stamp};
@@ -88,7 +92,7 @@ pub use prefix_map::PrefixMap;
 pub use same_bytes::same_bytes;
 pub use sampler::Sampler;
 pub use scopes::{Scope, Scopes, child_at};
-pub use segment::{SEGMENT_MAX_ENTRIES, Segment, SharedSegment};
+pub use segment::{ColdKeys, SEGMENT_MAX_ENTRIES, Segment, SharedSegment};
 pub use set::{Member, Set};
 pub use slot_range::{RangeMap, SlotRange};
 pub use sorted_set::{Scored, SortedSet, SortedSetRef, Walk};

@@ -7,6 +7,8 @@
 //!
 //! Keys in arriving partitions are not included.
 
+use std::borrow::Cow;
+
 use super::table::{POSITION_END, POSITION_SHIFT};
 use super::{Entry, Frozen, Keyspace, Table};
 
@@ -104,7 +106,7 @@ impl Keyspace {
     }
 
     /// All keys of a database, in no particular order.
-    pub fn iter(&self, database: usize) -> impl Iterator<Item = &Entry> {
+    pub fn iter(&self, database: usize) -> impl Iterator<Item = Cow<'_, Entry>> {
         self.tables_of(database).flat_map(Table::iter)
     }
 
@@ -144,10 +146,10 @@ impl Keyspace {
         cursor: u64,
         count: usize,
         literal: &[u8],
-        mut visit: impl FnMut(&'a Entry),
+        mut visit: impl FnMut(Cow<'a, Entry>),
     ) -> u64 {
         let tables = self.tables_with(database, literal);
-        let mut visit = |entry: &'a Entry| {
+        let mut visit = |entry: Cow<'a, Entry>| {
             if entry.key().starts_with(literal) {
                 visit(entry);
             }
@@ -166,8 +168,8 @@ impl Keyspace {
                         found.push((position, entry));
                     });
                 }
-                found.sort_unstable_by_key(|&(position, entry)| (position, entry.key()));
-                found.iter().for_each(|&(_, entry)| visit(entry));
+                found.sort_unstable_by(|a, b| (a.0, a.1.key()).cmp(&(b.0, b.1.key())));
+                found.into_iter().for_each(|(_, entry)| visit(entry));
                 if end == POSITION_END { 0 } else { end }
             }
         }

@@ -17,6 +17,7 @@ pub struct Sampler<'a> {
     tables: Vec<(usize, &'a Table)>,
     /// Number of keys in small partitions, if these are not among the tables.
     unlisted: usize,
+    prefers_resident: bool,
 }
 
 impl Keyspace {
@@ -52,10 +53,23 @@ impl<'a> Sampler<'a> {
             .tables
             .get(self.tables.partition_point(|&(end, _)| end <= at))
         {
+            Some((_, table)) if self.prefers_resident => table.random_resident(random),
             Some((_, table)) => table.random(random),
             None if self.unlisted == 0 => None,
             None => self.random_unlisted(xxhash_rust::xxh3::xxh3_64(&random.to_le_bytes())),
         }
+    }
+
+    /// Makes it choose keys whose values are on disk only seldom, since evicting them frees little.
+    #[must_use]
+    pub fn preferring_resident(mut self) -> Self {
+        self.prefers_resident = self.tables.iter().any(|it| it.1.cold_totals().0 > 0);
+        let mut end = 0;
+        for (own_end, table) in self.tables.iter_mut().filter(|_| self.prefers_resident) {
+            end += (table.len() - table.cold_totals().0).max(table.len().min(1));
+            *own_end = end;
+        }
+        self
     }
 
     fn of(
@@ -75,6 +89,7 @@ impl<'a> Sampler<'a> {
             database,
             tables: tables.collect(),
             unlisted: 0,
+            prefers_resident: false,
         }
     }
 

@@ -11,10 +11,14 @@
 //! most lookups read one cache line here, and a removal leaves no tombstone.
 
 mod bucket;
+mod cold_keys;
+mod cold_records;
 #[cfg(test)]
 mod tests;
+mod tiering;
 
 use bucket::Bucket;
+pub use cold_keys::ColdKeys;
 
 use super::cache::prefetch_line;
 use super::defrag::Mover;
@@ -40,8 +44,10 @@ pub type SharedSegment = triomphe::Arc<Segment>;
 #[derive(Clone)]
 pub struct Segment {
     depth: u8,
-    len: usize,
+    /// Number of entries in the buckets, which are called *resident*.
+    len: u8,
     buckets: Box<[Bucket]>,
+    cold: Option<Box<ColdKeys>>,
 }
 
 impl Segment {
@@ -60,25 +66,32 @@ impl Segment {
     /// Number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.len
+        self.resident_len() + self.cold_keys().map_or(0, ColdKeys::len)
+    }
+
+    pub(crate) fn resident_len(&self) -> usize {
+        self.len.into()
     }
 
     /// Whether there are no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len == 0
+        self.len() == 0
     }
 
     /// Whether the next insertion needs a split first.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.len >= SEGMENT_MAX_ENTRIES
+        self.len() >= SEGMENT_MAX_ENTRIES
     }
 
     /// Returns the memory used by the segment in bytes, without its entries.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        size_of::<usize>() + size_of::<Self>() + size_of_val(&*self.buckets)
+        size_of::<usize>()
+            + size_of::<Self>()
+            + size_of_val(&*self.buckets)
+            + self.cold_keys().map_or(0, ColdKeys::memory_bytes)
     }
 
     /// Returns the entry of `key`.
@@ -86,16 +99,17 @@ impl Segment {
     #[inline(always)]
     pub fn get(&self, hash: KeyHash, key: &[u8]) -> Option<&Entry> {
         self.find(hash, |entry| same_bytes(entry.key(), key))
+            .or_else(|| self.cold_keys()?.get(hash, key))
     }
 
-    /// Returns the entry of `key` for editing.
+    /// Returns the resident entry of `key` for editing.
     #[inline(always)]
     pub fn get_mut(&mut self, hash: KeyHash, key: &[u8]) -> Option<&mut Entry> {
         let (at, slot) = self.search(hash, |entry| same_bytes(entry.key(), key))?;
         self.buckets[at].get_mut(slot)
     }
 
-    /// Returns an entry for which `matches` holds. It is asked about all entries with this hash,
+    /// Returns a resident entry for which `matches` holds. It is asked about all entries with this hash,
     /// and a few others.
     #[inline(always)]
     pub(crate) fn find(
@@ -117,7 +131,7 @@ impl Segment {
     /// by one (to copy, hash or write them) waits for memory about once instead of once per entry;
     /// atomic counts in particular would not overlap by themselves.
     pub fn prefetch_all(&self) {
-        self.iter().for_each(Entry::prefetch_header);
+        self.resident().for_each(Entry::prefetch_header);
     }
 
     /// Adds an entry whose key does not exist yet. `seed` is the table's.
@@ -127,8 +141,8 @@ impl Segment {
             !self.is_full(),
             "a full segment is split before an insertion"
         );
-        if self.len == self.capacity() {
-            self.resize(self.len + 1, seed);
+        if self.resident_len() == self.capacity() {
+            self.resize(self.resident_len() + 1, seed);
         }
         self.place(hash, entry);
     }
@@ -150,10 +164,10 @@ impl Segment {
         self.buckets[at].take(slot)
     }
 
-    /// Removes and returns all entries for which `matches` holds; `seed` is the table's.
+    /// Removes and returns all resident entries for which `matches` holds; `seed` is the table's.
     pub fn remove_all_where(&mut self, matches: impl Fn(&Entry) -> bool, seed: u64) -> Vec<Entry> {
         let hashes: Vec<_> = self
-            .iter()
+            .resident()
             .filter(|entry| matches(entry))
             .map(|entry| (KeyHash::of(entry.key(), seed), entry.key().as_ptr()))
             .collect();
@@ -164,17 +178,17 @@ impl Segment {
     /// Releases memory after many removals; `seed` is the table's.
     pub fn shrink(&mut self, seed: u64) {
         // The last bucket stays, for a key that comes and goes.
-        if self.len * 8 < self.capacity() && self.buckets.len() > 1 {
-            self.resize(self.len * 2, seed);
+        if self.resident_len() * 8 < self.capacity() && self.buckets.len() > 1 {
+            self.resize(self.resident_len() * 2, seed);
         }
     }
 
-    /// Returns all entries, in no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+    /// Returns the entries that are not cold, in no particular order.
+    pub fn resident(&self) -> impl Iterator<Item = &Entry> {
         self.buckets.iter().flat_map(Bucket::iter)
     }
 
-    /// Returns all entries in the order of [`Segment::iter`]. Their keys must stay the same.
+    /// Returns the entries of [`Segment::resident`], in its order. Their keys must stay the same.
     pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
         self.buckets.iter_mut().flat_map(Bucket::iter_mut)
     }
@@ -186,7 +200,11 @@ impl Segment {
 
     /// Returns all entries, in no particular order.
     pub fn into_entries(self) -> impl Iterator<Item = Entry> {
-        self.buckets.into_iter().flat_map(Bucket::into_entries)
+        let stubs = Vec::from_iter(self.cold.iter().flat_map(|it| it.stubs()));
+        self.buckets
+            .into_iter()
+            .flat_map(Bucket::into_entries)
+            .chain(stubs)
     }
 
     /// Moves the entries whose next hash bit is one into a new segment; both are one bit deeper
@@ -201,6 +219,13 @@ impl Segment {
         self.drain(seed, |hash, entry| {
             halves[(hash.0 >> shift & 1) as usize].place(hash, entry)
         });
+        if let Some(mut low) = self.cold.take() {
+            let high = Box::new(low.split_off(seed, |hash| hash.0 >> shift & 1 == 1));
+            for (half, cold) in halves.iter_mut().zip([low, high]) {
+                half.cold = Some(cold).filter(|it| !it.is_unused());
+                half.fit(seed);
+            }
+        }
         let [low, high] = halves;
         *self = low;
         high
@@ -216,6 +241,7 @@ impl Segment {
             depth,
             len: 0,
             buckets: buckets.collect(),
+            cold: None,
         }
     }
 
@@ -226,19 +252,23 @@ impl Segment {
     fn resize(&mut self, entries: usize, seed: u64) {
         let mut resized = Self::with_room(self.depth, entries);
         self.drain(seed, |hash, entry| resized.place(hash, entry));
+        resized.cold = self.cold.take();
         *self = resized;
     }
 
-    /// Removes all entries, and passes them on with their hashes.
+    /// Removes the resident entries, and passes them on with their hashes.
     fn drain(&mut self, seed: u64, mut take: impl FnMut(KeyHash, Entry)) {
         self.prefetch_all();
-        let entries = std::mem::replace(self, Self::new(self.depth)).into_entries();
+        self.len = 0;
+        let entries = std::mem::take(&mut self.buckets)
+            .into_iter()
+            .flat_map(Bucket::into_entries);
         entries.for_each(|entry| take(KeyHash::of(entry.key(), seed), entry));
     }
 
     fn place(&mut self, hash: KeyHash, entry: Entry) {
         assert!(
-            self.len < self.capacity(),
+            self.resident_len() < self.capacity(),
             "no room after {} entries",
             self.len
         );

@@ -23,6 +23,7 @@
 mod defrag;
 mod divide;
 mod field_expiries;
+mod tiering;
 mod walk;
 mod write;
 
@@ -76,7 +77,7 @@ pub enum Edit<R> {
 ///
 /// Invariants: `directory.len() == 1 << depth`; every segment has `depth() <= depth` and is in
 /// exactly `1 << (depth - segment.depth())` neighbouring slots; `len` is the sum of the segments'
-/// lengths; the index and the entries contain the same expiries. Two keys with the same 64-bit hash
+/// lengths; no stub is resident between calls; the index and the entries contain the same expiries. Two keys with the same 64-bit hash
 /// and the same expiry share an index element; if one of them is removed, the other is still hidden
 /// when it expires, but stays in memory until it is next written.
 #[derive(Clone)]
@@ -86,6 +87,9 @@ pub struct Table {
     directory: Vec<u32>,
     segments: Vec<SharedSegment>,
     len: usize,
+    /// The number of cold keys, and the size of their values.
+    cold_len: usize,
+    cold_bytes: u64,
     /// Memory used by entries and segments, without directory and index.
     heap_bytes: usize,
     expiries: BTreeSet<(i64, KeyHash)>,
@@ -117,6 +121,8 @@ impl Table {
             heap_bytes: first.memory_bytes(),
             segments: vec![SharedSegment::new(first)],
             len: 0,
+            cold_len: 0,
+            cold_bytes: 0,
             expiries: BTreeSet::new(),
             expiry_sum_ms: 0,
             field_expiries: BTreeSet::new(),
@@ -182,6 +188,7 @@ impl Table {
     pub(crate) fn with_hash(&self, hash: KeyHash) -> Option<&Entry> {
         self.segment(hash)
             .find(hash, |entry| self.hash(entry.key()) == hash)
+            .or_else(|| self.segment(hash).cold_keys()?.with_hash(hash, self.seed))
     }
 
     /// Returns the segment and the hash of a key.
@@ -196,6 +203,7 @@ impl Table {
         let hash = self.hash(key);
         // Removing an absent key should not copy a segment that a checkpoint shares.
         self.segments[self.segment_index(hash)].get(hash, key)?;
+        self.prepare_change(hash, key);
         self.take(hash, |entry| entry.key() == key)
     }
 
@@ -230,6 +238,15 @@ impl Table {
             let is_due = |entry: &Entry| {
                 entry.expires_at_ms() == Some(at_ms) && KeyHash::of(entry.key(), seed) == hash
             };
+            if let Some(cold) = self.segment(hash).cold_keys() {
+                let resident = self
+                    .segment(hash)
+                    .find(hash, is_due)
+                    .map(|it| it.key().to_vec());
+                if let Some(key) = resident.or_else(|| cold.key_expiring(at_ms, hash, seed)) {
+                    self.unpack(hash, &key);
+                }
+            }
             match self.take(hash, is_due) {
                 Some(entry) => {
                     gone(&entry);
@@ -281,23 +298,27 @@ impl Table {
             assert_eq!(slots, 1 << (self.depth - segment.depth()));
             heap_bytes += segment.memory_bytes();
         }
-        let mut expiries = BTreeSet::new();
+        let (mut expiries, mut cold) = (BTreeSet::new(), (0, 0));
         for entry in self.iter() {
             let hash = self.hash(entry.key());
-            assert!(std::ptr::eq(
-                self.segment(hash).get(hash, entry.key()).expect("found"),
-                entry
-            ));
-            heap_bytes += entry.memory_bytes();
+            let resident = self.segment(hash).find(hash, |it| it.key() == entry.key());
+            if let Some(value) = entry.cold_value() {
+                assert!(resident.is_none() && self.get(entry.key()).is_some());
+                cold = (cold.0 + 1, cold.1 + u64::from(value.locator().bytes));
+            } else {
+                assert!(std::ptr::eq(resident.expect("found"), &*entry));
+                heap_bytes += entry.memory_bytes();
+            }
             expiries.extend(entry.expires_at_ms().map(|at_ms| (at_ms, hash)));
         }
         assert_eq!(self.len, self.iter().count());
+        assert_eq!(self.cold_totals(), cold);
         assert_eq!(self.heap_bytes, heap_bytes);
         assert_eq!(self.expiries, expiries);
         let indexed = |entry: &Entry| Some((entry.next_field_expiry_ms()?, self.hash(entry.key())));
         assert_eq!(
             self.field_expiries,
-            self.iter().filter_map(indexed).collect()
+            self.iter().filter_map(|it| indexed(&it)).collect()
         );
         let sum_ms: i128 = expiries.iter().map(|(at_ms, _)| i128::from(*at_ms)).sum();
         assert_eq!(self.expiry_sum_ms, sum_ms);
@@ -337,6 +358,9 @@ impl Table {
         self.move_field_expiry(hash, None, entry.next_field_expiry_ms());
         if let Some(at_ms) = entry.expires_at_ms() {
             self.index(at_ms, hash);
+        }
+        if let Some(value) = entry.cold_value() {
+            return self.insert_stub(hash, &entry, value);
         }
         let index = self.segment_index(hash);
         let segment = Self::unshare(&mut self.segments[index]);

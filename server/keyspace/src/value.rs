@@ -6,13 +6,14 @@
 //! representations, their names in Redis, and their memory use.
 
 use std::mem::size_of;
+use std::sync::Arc;
 
 use bailiwick_frame::Args;
 use bytes::Bytes;
 
 use super::defrag::Mover;
 use super::{
-    Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
+    ColdValue, Elements, Hash, HashRef, List, Restore, Set, SortedSet, SortedSetRef, Stream,
     parse_canonical_int,
 };
 
@@ -51,6 +52,8 @@ pub enum Object {
     SortedSet(SortedSet),
     /// A stream.
     Stream(Stream),
+    /// A value on disk. Its entry shows what it is in its place.
+    Cold(Arc<ColdValue>),
 }
 
 /// A string that was stored together with a fencing token, which is a number from
@@ -76,6 +79,7 @@ impl Object {
             Self::Hash(hash) => ObjectRef::Hash(hash.view()),
             Self::SortedSet(set) => ObjectRef::SortedSet(set.view()),
             Self::Stream(stream) => ObjectRef::Stream(stream),
+            Self::Cold(_) => unreachable!("a stub hands out the object that it has read"),
         }
     }
 
@@ -84,6 +88,7 @@ impl Object {
     pub fn is_heavy(&self) -> bool {
         let most = match self {
             Self::Stream(_) => HEAVY_PIECES,
+            Self::Cold(cold) => return matches!(cold.outcome(), Some(Ok(it)) if it.is_heavy()),
             _ => HEAVY_ELEMENTS,
         };
         self.view()
@@ -107,6 +112,7 @@ impl Object {
                 Self::Hash(hash) => hash.heap_bytes(),
                 Self::SortedSet(set) => set.heap_bytes(),
                 Self::Stream(stream) => stream.heap_bytes(),
+                Self::Cold(_) => 0,
             }
     }
 
@@ -115,7 +121,7 @@ impl Object {
         match self {
             Self::String(bytes) => mover.vec(bytes),
             Self::SharedString(bytes) if bytes.is_unique() => mover.large(bytes),
-            Self::SharedString(_) => {}
+            Self::SharedString(_) | Self::Cold(_) => {}
             Self::Fenced(fenced) => mover.slice(&mut fenced.value),
             Self::List(list) => return list.defragment(piece, mover),
             Self::Set(set) => return set.defragment(piece, mover),

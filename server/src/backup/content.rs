@@ -3,9 +3,9 @@
 use bailiwick_backup::Error;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::writer::SnapshotSource;
-use bailiwick_cluster::group::{Group, Rests};
+use bailiwick_cluster::group::{Group, Rests, WholeContent};
 use bailiwick_cluster::open_replicas::OpenCopies;
-use bailiwick_replication::{CausalClock, CheckpointReader, checkpoint};
+use bailiwick_replication::CausalClock;
 use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub(super) struct SnapshotContent {
 
 enum ContentBlocks {
     Memory(ContentWriter),
-    File(CheckpointReader, Vec<u8>, Arc<Group>, Rests),
+    File(WholeContent, Vec<u8>, Arc<Group>, Rests),
 }
 
 impl SnapshotContent {
@@ -48,8 +48,8 @@ impl SnapshotContent {
         checkpoints
             .wait_in_background(checkpoints.request().0)
             .ok()?;
-        let listed = checkpoint::list(&group.data().group_checkpoint_path(group.id())).ok()?;
-        let (header, reader) = CheckpointReader::open(&listed.first()?.path).ok()?;
+        let reader = group.newest_content().ok()??;
+        let header = reader.header;
         let rests = Rests::begin(group.totals().accesses());
         (header.index.0 >= applied).then(|| Self {
             position: (header.index.0, header.content_version),
@@ -71,7 +71,7 @@ impl SnapshotSource for SnapshotContent {
             .map_err(refused)?,
             ContentBlocks::File(reader, block, group, rests) => {
                 rests.rest(group.totals().accesses());
-                let has_block = reader.next_block(block).map_err(refused)?;
+                let has_block = reader.next_piece(block).map_err(refused)?;
                 out.extend_from_slice(if has_block { block } else { &[] });
                 has_block
             }

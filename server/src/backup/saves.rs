@@ -126,7 +126,7 @@ impl Saves {
         if settings.rdb {
             write_file(core, settings, asks).inspect_err(|error| {
                 match settings.storage {
-                    Storage::Disk => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
+                    Storage::Disk | Storage::Tiered => tracing::error!(%error, "the RDB file was not written; the data is safe without it"),
                     Storage::Memory => tracing::error!(%error, "the RDB file was not written; a restart loses what the last one lacks"),
                 }
             })?;

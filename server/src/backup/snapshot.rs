@@ -45,10 +45,11 @@ pub fn own_groups(core: &NodeCore) -> Vec<Arc<Group>> {
 /// # Errors
 /// A group has no leader.
 pub fn catch_up(core: &NodeCore, groups: &[Arc<Group>]) -> Result<(), CommandError> {
-    let read: &[&[u8]] = match core.host().is_some_and(|it| it.lowest_level() < Level::V6) {
-        true => &[b"FUNCTION", b"DUMP"],
-        // Unlike that one, it is not held up by a move or a lock.
-        false => &[b"_COPIES"],
+    let read: &[&[u8]] = match core.host().is_some_and(|it| it.lowest_level() >= Level::V6) {
+        // No move or lock holds it up.
+        true => &[b"_COPIES"],
+        // A node alone answers reads within an entry, where that one is refused.
+        false => &[b"FUNCTION", b"DUMP"],
     };
     groups.iter().try_for_each(|group| {
         internal_request::run(core, group.id(), read)
@@ -182,9 +183,10 @@ impl Snapshot {
             for segment in table.into_segments() {
                 segment.prefetch_all();
                 for entry in segment.iter() {
+                    entry.load().map_err(io::Error::other)?;
                     let mut written = Ok(());
                     // Expired keys and fields are included: the reader decides.
-                    put::entry_in_pieces(version, entry, &mut out, &mut |out| match written {
+                    put::entry_in_pieces(version, &entry, &mut out, &mut |out| match written {
                         Ok(()) => written = flush(out),
                         Err(_) => out.clear(),
                     });

@@ -112,7 +112,8 @@ fn check_room(node: &Node, memory_bytes: u64, disk_bytes: u64) -> Outcome {
     let megabytes = |bytes: u64| bytes.div_ceil(1 << 20);
     // A tenth is left for the groups to grow.
     let lacks_memory = limit > 0 && used.saturating_add(memory_bytes) > limit - limit / 10;
-    if memory_bytes > 0 && lacks_memory && tuning.eviction == Eviction::None {
+    let spills = tuning.is_tiered || node.core.policies().has_disk_rules();
+    if memory_bytes > 0 && lacks_memory && !spills && tuning.eviction == Eviction::None {
         return Err(CommandError::composed(format!(
             "ERR node {id} has no room below maxmemory for {} MB more",
             megabytes(memory_bytes)

@@ -48,7 +48,7 @@ fn check_file(context: &NodeContext<'_>) -> Result<(), CommandError> {
     let settings = context.node.settings.load();
     match settings.rdb {
         true => check_open_keys(&context.node.core, &settings),
-        false if settings.storage == Storage::Disk => Ok(()),
+        false if settings.storage != Storage::Memory => Ok(()),
         false => Err(CommandError::text(
             "ERR with storage memory and rdb no, nothing would be saved",
         )),

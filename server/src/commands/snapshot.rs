@@ -24,7 +24,8 @@ pub(super) fn plan(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, denial) = (context.node.clone(), check_rights(context).err());
     context.blocking(move |out| {
         let (mut plan, settings) = (
-            CapturePlan::of(&node.core).map_err(refusal)?,
+            CapturePlan::of(&node.core)
+                .map_err(|why| CommandError::composed(format!("TRYAGAIN {why}")))?,
             node.settings.load(),
         );
         plan.users = denial.is_none().then(|| node.users.definitions());

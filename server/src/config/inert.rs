@@ -107,7 +107,7 @@ pub(super) fn only_default(
 
 fn has_log(settings: &Settings) -> &'static str {
     match settings.storage {
-        Storage::Disk => "yes",
+        Storage::Disk | Storage::Tiered => "yes",
         Storage::Memory => "no",
     }
 }

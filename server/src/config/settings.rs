@@ -144,6 +144,8 @@ pub struct Settings {
 
     /// Maximum size of the data in bytes; 0 for no limit.
     pub maxmemory_bytes: u64,
+    /// The memory of data above which values go to disk; 0 for `maxmemory`.
+    pub spill_above_bytes: u64,
     /// Limit on the buffers of all clients together.
     pub maxmemory_clients: ClientsLimit,
     /// Keys to evict when the limit is reached.
@@ -297,6 +299,7 @@ impl Settings {
             replace_after_s: 0,
             ring: RingSettings::default(),
             maxmemory_bytes: 0,
+            spill_above_bytes: 0,
             maxmemory_clients: ClientsLimit::Auto,
             maxmemory_policy: EvictionPolicy::NoEviction,
             maxmemory_samples: 0,
@@ -341,6 +344,8 @@ pub struct BindAddress {
 pub enum Storage {
     /// In memory, and in a log and checkpoints.
     Disk,
+    /// The same, but the least used values leave the memory when that is short.
+    Tiered,
     /// Only in memory.
     Memory,
 }

@@ -26,7 +26,7 @@ pub(super) fn settle(
     if keeps_nothing && is_free && !is_writable(&settings.data) {
         settings.storage = Storage::Memory;
     }
-    if settings.storage == Storage::Disk {
+    if settings.storage != Storage::Memory {
         return Ok(());
     }
     directives.ignored.remove("appendonly");

@@ -77,7 +77,8 @@ pub(super) static WORKING: &[Parameter] = rows! {
     }
     Section::Data.row() => {
         storage "storage": Storage::WORDS.kind(), "disk", AtStart,
-            "Where data is kept: disk, or only in memory, for a cache that needs no disk; then a \
+            "Where data is kept: disk; tiered, where values beyond maxmemory are only on disk; or \
+             only in memory, for a cache that needs no disk; then a \
              restart loses all that is neither on other nodes nor in the file of SAVE";
         memory_dir "memory-dir": DIRECTORY, "/dev/shm", AtStart,
             "Directory on a tmpfs where a node of a cluster with storage memory has its log and \
@@ -186,6 +187,9 @@ pub(super) static WORKING: &[Parameter] = rows! {
     Section::Memory.row() => {
         maxmemory_bytes "maxmemory": SIZE, "0", AtRunTime,
             "Memory that all data on the node may take; 0 is no limit";
+        spill_above_bytes "spill-above": SIZE, "0", AtRunTime,
+            "Memory of the data above which values with STORE disk or storage tiered go to disk, if \
+             that is less than maxmemory; 0 for maxmemory";
         maxmemory_clients "maxmemory-clients": CLIENTS_LIMIT, "auto", AtRunTime,
             "Memory for the buffers of all clients together; auto is an eighth of maxmemory plus \
              64mb, or without it a quarter of the memory; 0 is no limit";

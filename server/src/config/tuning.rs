@@ -22,6 +22,8 @@ pub fn tuning(settings: &Settings) -> Tuning {
             super::Fsync::Never => Fsync::Never,
         },
         max_memory_bytes: settings.maxmemory_bytes,
+        is_tiered: settings.storage == Storage::Tiered,
+        spill_above_bytes: settings.spill_above_bytes,
         eviction: match policy {
             P::NoEviction => Eviction::None,
             P::AllkeysLru | P::VolatileLru => Eviction::LeastRecent { volatile },

@@ -62,7 +62,7 @@ pub(super) use words;
 
 words!(DefaultChannels { "allchannels" => All, "resetchannels" => None });
 
-words!(Storage { "disk" => Disk, "memory" => Memory });
+words!(Storage { "disk" => Disk, "tiered" => Tiered, "memory" => Memory });
 
 words!(Fsync { "always" => Always, "interval" => Interval, "never" => Never });
 

@@ -149,6 +149,7 @@ fn start(worker: &Rc<Worker>, stream: Stream, session: Session, is_relayed: bool
         carried_bytes: 0,
         splices: Splices::new(),
         resumption: Resumption::new(),
+        unfetched: None,
         last_batch: LastBatch::default(),
         meter: Meter::of(worker),
         trace: None,
@@ -219,6 +220,7 @@ pub(crate) struct Connection {
     /// else is done with them.
     splices: Splices,
     resumption: Resumption,
+    unfetched: Option<Box<execute::Unfetched>>,
     last_batch: LastBatch,
     /// `None` if the node does not count traffic by prefix.
     meter: Option<Box<Meter>>,

@@ -280,7 +280,7 @@ fn assign(
     masters: Vec<Master>,
     consent: Consent,
 ) -> Result<bool, FollowError> {
-    if host.settings().storage == Storage::Disk {
+    if host.settings().storage != Storage::Memory {
         replace_file(&host.settings().data.join(MARKER), b"")?;
     }
     feeder.progress.node = node_id(host);

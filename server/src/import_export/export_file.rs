@@ -3,6 +3,7 @@
 //! Unless a version is asked for, the file begins in the oldest one. If a hash with expiring fields
 //! turns up, its head is replaced at the end.
 
+use std::borrow::Cow;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::os::unix::fs::FileExt;
@@ -76,7 +77,7 @@ impl ExportFile {
     pub(super) fn write_whole<'a>(
         &mut self,
         scripts: Option<&Scripts>,
-        keys: impl Iterator<Item = (usize, &'a Entry)>,
+        keys: impl Iterator<Item = (usize, Cow<'a, Entry>)>,
         now_ms: i64,
         progress: &mut Progress,
     ) -> Result<u64, Error> {
@@ -86,7 +87,8 @@ impl ExportFile {
         progress.begin("written");
         let (mut selected, mut count, mut bytes) = (None, 0, Vec::new());
         for (database, entry) in keys {
-            let value = self.value_of(entry, now_ms);
+            entry.load().map_err(|it| Error::Refused(it.to_string()))?;
+            let value = self.value_of(&entry, now_ms);
             if value.is_empty() {
                 continue;
             }

@@ -2,24 +2,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::{Arc, Weak};
 
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
 use bailiwick_backup::{Error as BackupError, Repository};
+use bailiwick_cluster::group::NodeTier;
 use bailiwick_cluster::open::OpenSettings;
+use bailiwick_state_machine::state::tier::Tier;
+use tempfile::TempDir;
 
 use super::progress::Progress;
 use super::{Completion, Error};
 use crate::backup::read_key;
 use crate::config::BackupPlace;
+use crate::system;
+
+/// A group may take one part in this many of the memory that is left.
+const MEMORY_SHARE: u64 = 3;
 
 /// The progress and the warnings of a run.
 pub(super) struct Reading {
     pub(super) progress: Progress,
     bytes: u64,
     warnings: BTreeSet<String>,
+    /// The directories of the values that did not fit into memory.
+    spilled: Vec<(Weak<Tier>, TempDir)>,
 }
 
 /// The error for a backup whose streams have these spans, and no moment in common.
@@ -49,6 +61,7 @@ impl Reading {
             progress: Progress::start("read"),
             bytes: 0,
             warnings: BTreeSet::new(),
+            spilled: Vec::new(),
         }
     }
 
@@ -106,6 +119,25 @@ impl Reading {
 }
 
 impl Watcher for Reading {
+    fn tier(&mut self) -> Option<Arc<Tier>> {
+        // `/tmp` is often in memory.
+        let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+        let mut builder = tempfile::Builder::new();
+        let builder = builder
+            .prefix("bailiwick-restore-")
+            .permissions(Permissions::from_mode(0o700));
+        let directory = builder.tempdir_in(parent).ok()?;
+        let tier = Arc::<NodeTier>::default()
+            .open(directory.path().to_owned(), true)
+            .ok()?;
+        tier.limit_loading(
+            system::usable_memory_bytes().saturating_sub(system::resident_bytes()) / MEMORY_SHARE,
+        );
+        self.spilled.retain(|it| it.0.strong_count() > 0);
+        self.spilled.push((Arc::downgrade(&tier), directory));
+        Some(tier)
+    }
+
     fn read(&mut self, bytes: usize, keys: usize, part: Option<f64>) {
         self.bytes += bytes as u64;
         self.progress.show(keys as u64, self.bytes, part);

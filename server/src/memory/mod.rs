@@ -26,7 +26,8 @@ use bailiwick_cluster::group::{Group, Rests};
 use bailiwick_keyspace::{DefragCursor, DefragStep};
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t};
 
-use crate::node::{Node, system};
+use crate::node::Node;
+use crate::system;
 use census::Census;
 use purges::{ProcessLoad, Purges};
 use remainder::Remainder;

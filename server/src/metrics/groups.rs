@@ -157,10 +157,11 @@ pub(super) fn write(node: &Node, groups: &[(String, GroupSample)], out: &mut Exp
     }
     out.family(
         "bailiwick_storage_info",
-        "Always 1; the label says where the node keeps its data: disk or memory.",
+        "Always 1; the label says where the node keeps its data: disk, tiered or memory.",
     );
     let storage = match node.settings.load().storage {
         Storage::Disk => "disk",
+        Storage::Tiered => "tiered",
         Storage::Memory => "memory",
     };
     out.sample(&[("storage", storage)], 1.0);

@@ -9,7 +9,7 @@ use crate::node::limit_figures::LimitFigures;
 static LIMITS: &[Metric<(PrefixLimits, LimitFigures)>] = &[
     (
         "bailiwick_limit_max_memory_bytes",
-        "MAXMEMORY of a prefix, or of each of its children.",
+        "MAXMEMORY or MAXDISK of a prefix, or of each of its children.",
         |(limits, _)| Some(limits.memory_bytes? as f64),
     ),
     (

@@ -17,6 +17,7 @@ mod open;
 mod planner;
 mod readers;
 mod redis;
+mod tier;
 mod transactions;
 
 use std::sync::atomic::Ordering;
@@ -62,6 +63,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     readers::write(node, &mut out);
     backup::write(node, &mut out);
     limits::write(node, &mut out);
+    tier::write(node, &mut out);
     planner::write(node, &mut out);
     open::write(node, &mut out);
     out.table(RESIDENCY, node);

@@ -10,10 +10,11 @@ use super::exposition::{Exposition, Metric};
 use super::groups::{GroupSample, KeyCounts};
 use crate::clients::ClientFlag;
 use crate::commands::REDIS_VERSION;
+use crate::node::Node;
 use crate::node::stats::WorkerStats;
-use crate::node::{Node, system};
 use crate::open_files;
 use crate::pubsub::SubscriptionKind;
+use crate::system;
 
 static PROCESS: &[Metric<Node>] = &[
     ("redis_up", "Always 1.", |_| Some(1.0)),

@@ -6,6 +6,7 @@
 //!
 //! Invariant: at most one such renewal runs, and they take at most a hundredth of the time.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -45,7 +46,12 @@ impl SizeCounts {
                 .glance()
                 .filter(|it| database < it.keyspace.databases())
             {
-                let count = |entry: &Entry| counts.add(database, entry);
+                // The size of a value on disk is not known without reading it.
+                let count = |entry: Cow<'_, Entry>| {
+                    if entry.cold_value().is_none() {
+                        counts.add(database, &entry);
+                    }
+                };
                 from = state.keyspace.scan(database, from, STEP_KEYS, b"", count);
                 database += usize::from(from == 0);
             }

@@ -43,7 +43,9 @@ impl Node {
         is_meant: impl Fn(&Group) -> bool,
     ) -> Vec<(Vec<u8>, PrefixLimits, LimitFigures)> {
         let policies = self.core.policies().clone();
-        let limited = policies.iter().filter(|it| !it.1.limits.is_empty());
+        let limited = policies
+            .iter()
+            .filter(|it| it.1.limits.memory_bytes.or(it.1.limits.ops).is_some());
         let mut rows = Vec::from_iter(limited.take(PREFIXES_MAX).map(|(prefix, policy)| {
             let counts = self.core.limits.rates.lock().counts(prefix);
             let figures = LimitFigures {

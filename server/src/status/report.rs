@@ -17,9 +17,11 @@ use super::spread::{self, RangesReport};
 use super::text::prefix_id;
 use crate::backup::BackupReport;
 use crate::config::EvictionPolicy;
+use crate::node::Node;
 use crate::node::limit_figures::LimitFigures;
-use crate::node::{Node, system};
+use crate::node::tier_report::TierReport;
 use crate::residency::breaches;
+use crate::system;
 
 /// Maximum number of prefixes that reports cover.
 pub(crate) const PREFIXES_MAX: usize = 1000;
@@ -61,6 +63,8 @@ pub(crate) struct NodeReport {
     pub(super) spread_rules: Option<ByPrefix<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<BackupReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tier: Option<TierReport>,
     /// Only from the root group's leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) plan: Option<PlanReport>,
@@ -75,6 +79,8 @@ pub(crate) struct MemoryReport {
     pub(crate) max_bytes: u64,
     /// True if keys make room at the limit, so that reaching it is no problem.
     pub(crate) evicts: bool,
+    /// True if values make room by going to disk.
+    pub(crate) spills: bool,
 }
 
 /// The disk with the data directory.
@@ -181,12 +187,19 @@ pub(super) fn of(node: &Node) -> NodeReport {
         uptime_ms: node.started.elapsed().as_millis() as u64,
         resident_bytes: system::resident_bytes(),
         clients: node.clients.len(),
+        tier: node.tier_report(),
         backup: node.backups.report().as_deref().cloned(),
         commands: commands.sum(),
         not_ready: node.readiness().err().map(str::to_owned),
         memory: Some(MemoryReport {
             used_bytes: node.used_memory_bytes(),
             max_bytes: settings.maxmemory_bytes,
+            spills: node
+                .core
+                .group_replicas
+                .memory()
+                .can_spill
+                .load(Ordering::Relaxed),
             evicts: settings.maxmemory_policy != EvictionPolicy::NoEviction && !is_pinned(node),
         }),
         disk: of_disk(node),

@@ -46,6 +46,9 @@ pub(crate) struct ClusterStatus {
     /// A line about the continuous backup, if a node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) backup: Option<String>,
+    /// The same about values on disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tier: Option<String>,
 }
 
 /// An upgrade that can still be taken back.

@@ -38,10 +38,17 @@ pub struct StatusError(#[from] NodeError);
 pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     let (user, tls) = (args.user.as_deref(), args.tls.as_ref());
     let mut node = NodeClient::open(&args.from, user, tls, REPLY_TIMEOUT)?;
-    let (mut json, mut status) = read(&mut node, &args.from)?;
+    let mut read = || {
+        let json = ask(&mut node, &args.from)?;
+        let status: ClusterStatus = serde_json::from_str(&json).map_err(|error| {
+            node.refused(COMMAND, format!("something else than a status: {error}"))
+        })?;
+        Ok::<_, NodeError>((json, status))
+    };
+    let (mut json, mut status) = read()?;
     if status.health == Verdict::Outage {
         std::thread::sleep(ELECTION);
-        (json, status) = read(&mut node, &args.from)?;
+        (json, status) = read()?;
     }
     let text = match args.is_json {
         true => escaped(&json) + "\n",
@@ -50,17 +57,6 @@ pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     // A reader that closes the pipe early, such as `head`, is not a failure.
     let _ = io::stdout().write_all(text.as_bytes());
     Ok(status.health)
-}
-
-/// Asks a node for the status, and returns it with its JSON.
-pub(crate) fn read(
-    node: &mut NodeClient,
-    address: &str,
-) -> Result<(String, ClusterStatus), NodeError> {
-    let json = ask(node, address)?;
-    let status = serde_json::from_str(&json)
-        .map_err(|error| node.refused(COMMAND, format!("something else than a status: {error}")))?;
-    Ok((json, status))
 }
 
 /// Returns the status as JSON, with the fields of a newer node that this build does not know.

@@ -46,7 +46,7 @@ pub(super) fn of(status: &ClusterStatus, shows_all: bool) -> String {
         slots(status, shows_all),
         policies(status, shows_all),
         plan(status, shows_all),
-        Vec::from_iter(status.backup.clone()),
+        Vec::from_iter(status.backup.iter().chain(&status.tier).cloned()),
         verdict(status, shows_all),
     ];
     let parts = parts.iter().map(|lines| lines.join("\n"));

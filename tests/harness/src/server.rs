@@ -24,6 +24,9 @@ use tempfile::TempDir;
 use crate::child::{die_with_this_thread, wait_until_stopped};
 use crate::client::{Address, Client, Value};
 
+/// The flags with which a node keeps nearly all values on disk.
+pub const ALL_COLD: [&str; 4] = ["--storage", "tiered", "--spill-above", "1"];
+
 /// Time after which an expected event counts as missing. Generous, since test machines are busy.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 

@@ -24,6 +24,9 @@ struct Arguments {
     /// End some rounds with SIGTERM or SHUTDOWN instead
     #[arg(long)]
     also_orderly: bool,
+    /// Keep nearly all values on disk
+    #[arg(long)]
+    tiered: bool,
 }
 
 fn main() -> Result<()> {
@@ -35,6 +38,7 @@ fn main() -> Result<()> {
         endings.extend([Ending::Terminate, Ending::Shutdown]);
     }
     let summary = run(&KillPlan {
+        is_tiered: arguments.tiered,
         seed,
         rounds: arguments.rounds,
         writers: arguments.writers,

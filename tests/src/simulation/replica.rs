@@ -14,6 +14,7 @@ use bailiwick_replication::consensus::{
 };
 use bailiwick_replication::{ConfigurationId, Level, LogIndex, NodeId};
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::tier::{MemoryFiles, Tier};
 use bytes::Bytes;
 
 use super::disk::{Disk, SimCheckpointStore};
@@ -166,7 +167,12 @@ impl Running {
         let source = Box::new(disk.clone());
         let mut replica = Replica::open(replica_options, meta, source, applied, mark, clock);
         replica.limit_level(level);
+        // Some replicas have nearly all values on disk, and must not differ from the others.
+        if (options.origin.incarnation + u64::from(options.origin.node)).is_multiple_of(4) {
+            state.tier = Tier::open(Arc::<MemoryFiles>::default(), true, Arc::default()).ok();
+        }
         let tuning = Tuning {
+            spill_above_bytes: 1,
             fsync: plan.fsync,
             ..Tuning::default()
         };

@@ -71,6 +71,23 @@ fn a_flush_is_undone_by_the_moment_in_the_log_and_so_is_the_restore() {
 }
 
 #[test]
+fn backups_and_saves_go_on_while_writes_wait_for_the_disk() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let node = server::start(&["--backup-to", &target, "--backup-interval", "100ms"]).unwrap();
+    let mut client = node.lines();
+    await_status(&mut client, "ok");
+    let saves = std::thread::spawn(move || run_all(&mut client, &["SAVE"; 20]));
+    let mut writers = [(); 8].map(|()| node.lines());
+    while !saves.is_finished() {
+        writers.iter_mut().for_each(|it| it.send("INCR n"));
+        writers.iter_mut().for_each(|it| drop(it.read()));
+    }
+    saves.join().unwrap();
+    assert!(!node.output().contains("the backup fails"));
+}
+
+#[test]
 fn a_restore_keeps_the_stream_of_a_feed_and_tells_its_consumers() {
     let directory = server::directory().unwrap();
     let [target, data] = ["backup", "data"].map(|it| path_in(&directory, it));

@@ -51,7 +51,7 @@ fn run_all(client: &mut Lines, lines: &[&str]) {
 }
 
 /// A moment after all that this client has done, and before all that it does next.
-fn moment(client: &mut Lines) -> String {
+pub(crate) fn moment(client: &mut Lines) -> String {
     let reply = client.call("SNAPSHOT MOMENT");
     reply.split_once('|').unwrap().1.to_owned()
 }
@@ -79,7 +79,7 @@ fn await_status(client: &mut Lines, status: &str) {
 
 /// Waits until a backup reaches a moment.
 #[track_caller]
-fn await_moment(backup: &[&str], at: &str) {
+pub(crate) fn await_moment(backup: &[&str], at: &str) {
     let list = || tool(&[&["backup", "list"], backup].concat()).1;
     let reaches =
         |line: &str| line.starts_with("Restorable") && line.split_once(" to ").unwrap().1 >= at;
@@ -92,7 +92,7 @@ fn await_moment(backup: &[&str], at: &str) {
 
 /// Restores into a new directory, and starts a node on it.
 #[track_caller]
-fn restored_node(words: &[&str], code: i32) -> Server {
+pub(crate) fn restored_node(words: &[&str], code: i32) -> Server {
     let directory = server::directory().unwrap();
     let data = path_in(&directory, "restored");
     expect_tool(

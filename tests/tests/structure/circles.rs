@@ -14,7 +14,15 @@ const EXCEPTIONS: [(&str, &[&str]); 2] = [
     // An object may hold a table of entries, and an entry may hold an object.
     (
         "server/keyspace",
-        &["access", "entry", "segment", "sorted_set", "table", "value"],
+        &[
+            "access",
+            "cold",
+            "entry",
+            "segment",
+            "sorted_set",
+            "table",
+            "value",
+        ],
     ),
     // Rules of users name commands, and one command runs a script under such rules.
     ("server/state_machine", &["acl", "commands"]),

@@ -1,5 +1,6 @@
 //! [`Image`]: the keys of a database at one moment.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bailiwick_keyspace::Entry;
@@ -71,7 +72,7 @@ impl Image {
     }
 
     /// The keys that had not expired at its moment, one database after the other.
-    pub fn keys(&self) -> impl Iterator<Item = (usize, &Entry)> {
+    pub fn keys(&self) -> impl Iterator<Item = (usize, Cow<'_, Entry>)> {
         let all = (0..self.root().keyspace.databases()).flat_map(move |database| {
             let strong = self.partitions.iter().flat_map(move |(id, name)| {
                 let table = self.states[id]
@@ -85,7 +86,7 @@ impl Image {
             });
             let open = self.open.iter().filter(move |it| it.0 == database);
             strong
-                .chain(open.map(|it| &it.1))
+                .chain(open.map(|it| Cow::Borrowed(&it.1)))
                 .map(move |it| (database, it))
         });
         all.filter(|(_, it)| it.key().starts_with(&self.prefix) && !it.is_expired(self.at.0))

@@ -8,11 +8,13 @@ mod image;
 pub(crate) mod replay;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 pub use bailiwick_open::Archive;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::OpenRecord;
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::tier::Tier;
 
 use crate::error::Error;
 use crate::layout::StreamId;
@@ -57,4 +59,9 @@ pub trait Watcher {
 
     /// Damage was found, for which other objects have made up.
     fn avoided(&mut self, damage: &Error);
+
+    /// A place for the values of the next state that do not fit into memory.
+    fn tier(&mut self) -> Option<Arc<Tier>> {
+        None
+    }
 }

@@ -42,10 +42,11 @@ impl Replay for GroupReplay {
         name: SnapshotName,
         watcher: &mut dyn Watcher,
     ) -> Result<Self, Error> {
-        let (mut restorer, mut done) = (None, 0);
+        let (mut restorer, mut done, tier) = (None, 0, watcher.tier());
         generation.read_snapshot(name, &mut |manifest, part| {
             if done == 0 {
-                restorer = Restorer::of_version(manifest.content_version);
+                restorer = Restorer::of_version(manifest.content_version)
+                    .map(|it| it.with_tier(tier.clone()));
             }
             let restorer = restorer
                 .as_mut()
@@ -61,7 +62,9 @@ impl Replay for GroupReplay {
             );
             Ok(())
         })?;
-        let state = restorer.map_or(Ok(State::empty()), Restorer::finish).ok();
+        let state = restorer
+            .map_or(Ok(State::with_tier(tier)), Restorer::finish)
+            .ok();
         let malformed = || {
             generation
                 .repository

@@ -85,6 +85,8 @@ const PREFIX_KEYS: &[&str] = &[
     "maxmemory",
     "maxmemory-policy",
     "maxops",
+    "maxdisk",
+    "store",
 ];
 
 /// Parses the cluster that a text describes, or returns all faults.

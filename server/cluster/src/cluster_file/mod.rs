@@ -361,8 +361,11 @@ impl PrefixEntry {
             }
         }
         let limits = self.policy.limits;
+        if let Some(store) = limits.store() {
+            table["store"] = value(store);
+        }
         if let Some(bytes) = limits.memory_bytes {
-            table["maxmemory"] = value(bytes.to_string());
+            table[limits.size_name()] = value(bytes.to_string());
         }
         if let Some(eviction) = limits.eviction {
             table["maxmemory-policy"] = value(eviction.name());

@@ -32,6 +32,7 @@ pub struct GroupHooks {
     pub disk_space: Arc<DiskSpace>,
     /// The memory of all the node's data, which shares one limit.
     pub memory: Arc<NodeMemory>,
+    pub tier: Arc<super::NodeTier>,
     /// The highest level that the node's groups may use.
     pub cluster_level: Arc<ClusterLevel>,
     /// Gives entries their moments.

@@ -39,6 +39,8 @@ pub struct NodeMemory {
     groups: AtomicU64,
     /// True if memory is short and no group can evict anything.
     is_stuck: AtomicBool,
+    /// True if some group can move values to disk.
+    pub can_spill: AtomicBool,
     /// True while blocks are being moved.
     pub is_defragmenting: AtomicBool,
     /// Number of blocks that defragmentation has moved.
@@ -98,6 +100,13 @@ impl Allowance {
         Self {
             target_bytes: self.target_bytes.saturating_sub(bytes),
             ceiling_bytes: self.ceiling_bytes.saturating_sub(bytes),
+        }
+    }
+
+    pub(super) fn more(self, bytes: u64) -> Self {
+        Self {
+            target_bytes: self.target_bytes.saturating_add(bytes),
+            ceiling_bytes: self.ceiling_bytes.saturating_add(bytes),
         }
     }
 
@@ -234,8 +243,8 @@ impl GroupMemory {
     }
 
     /// Whether the group has more data than it should.
-    pub(super) fn is_over_target(&self, tuning: &Tuning) -> bool {
-        self.bytes.load(Ordering::Relaxed) > self.allowance(tuning).target_bytes
+    pub(super) fn is_over(&self, allowance: Allowance) -> bool {
+        self.bytes.load(Ordering::Relaxed) > allowance.target_bytes
     }
 
     /// Notes the smallest allowance on the nodes of the other members.
@@ -277,7 +286,7 @@ impl Group {
     #[must_use]
     #[inline]
     pub fn allowance(&self, tuning: &Tuning) -> Allowance {
-        self.shared.memory.allowance(tuning)
+        self.shared.allowance(tuning)
     }
 
     /// Whether this node leads the group, and finds a key that the policy would evict.

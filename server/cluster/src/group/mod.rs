@@ -41,6 +41,7 @@ mod shared;
 pub mod standby;
 mod state_lock;
 mod tapping;
+mod tier;
 mod tuning;
 pub mod wakeups;
 mod write;
@@ -82,6 +83,7 @@ pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
+pub use tier::{NodeTier, READ_TIME_BOUNDS_US, TierCounters, TierFigures, WholeContent};
 pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
 pub use write::build::Genesis;
 
@@ -432,6 +434,7 @@ impl Group {
         self.look_after_scripts();
         let is_first = self.has_files() && self.disk_space().add(self);
         self.start_checkpoints();
+        self.shared.start_spilling();
         let mut threads = Vec::new();
         match self.engine() {
             Engine::Alone(_) => {

@@ -74,6 +74,8 @@ pub struct Shared {
     pub(super) taps: LogTaps,
     /// The latest moment of the entries that this run has applied; written under the same lock.
     pub(super) moment_ms: AtomicI64,
+    /// `None` without a disk.
+    pub(super) tier: Option<super::tier::GroupTier>,
 }
 
 impl Shared {
@@ -88,6 +90,7 @@ impl Shared {
             serves_all: AtomicBool::new(state.authority.serves_all()),
             has_policies: AtomicBool::new(!state.authority.policies().is_empty()),
             copies: state.copies.clone(),
+            tier: super::tier::GroupTier::of(&state),
             memory: GroupMemory::new(hooks.memory.clone(), state.memory_bytes()),
             state: StateLock::new(state),
             tuning: ArcSwap::from_pointee(tuning),

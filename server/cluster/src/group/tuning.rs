@@ -27,6 +27,10 @@ pub struct Tuning {
     pub fsync: Fsync,
     /// Bytes of memory for the keyspace; 0 for no limit.
     pub max_memory_bytes: u64,
+    /// True if values of all keys may go to disk; read at the start.
+    pub is_tiered: bool,
+    /// The memory of data above which values go to disk, if that is below the limit; 0 for the limit.
+    pub spill_above_bytes: u64,
     /// Eviction policy when the limit is reached.
     pub eviction: Eviction,
     /// Number of keys sampled for each eviction.
@@ -72,6 +76,8 @@ impl Default for Tuning {
         Self {
             fsync: Fsync::Always,
             max_memory_bytes: 0,
+            is_tiered: false,
+            spill_above_bytes: 0,
             eviction: Eviction::None,
             eviction_samples: 5,
             access: AccessPolicy::Recency,

@@ -147,6 +147,17 @@ impl ProxyServer {
                 );
             }
         };
+        let fetched = group.fetch_for(&proposals);
+        if let Some((_, error)) = fetched.first_failure() {
+            let reason = crate::group::NodeTier::refusal(error).to_string();
+            return self.send(
+                from,
+                &ProxyMessage::Refused {
+                    request_batch,
+                    reason,
+                },
+            );
+        }
         let (mut outcomes, mut turn, mut is_held_up) = (Vec::new(), None, false);
         let may_be_long = || {
             turn = self.long_reply.try_lock();

@@ -20,10 +20,13 @@ use crate::{AccessClock, AccountRule, Entry, Scopes, Table, Visibility};
 const KEY_OVERHEAD_BYTES: u64 = 32;
 
 impl Entry {
-    /// Returns the memory with which it counts against the limit of a prefix.
+    /// Returns the size, in memory or on disk, with which it counts against the limit of a prefix.
     #[must_use]
     pub fn booked_bytes(&self) -> u64 {
-        self.memory_bytes() as u64 + KEY_OVERHEAD_BYTES
+        let cold = self
+            .cold_value()
+            .map(|it| self.key().len() + it.locator().bytes as usize);
+        cold.unwrap_or_else(|| self.memory_bytes()) as u64 + KEY_OVERHEAD_BYTES
     }
 }
 
@@ -148,8 +151,8 @@ impl Keyspace {
     #[cold]
     fn booked_bytes(&self, slot: usize, database: usize, key: &[u8]) -> u64 {
         self.partitions[slot].tables[database]
-            .get(key)
-            .map_or(0, Entry::booked_bytes)
+            .peek(key)
+            .map_or(0, |it| it.booked_bytes())
     }
 
     /// Takes a table that was cleared out of the accounts.

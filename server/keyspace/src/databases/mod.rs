@@ -21,6 +21,7 @@ mod shadows;
 mod shares;
 mod sorting;
 mod taps;
+mod tiering;
 mod undo;
 mod upkeep;
 mod watch;
@@ -30,6 +31,7 @@ use std::collections::BTreeMap;
 pub use read_log::ReadLog;
 pub use sorting::SORT_STEP_KEYS;
 pub use taps::KeyTap;
+pub use tiering::{SegmentCursor, TierMove};
 pub use watch::{CREATION_SLOTS, WatchState};
 
 use super::partition::Partition;

@@ -242,7 +242,7 @@ impl Keyspace {
             let table = &self.partitions[source].tables[database];
             table.visit_positions(positions.clone(), |_, entry| {
                 let slot = self.find_slot(entry.key()).filter(|slot| *slot != source);
-                strays.extend(slot.map(|slot| (slot, entry.clone())));
+                strays.extend(slot.map(|slot| (slot, entry.into_owned())));
             });
             let has_strays = !strays.is_empty();
             for (slot, entry) in strays {

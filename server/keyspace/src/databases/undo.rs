@@ -151,7 +151,7 @@ impl Undo {
 /// Returns an entry with the same content that later changes leave alone. A small one is copied:
 /// if it were shared, the key would move to another block with each change, which is slower.
 fn set_aside(entry: &Entry) -> Entry {
-    if entry.memory_bytes() > COPIED_BYTES {
+    if entry.memory_bytes() > COPIED_BYTES || entry.cold_value().is_some() {
         return entry.clone();
     }
     let (value, expires_at_ms) = (NewValue::Same(entry), entry.expires_at_ms());

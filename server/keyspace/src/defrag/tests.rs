@@ -39,7 +39,7 @@ fn content(keyspace: &Keyspace) -> Vec<String> {
             rdb::dump(entry)
         )
     };
-    entries.map(describe).collect()
+    entries.map(|it| describe(&it)).collect()
 }
 
 /// Returns the bytes moved by a whole walk, and the most of one step.

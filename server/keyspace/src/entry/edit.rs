@@ -69,6 +69,9 @@ impl Entry {
     /// Edits the value, without effect on clones. If `change` returns true, the entry gets this
     /// version. Panics if the value is no object.
     pub(crate) fn edit(&mut self, version: u32, change: &mut dyn FnMut(&mut Object) -> bool) {
+        if self.cold_value().is_some() {
+            *self = self.thawed();
+        }
         let has_changed;
         let to_store = if let Some(object) = self.0.object_mut() {
             has_changed = change(object);
@@ -116,7 +119,7 @@ fn store<R>(value: NewValue<'_>, write: impl FnOnce(Stored<'_>) -> R) -> R {
             Some((kind, bytes)) => Stored::Inline(kind, buffer.insert(std::mem::take(bytes))),
             None => Stored::Object(Arc::new(object)),
         },
-        NewValue::Same(entry) => entry.0.stored(),
+        NewValue::Same(entry) => entry.holder().0.stored(),
     });
     if let Some(buffer) = buffer {
         embedded::recycle(buffer);

@@ -54,6 +54,7 @@ impl PatchType {
             Object::Hash(hash) => hash.is_large().then_some(Self::Hash),
             Object::SortedSet(set) => set.is_large().then_some(Self::SortedSet),
             Object::Stream(_) => Some(Self::Stream),
+            Object::Cold(_) => None,
         }
     }
 

@@ -74,6 +74,7 @@ fn is_valid(patch_type: PatchType, step: PatchStep<'_>) -> bool {
 
 fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
     match object {
+        Object::Cold(_) => unreachable!("a value is read before it is edited"),
         Object::String(_) | Object::SharedString(_) | Object::Fenced(_) => {
             string::apply(object, step)
         }

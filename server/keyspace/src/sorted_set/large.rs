@@ -7,6 +7,8 @@
 //! The table has the same type as those for the keyspace's keys. This provides growth without
 //! pauses, scans in hash order with Redis's guarantee, and memory accounting.
 
+use std::borrow::Cow;
+
 use super::Scored;
 use super::element::{ScoredMember, score_bits, score_of};
 use super::tree::{Tree, TreeWalk};
@@ -82,8 +84,10 @@ impl Large {
         count: usize,
         mut visit: impl FnMut(Scored<'a>),
     ) -> u64 {
-        self.index
-            .scan(cursor, count, |block| visit((block.key(), score_of(block))))
+        self.index.scan(cursor, count, |block| match block {
+            Cow::Borrowed(block) => visit((block.key(), score_of(block))),
+            Cow::Owned(_) => unreachable!("only the keys of a database go to disk"),
+        })
     }
 
     /// Moves one piece: first the index's segments with their members, then the tree's leaves.
@@ -98,7 +102,7 @@ impl Large {
         segment.defragment(mover);
         segment.prefetch_all();
         let mut copies = Vec::new();
-        for block in segment.iter() {
+        for block in segment.resident() {
             let (from, bytes) = block.block_extent();
             if mover.is_misplaced(from, bytes) {
                 let copy = ScoredMember::new(block.key(), score_of(block));

@@ -19,7 +19,7 @@ impl Table {
         &mut self,
         is_below: impl Fn(&Entry) -> bool + Copy,
     ) -> Option<Self> {
-        if !self.is_empty() && self.iter().all(is_below) {
+        if !self.is_empty() && self.iter().all(|it| is_below(&it)) {
             let all = Self::new(self.seed);
             return Some(std::mem::replace(self, all));
         }
@@ -27,8 +27,14 @@ impl Table {
         for index in 0..self.segments.len() {
             self.segments[index].prefetch_all();
             // A shared segment must not be copied if it does not change.
-            if !self.segments[index].iter().any(is_below) {
+            if !self.segments[index].iter().any(|it| is_below(&it)) {
                 continue;
+            }
+            if self.segments[index].cold_keys().is_some() {
+                let below = self.segments[index].iter().filter(|it| is_below(it));
+                for entry in Vec::from_iter(below.map(|it| it.into_owned())) {
+                    self.unpack(self.hash(entry.key()), entry.key());
+                }
             }
             let segment = Self::unshare(&mut self.segments[index]);
             let before = segment.memory_bytes();

@@ -18,9 +18,9 @@ fn bytes_of(entry: &Entry) -> Vec<u8> {
     }
 }
 
-fn content<'a>(entries: impl Iterator<Item = &'a Entry>) -> Model {
+fn content<'a>(entries: impl Iterator<Item = std::borrow::Cow<'a, Entry>>) -> Model {
     entries
-        .map(|e| (e.key().to_vec(), (bytes_of(e), e.expires_at_ms())))
+        .map(|e| (e.key().to_vec(), (bytes_of(&e), e.expires_at_ms())))
         .collect()
 }
 

@@ -1,5 +1,6 @@
 //! Iteration over a table: in hash order from a cursor, by positions, in slices, and at random.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use super::super::entry::Entry;
@@ -21,7 +22,7 @@ impl Table {
     pub fn visit_positions<'a>(
         &'a self,
         positions: Range<u64>,
-        mut visit: impl FnMut(u64, &'a Entry),
+        mut visit: impl FnMut(u64, Cow<'a, Entry>),
     ) {
         let mut position = positions.start;
         while position < positions.end.min(POSITION_END) {
@@ -38,7 +39,12 @@ impl Table {
 
     /// Visits about `count` entries from `cursor` on in hash order and returns the next cursor, or
     /// 0 at the end. Entries at the same position are always visited by the same call.
-    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut visit: impl FnMut(&'a Entry)) -> u64 {
+    pub fn scan<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        mut visit: impl FnMut(Cow<'a, Entry>),
+    ) -> u64 {
         let mut position = cursor;
         let mut visited = 0;
         for _ in 0..count.saturating_mul(SCAN_SEGMENTS_PER_KEY).max(1) {
@@ -46,14 +52,15 @@ impl Table {
                 return 0;
             }
             let segment = self.segment(KeyHash(position << POSITION_SHIFT));
-            let mut found: Vec<(u64, &Entry)> = segment
+            let mut found: Vec<_> = segment
                 .iter()
                 .map(|entry| (self.hash(entry.key()).0 >> POSITION_SHIFT, entry))
                 .filter(|&(at, _)| at >= position)
                 .collect();
-            found.sort_unstable_by_key(|&(at, entry)| (at, entry.key()));
-            for (i, &(at, entry)) in found.iter().enumerate() {
-                if visited >= count && at != found[i.saturating_sub(1)].0 {
+            found.sort_unstable_by(|a, b| (a.0, a.1.key()).cmp(&(b.0, b.1.key())));
+            let mut last = None;
+            for (at, entry) in found {
+                if last.replace(at).is_some_and(|it| it != at) && visited >= count {
                     return at;
                 }
                 visit(entry);
@@ -82,17 +89,21 @@ impl Table {
         let start = self.segment_index(KeyHash(random));
         let rotated = self.segments[start..].iter().chain(&self.segments[..start]);
         let segment = rotated.into_iter().find(|segment| !segment.is_empty())?;
-        segment.iter().nth((random as u32 as usize) % segment.len())
+        let number = (random as u32 as usize) % segment.len();
+        match number.checked_sub(segment.resident_len()) {
+            Some(number) => segment.cold_keys()?.nth(number, self.seed),
+            None => segment.resident().nth(number),
+        }
     }
 
     /// Returns all entries, in no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = &Entry> {
+    pub fn iter(&self) -> impl Iterator<Item = Cow<'_, Entry>> {
         self.segments.iter().flat_map(|segment| segment.iter())
     }
 
     /// Returns all entries whose hashes begin with the low `bits` bits of `slice`, in no particular
     /// order.
-    pub fn iter_slice(&self, slice: u64, bits: u32) -> impl Iterator<Item = &Entry> {
+    pub fn iter_slice(&self, slice: u64, bits: u32) -> impl Iterator<Item = Cow<'_, Entry>> {
         let depth = u32::from(self.depth);
         let slots = if depth >= bits {
             let first = (slice << (depth - bits)) as usize;
@@ -109,9 +120,7 @@ impl Table {
         segments.flat_map(move |segment| {
             segment.prefetch_all();
             let is_wider = u32::from(segment.depth()) < bits;
-            segment
-                .iter()
-                .filter(move |entry| !is_wider || self.hash(entry.key()).0 >> (64 - bits) == slice)
+            segment.iter_where(move |key| !is_wider || self.hash(key).0 >> (64 - bits) == slice)
         })
     }
 }

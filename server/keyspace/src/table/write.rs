@@ -7,7 +7,7 @@ impl Table {
     /// Sets `key`, replacing an existing value; true if the key is new.
     pub fn set(&mut self, key: &[u8], value: NewValue<'_>, expiry: Expiry, stamp: Stamp) -> bool {
         let hash = self.hash(key);
-        let index = self.segment_index(hash);
+        let index = self.prepare_change(hash, key);
         let segment = Self::unshare(&mut self.segments[index]);
         if let Some(entry) = segment.get_mut(hash, key) {
             let old_expiry_ms = entry.expires_at_ms();
@@ -43,7 +43,7 @@ impl Table {
     /// Changes the expiry of `key`; false if the key does not exist.
     pub fn set_expiry(&mut self, key: &[u8], expires_at_ms: Option<i64>, stamp: Stamp) -> bool {
         let hash = self.hash(key);
-        let index = self.segment_index(hash);
+        let index = self.prepare_change(hash, key);
         let segment = Self::unshare(&mut self.segments[index]);
         let Some(entry) = segment.get_mut(hash, key) else {
             return false;
@@ -51,6 +51,13 @@ impl Table {
         let before = (entry.memory_bytes(), entry.expires_at_ms());
         entry.set_expiry(expires_at_ms, stamp);
         self.heap_bytes = self.heap_bytes - before.0 + entry.memory_bytes();
+        if let Some(value) = entry.cold_value().cloned() {
+            let stub = entry.clone();
+            self.make_cold(&stub, &value);
+            if value.is_loaded() {
+                self.make_resident(&stub, true);
+            }
+        }
         self.move_expiry(hash, before.1, expires_at_ms);
         true
     }
@@ -68,7 +75,7 @@ impl Table {
         change: &mut dyn FnMut(&mut Object) -> bool,
     ) -> Edit<()> {
         let hash = self.hash(key);
-        let index = self.segment_index(hash);
+        let index = self.prepare_edit(hash, key);
         let Some(entry) = Self::unshare(&mut self.segments[index]).get_mut(hash, key) else {
             return Edit::Absent;
         };
@@ -94,7 +101,7 @@ impl Table {
         change: impl FnOnce(i64) -> Option<i64>,
     ) -> Option<&Entry> {
         let hash = self.hash(key);
-        let index = self.segment_index(hash);
+        let index = self.prepare_edit(hash, key);
         let entry = Self::unshare(&mut self.segments[index]).get_mut(hash, key)?;
         let ValueRef::Int(number) = entry.value() else {
             return None;

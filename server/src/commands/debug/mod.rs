@@ -260,7 +260,7 @@ fn digest(context: &mut NodeContext<'_>) -> NodeOutcome {
                     if std::mem::take(&mut is_empty) {
                         digest.begin_database(number);
                     }
-                    digest.add_key(entry, style, now_ms);
+                    digest.add_key(&entry, style, now_ms);
                 }
             }
         }

@@ -13,7 +13,7 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
             .replace(',', "\\x2c")
             .replace('=', "\\x3d");
         let fields = [
-            ("maxmemory", limits.memory_bytes.unwrap_or(0)),
+            (limits.size_name(), limits.memory_bytes.unwrap_or(0)),
             ("used_memory", it.used_bytes),
             ("keys", it.keys),
             ("evicted_keys", it.evicted_keys),

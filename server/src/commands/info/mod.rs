@@ -15,6 +15,7 @@ mod redis;
 pub(super) mod replication;
 pub(super) mod state;
 mod stats;
+mod tier;
 mod transactions;
 
 use std::fmt::Display;
@@ -175,6 +176,11 @@ static SECTIONS: &[InfoSection] = &[
         title: "Limits",
         by_default: false,
         content: Content::Node(limits::section),
+    },
+    InfoSection {
+        title: "Tier",
+        by_default: false,
+        content: Content::Node(tier::section),
     },
     InfoSection {
         title: "Keyspace",

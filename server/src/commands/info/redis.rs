@@ -13,8 +13,9 @@ use bailiwick_state_machine::commands;
 use super::state::Memory;
 use super::{Lines, ratio};
 use crate::clients::ClientFlag;
+use crate::node::Node;
 use crate::node::stats::CommandTotals;
-use crate::node::{Node, system};
+use crate::system;
 
 /// Adds fields that are always zero.
 pub(super) fn zeros(lines: &mut Lines, names: &[&str]) {

@@ -21,8 +21,9 @@ use crate::commands::group::overview::Overview;
 use crate::commands::memory::committed_bytes;
 use crate::config::EvictionPolicy;
 use crate::config::Storage;
-use crate::node::{Node, system};
+use crate::node::Node;
 use crate::residency::breaches;
+use crate::system;
 use crate::{clock, open_files};
 
 const SECONDS_A_DAY: u64 = 24 * 3600;
@@ -333,7 +334,7 @@ fn checkpoints(node: &Node, group: &Group, lines: &mut Lines) {
     lines.field("rdb_last_bgsave_time_sec", last_s);
     lines.field("rdb_current_bgsave_time_sec", current_s);
     let saves = match node.settings.load().storage {
-        Storage::Disk => status.completed,
+        Storage::Disk | Storage::Tiered => status.completed,
         Storage::Memory => node.saves.completed(),
     };
     lines.field("rdb_saves", saves);
@@ -355,7 +356,7 @@ pub(crate) fn last_save_ms(node: &Node, group: &Group) -> i64 {
         (0, _) | (_, Storage::Memory) => {
             clock::now_ms() - node.started.elapsed().as_millis() as i64
         }
-        (at_ms, Storage::Disk) => at_ms,
+        (at_ms, _) => at_ms,
     }
 }
 
@@ -368,7 +369,7 @@ fn log(node: &Node, group: &Group, lines: &mut Lines) {
     let refused = load(&totals.refused_commits) > 0;
     let since = load(&totals.log_bytes)
         - load(&totals.log_bytes_at_checkpoint).min(load(&totals.log_bytes));
-    let is_on_disk = node.settings.load().storage == Storage::Disk;
+    let is_on_disk = node.settings.load().storage != Storage::Memory;
     lines.field("storage", if is_on_disk { "disk" } else { "memory" });
     lines.field("aof_enabled", u8::from(is_on_disk));
     lines.field("aof_rewrite_in_progress", u8::from(status.in_progress));

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 use bailiwick_state_machine::commands;
 
 use super::{Lines, newer, redis};
+use crate::node::Node;
 use crate::node::stats::CommandTotals;
-use crate::node::{Node, system};
 use crate::pubsub::SubscriptionKind;
+use crate::system;
 
 const BYTES_A_KB: f64 = 1024.0;
 

@@ -1,7 +1,7 @@
 //! `MAXMEMORY` and `MAXOPS` in the commands about prefixes.
 
 use bailiwick_cluster::routing::internal_request::{self, Reply, SentRequest};
-use bailiwick_frame::Encoder;
+use bailiwick_frame::{Encoder, RequestBuf};
 use bailiwick_state_machine::authority::OpenStage;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::policy::{LimitChange, Policies, PolicyChange};
@@ -9,25 +9,37 @@ use bailiwick_state_machine::policy::{LimitChange, Policies, PolicyChange};
 use super::policy::refused;
 use super::report::number;
 use crate::commands::NodeContext;
+use crate::config::Storage;
 use crate::node::Node;
 
 /// The names of the numbers in a reply to `_USAGE`.
 const USAGE_FIELDS: [&str; 4] = ["keys", "used-memory", "evicted-keys", "full"];
+/// Those of the keys that this node has in each tier.
+const TIER_FIELDS: [&str; 4] = ["hot-keys", "hot-bytes", "cold-keys", "cold-bytes"];
 
 /// Refuses a change of limits by a user whom they are meant to limit.
 pub(super) fn check_rights(context: &NodeContext<'_>, change: &PolicyChange) -> Outcome {
+    let (policies, mut prefix) = (context.node.core.policies(), context.args.arg(2));
+    // Unlike a limit, `STORE` replaces the rule above it.
+    if change.limits.on_disk.is_some() {
+        let above = policies
+            .iter()
+            .filter(|it| it.1.limits.on_disk.is_some() && prefix.starts_with(it.0));
+        prefix = above.map(|it| it.0).next().unwrap_or(prefix);
+    }
+    let request = RequestBuf::of([context.args.arg(0), context.args.arg(1), prefix]);
     if change.limits == LimitChange::default()
         || context
             .session
             .user
             .rules()
-            .may_limit(context.command, context.args)
+            .may_limit(context.command, request.get(0))
     {
         return Ok(());
     }
     Err(CommandError::composed(format!(
         "NOPERM The limits of '{}' need permission to write all keys of a shorter prefix",
-        context.args.arg(2).escape_ascii()
+        prefix.escape_ascii()
     )))
 }
 
@@ -52,7 +64,11 @@ impl LimitReport {
         let ([memory, ops], mut fields) = (rules_of(node, name), Vec::new());
         if let Some((_, limit)) = memory {
             let sums = usage(node, name);
-            fields.push(("maxmemory", Some(limit)));
+            let is_maxdisk = node.core.policies().is_maxdisk(name);
+            fields.push((
+                if is_maxdisk { "maxdisk" } else { "maxmemory" },
+                Some(limit),
+            ));
             fields.extend(
                 (0..)
                     .zip(USAGE_FIELDS)
@@ -67,6 +83,12 @@ impl LimitReport {
                 ("delayed-requests", counts.map(|it| it.delayed)),
                 ("refused-requests", counts.map(|it| it.refused)),
             ]);
+        }
+        if is_tiered(node, name) {
+            let groups = node.core.group_replicas.all().clone();
+            let sums = groups.values().map(|it| it.tiers_under(name));
+            let sums = sums.fold([0; 4], |sum, it| std::array::from_fn(|at| sum[at] + it[at]));
+            fields.extend(TIER_FIELDS.into_iter().zip(sums.map(Some)));
         }
         (!fields.is_empty()).then_some(Self(fields))
     }
@@ -84,7 +106,25 @@ impl LimitReport {
 
 /// Whether exactly this prefix or child has a limit.
 pub(super) fn is_limited(node: &Node, name: &[u8]) -> bool {
-    rules_of(node, name) != [None, None]
+    rules_of(node, name) != [None, None] || is_tiered(node, name)
+}
+
+fn is_tiered(node: &Node, name: &[u8]) -> bool {
+    let by_setting = || node.settings.load().storage == Storage::Tiered;
+    node.core
+        .policies()
+        .stores_on_disk(name)
+        .unwrap_or_else(by_setting)
+}
+
+/// Refuses `STORE disk` on a node that runs alone without one.
+pub(super) fn check_disk(node: &Node) -> Outcome {
+    match node.settings.load().storage == Storage::Memory && node.core.host().is_none() {
+        true => Err(CommandError::text(
+            "ERR STORE disk needs a disk, and this node has storage memory",
+        )),
+        false => Ok(()),
+    }
 }
 
 /// `MAXMEMORY` and `MAXOPS` of a prefix or child, each with the prefix of its rule.

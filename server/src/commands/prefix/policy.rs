@@ -274,6 +274,11 @@ fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -
     };
     let removed = [
         (
+            "MAXDISK",
+            change.limits.disk_bytes == Some(None),
+            limited_by(policies.memory_limits()),
+        ),
+        (
             "MAXMEMORY",
             change.limits.memory_bytes == Some(None),
             limited_by(policies.memory_limits()),
@@ -418,7 +423,16 @@ fn check_feasible(
         feeds::check_feasible(node, next, prefix)?;
     }
 
-    if let Some(Some(_)) = change.limits.memory_bytes {
+    let LimitChange {
+        memory_bytes,
+        disk_bytes,
+        on_disk,
+        ..
+    } = change.limits;
+    if on_disk == Some(Some(true)) {
+        limits::check_disk(node)?;
+    }
+    if memory_bytes.flatten().or(disk_bytes.flatten()).is_some() || on_disk == Some(Some(true)) {
         limits::check_feasible(node, next, prefix)?;
     }
 

@@ -24,6 +24,7 @@
 
 mod admission;
 mod busy;
+mod cold_values;
 mod fast_path;
 mod near;
 mod node_command;
@@ -61,6 +62,7 @@ use crate::commands::{Flow, Pending};
 use crate::session::ReplyMode;
 use crate::worker::Stream;
 use admission::Admission;
+pub(super) use cold_values::Unfetched;
 use overtaking::TiedKeys;
 pub(super) use reads::Reads;
 pub(super) use resumption::Resumption;
@@ -149,6 +151,8 @@ impl Connection {
         }
         self.count_requests();
         self.resumption.begin_batch();
+        let mut needs_values = self.guard.worker.node.core.group_replicas.tier().is_used();
+        let mut _fetched;
         // Number of reads that may be scattered. Long replies narrow it, so that few are dropped.
         let mut window = usize::MAX;
         let mut needs_turns = self.guard.worker.node.core.policies.may_have_limits();
@@ -157,6 +161,12 @@ impl Connection {
                 && let Some(wait) = self.take_turns(next)
             {
                 Box::pin(self.await_turns(wait)).await?;
+            }
+            if (std::mem::take(&mut needs_values) || self.lacks_values(next))
+                && let Some(values) = self.find_cold_values(next)
+            {
+                Box::pin(self.fetch_values(next, &values)).await;
+                _fetched = values;
             }
             let (reached, stop) = self.run_here(next, window);
             next = reached;
@@ -198,6 +208,12 @@ impl Connection {
             }
         }
         Ok(())
+    }
+
+    /// Whether some request of the batch has to wait for its turn or its values, so that each is looked at.
+    #[inline]
+    fn is_held_back(&self) -> bool {
+        self.throttled.is_some() || self.unfetched.is_some()
     }
 
     fn count_requests(&mut self) {
@@ -353,7 +369,7 @@ impl Connection {
             if !self.splices.is_empty() {
                 break Stop::Propose;
             }
-            if next < proposal.request.requests.len() && self.throttled.is_none() {
+            if next < proposal.request.requests.len() && !self.is_held_back() {
                 next = self.run_fast_path(&mut run, &mut proposal, next, &mut out);
             }
         };
@@ -387,6 +403,9 @@ impl Connection {
         } = &mut proposal.request;
         let room = &proposal.outcome.room;
         let args = requests.args(at, buffer);
+        if self.lacks_values(at) {
+            return self.step_unfetched(args, out);
+        }
         let database = self.session.database;
         if self.throttled.is_some()
             && let Some(step) = self.step_throttled((at, args), !items.is_empty(), out)

@@ -56,7 +56,7 @@ impl Connection {
         // Pushes about keys keep their order with the replies of one proposal only.
         if self.listener() > 0
             || session.needs_attention()
-            || self.throttled.is_some()
+            || self.is_held_back()
             || session.reply_mode != ReplyMode::On
             || !request.only_reads()
             || request.runs_script

@@ -80,7 +80,7 @@ impl Connection {
     fn is_observed(&self, run: &Run<'_>) -> bool {
         self.guard.worker.node.attention.any()
             || self.session.needs_attention()
-            || self.throttled.is_some()
+            || self.is_held_back()
             || self.session.tracking.is_some()
             || run.reads.watches_fast()
     }

@@ -10,7 +10,7 @@ const NEARLY_FULL = 0.9;
 
 export function showNodes(model) {
   render(byId("nodes"), table(["Node", "Region", "Version", "Groups", "Memory", "Disk", "Actions"], model.nodes.map((node) => row(node, model))));
-  Object.assign(byId("backup"), { hidden: !model.backup, textContent: model.backup ?? "" });
+  for (const line of ["backup", "tier"]) Object.assign(byId(line), { hidden: !model[line], textContent: model[line] ?? "" });
   byId("finish-upgrade").hidden = !model.upgrade;
   byId("finish-upgrade").onclick = () => finishUpgrade(model.upgrade);
 }

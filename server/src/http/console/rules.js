@@ -31,7 +31,7 @@ function setRules(rule) {
   const field = (label, name, value) => h("label.field", {}, label, h("input", { name, value, autocapitalize: "off", spellcheck: "false" }));
   ask({
     title: rule ? `Rules of ${rule.name || "all keys"}` : "New rule",
-    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60, FEED eu:changes with or without MAXLEN 1000 and VALUES, MAXMEMORY 100mb with or without MAXMEMORY-POLICY allkeys-lru, MAXOPS 5000. NO in place of the argument removes a rule.",
+    text: "As in PREFIX SET: WITHIN eu, READERS us ap with or without FRESH, EACH : with or without FOLLOW 60, FEED eu:changes with or without MAXLEN 1000 and VALUES, MAXMEMORY 100mb with or without MAXMEMORY-POLICY allkeys-lru, MAXOPS 5000, STORE disk with or without MAXDISK 10gb. NO in place of the argument removes a rule.",
     fields: [!rule && field("Prefix", "prefix", ""), field("Rules", "rules", rule?.policy)],
     verb: "Set",
     async submit({ prefix, rules }) {

@@ -33,7 +33,7 @@ pub(super) enum RuleTime {
 impl RuleTime {
     fn of(rule: &[u8]) -> Self {
         match rule {
-            b"WITHIN" | b"EACH" => Self::BeforeKeys,
+            b"WITHIN" | b"EACH" | b"STORE" => Self::BeforeKeys,
             _ => Self::AfterKeys,
         }
     }

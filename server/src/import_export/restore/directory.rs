@@ -79,6 +79,17 @@ impl RestoreDirectory {
         }
         // Setting the rule again adds the mark that makes consumers begin anew, as they have to.
         for (prefix, policy) in image.root().authority.policies().iter() {
+            if !policy.limits.is_empty() {
+                let each = policy
+                    .each
+                    .map(|it| format!("EACH \"{}\" ", it.delimiter.escape_ascii()))
+                    .unwrap_or_default();
+                reading.progress.say(&format!(
+                    "note: rules are off until you send: PREFIX SET \"{}\" {each}{}",
+                    prefix.escape_ascii(),
+                    policy.limits
+                ));
+            }
             if let Some(feed) = &policy.feed {
                 reading.progress.say(&format!(
                     "note: a feed is off until you send: PREFIX SET \"{}\" {feed}",
@@ -86,6 +97,11 @@ impl RestoreDirectory {
                 ));
             }
         }
+        let tier = if image.root().authority.policies().has_disk_rules() {
+            " --storage tiered --maxmemory SIZE"
+        } else {
+            ""
+        };
         let users = Some(path.join(USERS_FILE)).filter(|it| it.exists());
         let users = users.map(|it| {
             format!(
@@ -94,7 +110,7 @@ impl RestoreDirectory {
             )
         });
         reading.progress.say(&format!(
-            "start it with: bailiwick --data {}{}\nits backup needs a new path in --backup-to",
+            "start it with: bailiwick --data {}{}{tier}\nits backup needs a new path in --backup-to",
             definitions::shell_word(&path.to_string_lossy()),
             users.unwrap_or_default()
         ));
@@ -172,7 +188,8 @@ fn write_checkpoint(
         while keys.peek().is_some() {
             let mut block = Vec::with_capacity(BLOCK_BYTES / 2);
             while let Some((database, entry)) = keys.next_if(|_| block.len() < BLOCK_BYTES / 4) {
-                put_restored_key(database, entry, &mut block);
+                entry.load().map_err(io::Error::other)?;
+                put_restored_key(database, &entry, &mut block);
                 count += 1;
             }
             bytes += block.len() as u64;

@@ -2,6 +2,7 @@
 //! directory (`directory`), an RDB file, or a running node (`running`).
 
 mod definitions;
+mod destination;
 mod directory;
 mod open_keys;
 mod running;
@@ -51,7 +52,8 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion, Error> {
             restored
         }
         RestoreInto::Node(login) => {
-            super::capture::plan_of(&mut NodeClient::log_in(login)?)?;
+            let client = &mut NodeClient::log_in(login)?;
+            staging::patiently(|| super::capture::plan_of(client))?;
             let restored = source::read(args, None, reading)?;
             running::restore(args, login, &restored, reading)?;
             restored

@@ -6,6 +6,7 @@ use bailiwick_backup::restore::Image;
 use bailiwick_keyspace::slot_range::quoted;
 
 use super::definitions::{self, RuleTime, shell_word};
+use super::destination::DestinationNodes;
 use super::staging::{Staging, undo_moment};
 use super::{Restored, open_keys};
 use crate::backup::capture::CapturePlan;
@@ -13,14 +14,8 @@ use crate::clock::now_ms;
 use crate::config::{NodeLogin, RestoreArgs};
 use crate::import_export::Error;
 use crate::import_export::capture::plan_of;
-use crate::import_export::progress::size;
 use crate::import_export::reading::Reading;
 use crate::node_client::NodeClient;
-use crate::status::snapshot::ClusterStatus;
-use crate::status_command;
-
-/// Tables take about one part in this many beside their entries, and clients go on writing.
-const MEMORY_MARGIN: u64 = 4;
 
 pub(super) fn restore(
     args: &RestoreArgs,
@@ -63,14 +58,9 @@ fn restore_keys(
     reading: &mut Reading,
 ) -> Result<(), Error> {
     let (mut plan, now) = (plan_of(client)?, Moment(now_ms()));
-    let (_, status) = status_command::read(client, &login.address)?;
-    check_room(&status, image)?;
-    let backups = status
-        .nodes
-        .iter()
-        .filter_map(|it| it.report.as_ref()?.backup.as_ref());
-    let mut streams = backups.flat_map(|it| &it.streams);
-    if streams.any(|it| it.error.is_some()) {
+    let nodes = DestinationNodes::ask(client)?;
+    nodes.check_room(image)?;
+    if nodes.has_failing_backup() {
         // The target may even have the backup of another database.
         plan.targets.clear();
         plan.key_file.clear();
@@ -78,6 +68,7 @@ fn restore_keys(
     }
     let is_open = |key: &[u8]| plan.open_prefixes.iter().any(|it| key.starts_with(it));
     let (open, strong): (Vec<_>, Vec<_>) = image.keys().partition(|it| is_open(it.1.key()));
+    let open = Vec::from_iter(open.iter().map(|it| (it.0, &*it.1)));
     if strong.is_empty() && open.is_empty() {
         reading.warn(format_args!(
             "there was no key with prefix {} at that moment, so the present ones are only removed",
@@ -120,28 +111,6 @@ fn restore_keys(
         image.at,
         login.address
     ));
-    Ok(())
-}
-
-/// Refuses if a node could evict present keys to make room, which a failed restore would not bring
-/// back. Any node is taken to get all keys.
-fn check_room(status: &ClusterStatus, image: &Image) -> Result<(), Error> {
-    let bytes: u64 = image.keys().map(|it| it.1.memory_bytes() as u64).sum();
-    for node in &status.nodes {
-        if let Some(memory) = node.report.as_ref().and_then(|it| it.memory.as_ref())
-            && let needed = memory.used_bytes + bytes + bytes / MEMORY_MARGIN
-            && memory.evicts
-            && (1..needed).contains(&memory.max_bytes)
-        {
-            return Err(Error::Refused(format!(
-                "present keys could be evicted, since node {} may need {} for them and the restored \
-                 ones. No key was replaced; raise maxmemory, or set maxmemory-policy to noeviction \
-                 until it is done",
-                node.id,
-                size(needed as f64)
-            )));
-        }
-    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 //! `docs/internals/staging.md` has the other side. The id of a restore is a number that rises, followed
 //! by a hash of what is restored. So a second run of the same restore finds the keys of the first.
 
+use std::borrow::Cow;
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
@@ -30,7 +31,7 @@ const SILENCE: Duration = Duration::from_secs(2);
 pub(super) struct Staging<'a> {
     client: &'a mut NodeClient,
     image: &'a Image,
-    keys: &'a [(usize, &'a Entry)],
+    keys: &'a [(usize, Cow<'a, Entry>)],
     id: i64,
     /// The number of keys that the node has.
     sent: usize,
@@ -46,7 +47,7 @@ impl<'a> Staging<'a> {
     pub(super) fn begin(
         client: &'a mut NodeClient,
         image: &'a Image,
-        keys: &'a [(usize, &'a Entry)],
+        keys: &'a [(usize, Cow<'a, Entry>)],
         progress: &mut Progress,
     ) -> Result<Self, NodeError> {
         let prefix = &image.prefix;
@@ -143,6 +144,9 @@ impl<'a> Staging<'a> {
             .take(BATCH_KEYS)
             .take_while(|it| it.0 == database)
         {
+            let entry = &*entry
+                .read_once()
+                .map_err(|it| self.client.refused("the restore", it.to_string()))?;
             let expiry = entry.expires_at_ms().unwrap_or(0).to_string();
             requests.push(&[
                 b"STAGEKEY",
@@ -178,7 +182,7 @@ impl<'a> Staging<'a> {
                     // If this fails, the next restore drops them.
                     let _ = start_over(self.client, 0, 0, prefix);
                 }
-                let hint = "; old and restored keys need memory side by side, so raise maxmemory, or restore one --prefix at a time";
+                let hint = "; old and restored keys need memory side by side, so raise maxmemory, make room for a disk tier, or restore one --prefix at a time";
                 if reply.starts_with("OOM") {
                     hint.to_owned()
                 } else {

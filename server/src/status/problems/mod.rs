@@ -5,6 +5,7 @@ mod backup;
 mod limits;
 mod maintenance;
 mod readers;
+mod tier;
 
 use std::collections::BTreeMap;
 
@@ -85,6 +86,8 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(readers::problems(status));
     found.extend(backup::problems(status));
     status.backup = backup::summary(status);
+    status.tier = tier::summary(status);
+    found.extend(tier::problems(status));
     found.extend(gaps);
     found.extend(limits::problems(status));
     found.extend(maintenance::problems(status));
@@ -286,7 +289,10 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
 }
 
 fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
-    let memory = report.memory.as_ref().filter(|memory| !memory.evicts)?;
+    let memory = report
+        .memory
+        .as_ref()
+        .filter(|memory| !memory.evicts && !memory.spills)?;
     let percent = (memory.used_bytes.saturating_mul(100)).checked_div(memory.max_bytes)?;
     let limit = size(memory.max_bytes);
     match percent {

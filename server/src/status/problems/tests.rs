@@ -87,6 +87,7 @@ fn memory_is_a_problem_only_near_a_limit_that_nothing_is_evicted_for() {
     ] {
         let mut status = cluster(&[]);
         report(&mut status, 4).memory = Some(MemoryReport {
+            spills: false,
             used_bytes,
             max_bytes,
             evicts,

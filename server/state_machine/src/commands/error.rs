@@ -55,9 +55,9 @@ pub enum CommandError {
          writes just before it. Nothing was done; write less at once, or raise maxmemory"
     )]
     NoRoom,
-    /// The command might add to this prefix, which is over its `MAXMEMORY`. Nothing was done.
-    #[error("OOM command not allowed when used memory > MAXMEMORY of prefix '{}'", .0.escape_ascii())]
-    Full(Box<[u8]>),
+    /// The command might add to a prefix that is over the limit which the text names. Nothing was done.
+    #[error("OOM command not allowed when used memory > {0}")]
+    Full(Box<str>),
     /// A script has exceeded its [`StepBudget`](super::StepBudget). Nothing was done.
     #[error("ERR the script takes too long for this thread")]
     StepBudget,

@@ -275,9 +275,8 @@ fn flush_slots(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>
         let keys = ctx
             .keyspace
             .iter(database)
-            .map(|entry| entry.key())
-            .filter(is_meant);
-        let mut keys: Vec<Box<[u8]>> = keys.map(Box::from).collect();
+            .filter(|entry| is_meant(&entry.key()));
+        let mut keys: Vec<Box<[u8]>> = keys.map(|it| it.key().into()).collect();
         // Replicas need not iterate in the same order.
         keys.sort_unstable();
         ctx.counters.effects.account_for(keys.len() as u64);

@@ -127,7 +127,7 @@ fn touch(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 fn type_of(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     out.simple(
         ctx.look(args.arg(1))
-            .map_or("none", |entry| entry.value().type_name()),
+            .map_or("none", |entry| entry.type_name()),
     );
     Ok(())
 }

@@ -12,6 +12,7 @@ use super::{
     Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext, WriteContext,
     WriteHandler, effects, key_uses,
 };
+use crate::authority::Authority;
 
 /// The commands of one entry may claim the limit of a prefix and this much, as a script's writes
 /// count even if they only replace values.
@@ -51,15 +52,27 @@ fn usage(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 
 /// Refuses a command that may add to a full prefix.
 #[inline(always)]
-pub(crate) fn check_room(keyspace: &Keyspace, command: &Command, args: Args<'_>) -> Outcome {
+pub(crate) fn check_room(
+    keyspace: &Keyspace,
+    authority: &Authority,
+    command: &Command,
+    args: Args<'_>,
+) -> Outcome {
     match keyspace.ledger.full().is_empty() {
         true => Ok(()),
-        false => check_keys(keyspace, command, args),
+        false => {
+            full_prefix(keyspace, command, args).map_or(Ok(()), |it| Err(refusal(authority, it)))
+        }
     }
 }
 
+/// The full prefix to which a command may add.
 #[cold]
-fn check_keys(keyspace: &Keyspace, command: &Command, args: Args<'_>) -> Outcome {
+pub(crate) fn full_prefix<'a>(
+    keyspace: &Keyspace,
+    command: &Command,
+    args: Args<'a>,
+) -> Option<&'a [u8]> {
     let full_above = |key| keyspace.ledger.full_above(key);
     let is_outside = |at| full_above(args.arg(at)).next().is_none();
     // An internal command is judged by those that it runs.
@@ -67,17 +80,30 @@ fn check_keys(keyspace: &Keyspace, command: &Command, args: Args<'_>) -> Outcome
         || command.has(Flag::Internal)
         || is_exempt(keyspace, command)
     {
-        return Ok(());
+        return None;
     }
-    let full = match () {
+    match () {
         // The consumers of a queue have to go on, or it would stay full.
         () if MOVES.contains(&command.name) => {
             full_above(args.arg(2)).find(|it| !args.arg(1).starts_with(it))
         }
         () if command.may_grow() => written_keys(command, args).flat_map(full_above).next(),
         () => None,
+    }
+}
+
+#[cold]
+pub(crate) fn refusal(authority: &Authority, prefix: &[u8]) -> CommandError {
+    CommandError::Full(limit_of(authority, prefix).into())
+}
+
+fn limit_of(authority: &Authority, prefix: &[u8]) -> String {
+    let rule = if authority.policies().is_maxdisk(prefix) {
+        "MAXDISK"
+    } else {
+        "MAXMEMORY"
     };
-    full.map_or(Ok(()), |name| Err(CommandError::Full(name.into())))
+    format!("{rule} of prefix '{}'", prefix.escape_ascii())
 }
 
 /// Like [`effects::run`], but a short command cannot take far more than the limits of its keys before
@@ -134,9 +160,9 @@ pub(crate) fn run_bounded(
     }
     match (outcome, tightest) {
         (Err(CommandError::NoRoom), Some((_, name))) => Err(CommandError::composed(format!(
-            "OOM command not allowed: it would take memory far beyond MAXMEMORY of prefix '{}', \
+            "OOM command not allowed: it would take memory far beyond {}, \
              alone or with the writes just before it. Nothing was done",
-            name.escape_ascii()
+            limit_of(ctx.authority, name)
         ))),
         (outcome, _) => outcome,
     }

@@ -4,6 +4,8 @@
 //! exists throughout the scan is returned exactly once. Expired keys that have not been removed yet
 //! are skipped, but DBSIZE counts them, as in Redis.
 
+use std::borrow::Cow;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 
@@ -88,9 +90,9 @@ fn keys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
 fn scan_keys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let cursor = parse_cursor(args.arg(1))?;
     let options = ScanOptions::parse(args, 2, Walk::Keys)?;
-    let mut found: Vec<&Entry> = Vec::new();
+    let mut found = Vec::new();
     let visit = |entry| {
-        if options.wants(entry) && !entry.is_expired(ctx.now_ms) {
+        if options.wants(Cow::as_ref(&entry)) && !entry.is_expired(ctx.now_ms) {
             found.push(entry);
         }
     };
@@ -106,9 +108,9 @@ fn scan_keys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
 /// Returns a random key that has not expired.
 pub(super) fn randomkey(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let sampler = ctx.authority.sampler(ctx.keyspace, ctx.database);
-    let lives = |entry: &&Entry| !entry.is_expired(ctx.now_ms);
+    let lives = |entry: &Cow<'_, Entry>| !entry.is_expired(ctx.now_ms);
     let drawn = (0..RANDOM_TRIES)
-        .map_while(|_| sampler.random(ctx.random()))
+        .map_while(|_| sampler.random(ctx.random()).map(Cow::Borrowed))
         .find(lives)
         .or_else(|| ctx.keyspace.iter(ctx.database).find(lives));
     match drawn {

@@ -26,7 +26,7 @@ pub(super) fn memory_usage(
 ) -> Outcome {
     samples(args)?;
     match ctx.peek(args.arg(2)) {
-        Some(entry) => out.integer(entry.memory_bytes() as i64),
+        Some(entry) => out.integer(entry.loaded_bytes() as i64),
         None => out.null(),
     }
     Ok(())

@@ -63,7 +63,7 @@ static SUBCOMMANDS: &[Command] = &[
                  [CONFLICTS rule] [WITHIN region [region ...]] \
                  [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
                  [FEED stream [MAXLEN count] [VALUES [bytes]]] [MAXMEMORY size] \
-                 [MAXMEMORY-POLICY policy] [MAXOPS rate] [LITERAL]",
+                 [MAXMEMORY-POLICY policy] [MAXOPS rate] [STORE tier] [MAXDISK size] [LITERAL]",
         handler: Handler::Node(NodeCommand::PrefixCreate),
         ..SUB
     },
@@ -167,7 +167,7 @@ static SUBCOMMANDS: &[Command] = &[
                  CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO> | \
                  WITHIN region [region ...] | READERS region [region ...] [FRESH] | \
                  EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [VALUES [bytes]] | \
-                 MAXMEMORY size | MAXMEMORY-POLICY policy | MAXOPS rate> \
+                 MAXMEMORY size | MAXMEMORY-POLICY policy | MAXOPS rate | STORE tier | MAXDISK size> \
                  [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),
         ..SUB

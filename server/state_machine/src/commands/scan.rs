@@ -76,7 +76,7 @@ impl<'a> ScanOptions<'a> {
 
     /// Whether a key is to be returned.
     pub(super) fn wants(&self, entry: &Entry) -> bool {
-        let type_name = || entry.value().type_name().as_bytes();
+        let type_name = || entry.type_name().as_bytes();
         self.matches(entry.key())
             && self
                 .type_name

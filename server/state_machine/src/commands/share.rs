@@ -10,6 +10,8 @@
 //! listing that may concern locked keys ends with [`ListingLocks`], and `_FLUSH` is not served while
 //! any key is locked.
 
+use std::borrow::Cow;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
@@ -187,8 +189,8 @@ fn scan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     let (mut left, mut bytes) = (options.count, 0);
     loop {
         let step = left.min(STEP);
-        let visit = |entry: &Entry| {
-            if options.wants(entry) && !entry.is_expired(ctx.now_ms) {
+        let visit = |entry: Cow<'_, Entry>| {
+            if options.wants(&entry) && !entry.is_expired(ctx.now_ms) {
                 let key = entry.key();
                 bytes += key.len();
                 page.keys

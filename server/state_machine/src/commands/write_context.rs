@@ -196,7 +196,7 @@ impl WriteContext<'_> {
     pub fn put(&mut self, database: usize, key: &[u8], entry: &Entry) {
         self.drop_if_expired(database, key);
         if self.counters.key_changes.wants(key) {
-            self.record_overwrite(database, key, entry.value().type_name());
+            self.record_overwrite(database, key, entry.type_name());
             self.record_change(database, key, false);
         }
         self.keyspace.put(database, key, entry, entry.access());
@@ -411,7 +411,7 @@ impl WriteContext<'_> {
         };
         let key_changes = &self.counters.key_changes;
         key_changes.announce(database, key, (class::OVERWRITTEN, "overwritten"));
-        if entry.value().type_name() != kind {
+        if entry.type_name() != kind {
             key_changes.announce(database, key, (class::TYPE_CHANGED, "type_changed"));
         }
     }

@@ -3,7 +3,7 @@
 use super::{Each, FeedRule, LimitChange, Policy, PolicyError, Readers};
 
 /// The words with which a rule begins.
-const RULE_NAMES: [&str; 8] = [
+const RULE_NAMES: [&str; 10] = [
     "WITHIN",
     "READERS",
     "EACH",
@@ -12,6 +12,8 @@ const RULE_NAMES: [&str; 8] = [
     "MAXMEMORY",
     "MAXMEMORY-POLICY",
     "MAXOPS",
+    "MAXDISK",
+    "STORE",
 ];
 
 /// The longest period of `FOLLOW`: a week.

@@ -6,7 +6,8 @@
 //!         | READERS u8 | regions | is fresh u8
 //!         | EACH u8 | delimiter u8 | seconds of FOLLOW, or 0
 //!         | FEED u8 | stream | MAXLEN | bytes of VALUES, or 0
-//!         | MAXMEMORY u8 | bytes
+//!         | MAXMEMORY u8 or MAXDISK u8 | bytes
+//!         | STORE u8 | 1 for disk, 0 for memory
 //!         | EVICTION u8 | name of the policy
 //!         | MAXOPS u8 | requests a second
 //! regions = count | name*
@@ -28,6 +29,8 @@ const FEED: u8 = 4;
 const MAXMEMORY: u8 = 5;
 const EVICTION: u8 = 6;
 const MAXOPS: u8 = 7;
+const MAXDISK: u8 = 8;
+const STORE: u8 = 9;
 
 pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -53,7 +56,11 @@ pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
             put_varint(&mut out, feed.value_bytes.unwrap_or(0).into());
         }
         if let Some(bytes) = policy.limits.memory_bytes {
-            out.push(MAXMEMORY);
+            out.push(if policy.limits.is_maxdisk {
+                MAXDISK
+            } else {
+                MAXMEMORY
+            });
             put_varint(&mut out, bytes);
         }
         if let Some(eviction) = policy.limits.eviction {
@@ -63,6 +70,9 @@ pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
         if let Some(ops) = policy.limits.ops {
             out.push(MAXOPS);
             put_varint(&mut out, ops);
+        }
+        if let Some(on_disk) = policy.limits.on_disk {
+            out.extend([STORE, on_disk.into()]);
         }
         out.push(END);
     }
@@ -108,7 +118,11 @@ fn take_policy(reader: &mut Reader<'_>) -> Result<Policy, DecodeError> {
                     value_bytes,
                 });
             }
-            [MAXMEMORY] => policy.limits.memory_bytes = Some(reader.varint()?),
+            [tag @ (MAXMEMORY | MAXDISK)] => {
+                policy.limits.memory_bytes = Some(reader.varint()?);
+                policy.limits.is_maxdisk = tag == MAXDISK;
+            }
+            [STORE] => policy.limits.on_disk = Some(reader.array()? == [1]),
             [EVICTION] => {
                 policy.limits.eviction = Some(Eviction::named(reader.string()?).ok_or(malformed)?);
             }

@@ -1,4 +1,4 @@
-//! [`PrefixLimits`]: the rules `MAXMEMORY`, `MAXMEMORY-POLICY` and `MAXOPS`.
+//! [`PrefixLimits`]: the rules `STORE`, `MAXMEMORY`, `MAXDISK`, `MAXMEMORY-POLICY` and `MAXOPS`.
 //!
 //! A key counts against the limits of all prefixes above it. On a prefix with `EACH`, they are
 //! limits of each child.
@@ -15,7 +15,12 @@ const OPS_MAX: u64 = 1_000_000_000;
 /// The limits of one prefix.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PrefixLimits {
+    /// The limit of its size. Cold keys count too, since replicas differ in which are cold.
     pub memory_bytes: Option<u64>,
+    /// True if that was given as `MAXDISK`.
+    pub is_maxdisk: bool,
+    /// `STORE`.
+    pub on_disk: Option<bool>,
     pub eviction: Option<Eviction>,
     /// Requests in a second.
     pub ops: Option<u64>,
@@ -26,6 +31,8 @@ pub struct PrefixLimits {
 #[allow(clippy::option_option, reason = "to leave a rule is not to remove it")]
 pub struct LimitChange {
     pub memory_bytes: Option<Option<u64>>,
+    pub disk_bytes: Option<Option<u64>>,
+    pub on_disk: Option<Option<bool>>,
     pub eviction: Option<Option<Eviction>>,
     pub ops: Option<Option<u64>>,
 }
@@ -39,11 +46,28 @@ impl LimitChange {
         words: &mut &[&[u8]],
     ) -> Result<Option<bool>, PolicyError> {
         Ok(Some(match &name.to_ascii_uppercase()[..] {
-            b"MAXMEMORY" => {
+            name @ (b"MAXMEMORY" | b"MAXDISK") => {
                 let parse = |it: &str| parse_bytes(it).filter(|it| (1..1 << 63).contains(it));
-                let bytes =
-                    take_argument(words, parse, "MAXMEMORY needs a size above 0, as in 100mb")?;
-                self.memory_bytes.replace(bytes).is_some()
+                let need = format!(
+                    "{} needs a size above 0 as a whole number, as in 100mb",
+                    name.escape_ascii()
+                );
+                let limit = if name == b"MAXDISK" {
+                    &mut self.disk_bytes
+                } else {
+                    &mut self.memory_bytes
+                };
+                limit.replace(take_argument(words, parse, &need)?).is_some()
+            }
+            b"STORE" => {
+                let parse = |word: &str| {
+                    [false, true]
+                        .into_iter()
+                        .find(|it| word.eq_ignore_ascii_case(store_name(*it)))
+                };
+                self.on_disk
+                    .replace(take_argument(words, parse, "STORE needs disk or memory")?)
+                    .is_some()
             }
             b"MAXMEMORY-POLICY" => {
                 let need = format!(
@@ -66,7 +90,9 @@ impl LimitChange {
 
     pub(super) fn of(limits: PrefixLimits) -> Self {
         Self {
-            memory_bytes: limits.memory_bytes.map(Some),
+            memory_bytes: limits.size_as(false).map(Some),
+            disk_bytes: limits.size_as(true).map(Some),
+            on_disk: limits.on_disk.map(Some),
             eviction: limits.eviction.map(Some),
             ops: limits.ops.map(Some),
         }
@@ -78,7 +104,8 @@ impl LimitChange {
         old: PrefixLimits,
         changes_each: bool,
     ) -> Result<PrefixLimits, PolicyError> {
-        let keeps_any = old.memory_bytes.is_some() && self.memory_bytes.is_none()
+        let keeps_any = old.memory_bytes.is_some()
+            && self.memory_bytes.or(self.disk_bytes).is_none()
             || old.ops.is_some() && self.ops.is_none();
         // The limit of one child would suddenly be that of all together, and evict most of them.
         if changes_each && keeps_any {
@@ -88,13 +115,24 @@ impl LimitChange {
                     .to_owned(),
             ));
         }
-        let memory_bytes = self.memory_bytes.unwrap_or(old.memory_bytes);
+        let in_memory = self.memory_bytes.unwrap_or(old.size_as(false));
+        let disk_bytes = self.disk_bytes.unwrap_or(old.size_as(true));
+        let on_disk = self.on_disk.unwrap_or(old.on_disk);
+        if in_memory.is_some() && (disk_bytes.is_some() || on_disk == Some(true)) {
+            return Err(PolicyError(
+                "MAXMEMORY does not go together with STORE disk or MAXDISK: each node decides which \
+                 values it has in memory. Give MAXMEMORY NO, and limit all of them with MAXDISK".to_owned(),
+            ));
+        }
+        let memory_bytes = in_memory.or(disk_bytes);
         if memory_bytes.is_none() && self.eviction.flatten().is_some() {
             return Err(PolicyError(
-                "MAXMEMORY-POLICY needs MAXMEMORY on the same prefix".to_owned(),
+                "MAXMEMORY-POLICY needs MAXMEMORY on the same prefix, or MAXDISK".to_owned(),
             ));
         }
         Ok(PrefixLimits {
+            is_maxdisk: disk_bytes.is_some(),
+            on_disk,
             memory_bytes,
             eviction: memory_bytes.and(self.eviction.unwrap_or(old.eviction)),
             ops: self.ops.unwrap_or(old.ops),
@@ -129,15 +167,25 @@ impl Policies {
         self.evictions.longest(key).map(|it| *it.1)
     }
 
-    /// Whether the policy of its prefix keeps a key from being evicted, for whichever limit.
+    /// Whether the policy of its prefix keeps a key from being evicted, for whichever limit. Without one, `STORE
+    /// disk` does: the key would free next to no memory.
     #[must_use]
     pub fn spares(&self, entry: &Entry) -> bool {
-        self.eviction(entry.key())
-            .is_some_and(|it| !it.allows(entry))
+        self.eviction(entry.key()).map_or_else(
+            || self.stores_on_disk(entry.key()) == Some(true),
+            |it| !it.allows(entry),
+        )
     }
 
     /// Refuses that a prefix is open if some of its keys have `MAXMEMORY`.
     pub fn check_open_limits(&self, open: &[u8]) -> Result<(), PolicyError> {
+        if let Some((prefix, _)) = self.stores.under(open).find(|it| *it.1) {
+            return Err(PolicyError(format!(
+                "STORE disk of '{}' does not go together with an open prefix '{}', whose keys stay in memory",
+                prefix.escape_ascii(),
+                open.escape_ascii()
+            )));
+        }
         self.memory_limits
             .overlapping(open)
             .next()
@@ -168,6 +216,17 @@ impl Policies {
         rules.collect()
     }
 
+    /// Whether the nearest limit of size at or above a prefix was given as `MAXDISK`.
+    #[must_use]
+    pub fn is_maxdisk(&self, prefix: &[u8]) -> bool {
+        let mut above = (0..=prefix.len())
+            .rev()
+            .filter_map(|len| self.own(&prefix[..len]));
+        above
+            .find(|it| it.limits.memory_bytes.is_some())
+            .is_some_and(|it| it.limits.is_maxdisk)
+    }
+
     /// Returns the nearest limit of each kind at or above a prefix.
     pub(super) fn nearest_limits(&self, prefix: &[u8]) -> PrefixLimits {
         let nearest = |all: &Scopes<u64>| {
@@ -177,6 +236,8 @@ impl Policies {
         };
         PrefixLimits {
             memory_bytes: nearest(&self.memory_limits),
+            is_maxdisk: self.is_maxdisk(prefix),
+            on_disk: self.stores_on_disk(prefix),
             eviction: self.eviction(prefix),
             ops: nearest(&self.rate_limits),
         }
@@ -184,6 +245,26 @@ impl Policies {
 }
 
 impl PrefixLimits {
+    /// The name of its limit of size, in lower case.
+    #[must_use]
+    pub fn size_name(&self) -> &'static str {
+        if self.is_maxdisk {
+            "maxdisk"
+        } else {
+            "maxmemory"
+        }
+    }
+
+    /// The argument of its `STORE`.
+    #[must_use]
+    pub fn store(&self) -> Option<&'static str> {
+        self.on_disk.map(store_name)
+    }
+
+    fn size_as(&self, is_maxdisk: bool) -> Option<u64> {
+        self.memory_bytes.filter(|_| self.is_maxdisk == is_maxdisk)
+    }
+
     /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -197,7 +278,8 @@ impl fmt::Display for PrefixLimits {
         let memory = self.memory_bytes.map(|bytes| {
             let power = (bytes.trailing_zeros() as usize / 10).min(3);
             format!(
-                "MAXMEMORY {}{}",
+                "{} {}{}",
+                self.size_name().to_uppercase(),
                 bytes >> (10 * power),
                 ["", "kb", "mb", "gb"][power]
             )
@@ -206,7 +288,8 @@ impl fmt::Display for PrefixLimits {
             .eviction
             .map(|it| format!("MAXMEMORY-POLICY {}", it.name()));
         let ops = self.ops.map(|it| format!("MAXOPS {it}"));
-        f.write_str(&Vec::from_iter([memory, eviction, ops].into_iter().flatten()).join(" "))
+        let store = self.store().map(|it| format!("STORE {it}"));
+        f.write_str(&Vec::from_iter([store, memory, eviction, ops].into_iter().flatten()).join(" "))
     }
 }
 
@@ -228,6 +311,10 @@ pub fn parse_bytes(text: &str) -> Option<u64> {
     };
     let number: u64 = number.parse().ok()?;
     number.checked_mul(factor)
+}
+
+fn store_name(on_disk: bool) -> &'static str {
+    if on_disk { "disk" } else { "memory" }
 }
 
 fn take_argument<T>(

@@ -15,6 +15,7 @@ mod combination;
 mod eviction;
 mod feed;
 mod limits;
+mod store;
 #[cfg(test)]
 mod tests;
 mod within;
@@ -78,6 +79,8 @@ pub struct Policies {
     memory_limits: Scopes<u64>,
     evictions: PrefixMap<Eviction>,
     rate_limits: Scopes<u64>,
+    stores: PrefixMap<bool>,
+    has_disk_rules: bool,
 }
 
 impl Policies {
@@ -240,6 +243,8 @@ impl Policies {
             memory_limits: scopes(|it| it.memory_bytes),
             evictions: of(&own, |it| it.limits.eviction),
             rate_limits: scopes(|it| it.ops),
+            stores: of(&own, |it| it.limits.on_disk),
+            has_disk_rules: own.values().any(|it| it.limits.on_disk == Some(true)),
             stream_heads: heads.collect(),
             fed: fed.map(|it| (it.to_vec(), ())).collect(),
             feeds,

@@ -13,14 +13,14 @@ impl State {
     /// it was marked.
     #[must_use]
     pub fn refusal_for_limit(&self, command: &Command, args: Args<'_>) -> Option<CommandError> {
-        let Err(CommandError::Full(name)) = limits::check_room(&self.keyspace, command, args)
-        else {
+        if self.keyspace.ledger.full().is_empty() {
             return None;
-        };
-        let limit_bytes = self.authority.policies().memory_limits().named(&name)?.rule;
-        let account = self.keyspace.ledger.account(&name)?;
+        }
+        let name = limits::full_prefix(&self.keyspace, command, args)?;
+        let limit_bytes = self.authority.policies().memory_limits().named(name)?.rule;
+        let account = self.keyspace.ledger.account(name)?;
         let is_over = account.usage.bytes > account.share_of(limit_bytes).free_bytes;
-        (is_over && !self.upstream.is_following()).then_some(CommandError::Full(name))
+        (is_over && !self.upstream.is_following()).then(|| limits::refusal(&self.authority, name))
     }
 
     /// Brings the accounts a step closer to the rules and the keys, if they are behind.

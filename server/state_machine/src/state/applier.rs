@@ -322,8 +322,11 @@ impl<'a> Applier<'a> {
         let index = self.state.applied;
         let is_wanted = std::mem::take(&mut self.state.digests.is_wanted);
         let is_due = is_wanted || index.0.is_multiple_of(DIGEST_EVERY);
-        if takes_digests && is_due && self.state.level > Level::V5 {
-            let digest = digest::digest(self.state);
+        if takes_digests
+            && is_due
+            && self.state.level > Level::V5
+            && let Some(digest) = digest::digest(self.state)
+        {
             self.state.digests.remember(index, digest);
         }
     }

@@ -28,6 +28,7 @@
 //! The writer may cut the stream into blocks anywhere; checksums and completeness are left to the
 //! file around it. Records come in no particular order. Numbers are little-endian; the database and
 //! lengths are LEB128.
+//! A node's own checkpoints have the keys that are on disk in [blocks of their own](super::tier).
 //!
 //! The writer uses a [`FrozenState`], which shares the segments of the live tables, so commands can
 //! run meanwhile.
@@ -38,13 +39,15 @@ use std::sync::Arc;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
-    CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, PrefixMap, SharedSegment, Thresholds,
+    AccessPolicy, CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, PrefixMap, SharedSegment,
+    Thresholds,
 };
 use bailiwick_replication::consensus::Mark;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
 
 use super::digest::Digests;
 use super::origins::Origins;
+use super::tier::Tier;
 use super::{MAX_DATABASES, State, empty_keyspace};
 use crate::authority::Authority;
 use crate::cluster_table::ClusterTable;
@@ -297,6 +300,9 @@ pub enum RestoreError {
     /// The content ends within its head or a record.
     #[error("the content ends in the middle of a record, at byte {0}")]
     Truncated(u64),
+    /// It names values on disk that the tier does not have.
+    #[error("keys whose values are missing from the directory `values` beside it")]
+    NoValues,
 }
 
 /// Builds a state from the blocks of a checkpoint.
@@ -310,6 +316,9 @@ pub struct Restorer {
     state: Option<State>,
     /// The staged partition that the next records belong to.
     staged: Option<Vec<u8>>,
+    tier: Option<Arc<Tier>>,
+    /// True if the next block has cold keys.
+    expects_cold: bool,
 }
 
 impl Default for Restorer {
@@ -329,6 +338,8 @@ impl Restorer {
             consumed: 0,
             state: None,
             staged: None,
+            tier: None,
+            expects_cold: false,
         }
     }
 
@@ -343,8 +354,22 @@ impl Restorer {
         })
     }
 
+    /// Gives the state a tier, which has its cold values, and takes those that do not fit into memory.
+    #[must_use]
+    pub fn with_tier(self, tier: Option<Arc<Tier>>) -> Self {
+        Self { tier, ..self }
+    }
+
     /// Processes the next block.
     pub fn block(&mut self, block: &[u8]) -> Result<(), RestoreError> {
+        if std::mem::replace(&mut self.expects_cold, block.is_empty()) {
+            self.read_pending()?;
+            let both = self.tier.as_ref().zip(self.state.as_mut());
+            let restored = both.and_then(|(tier, it)| {
+                tier.restore_block(block, self.staged.as_deref(), &mut it.keyspace)
+            });
+            return restored.ok_or(RestoreError::NoValues);
+        }
         self.pending.extend_from_slice(block);
         if (4 * BLOCK_BYTES..self.wanted_bytes).contains(&self.pending.len()) {
             return Ok(());
@@ -371,6 +396,8 @@ impl Restorer {
                     }
                 }
             }
+            state.tier.clone_from(&self.tier);
+            state.spill_while_loading(AccessPolicy::default());
         }
         let done = pending.len() - rest.len();
         self.consumed += done as u64;
@@ -474,6 +501,7 @@ fn take_head(rest: &mut &[u8], version: u32) -> Result<State, Stop> {
         waiters,
         copies: Arc::default(),
         outlet: super::Outlet::default(),
+        tier: None,
         digests: Digests::default(),
     })
 }

@@ -17,9 +17,13 @@
 //! are left out, as they are not part of the replicated state. Of a very long value, or one with
 //! many elements, only one stretch is digested, a different one each time.
 //!
+//! A value under the rule `STORE disk` counts by a byte that its key keeps when it is cold. A replica
+//! that would have to read any other value from disk takes no digest of that slice.
+//!
 //! No digests are taken at level 5. Its builds can leave expired keys in memory, depending on the
 //! history of their tables. The first entry of level 6 removes these on all replicas.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use bailiwick_keyspace::codec::put_varint;
@@ -29,6 +33,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::State;
 use crate::configuration::put_members;
+use crate::policy::Policies;
 
 /// A digest is taken after every entry whose index is a multiple of this.
 pub const DIGEST_EVERY: u64 = 1024;
@@ -84,8 +89,9 @@ impl Digests {
     }
 }
 
-/// Returns the digest of the slice whose turn it is at the state's index.
-pub(super) fn digest(state: &State) -> u64 {
+/// Returns the digest of the slice whose turn it is at the state's index; `None` if it needs the disk.
+pub(super) fn digest(state: &State) -> Option<u64> {
+    let policies = state.authority.policies();
     let round = state.applied.0 / DIGEST_EVERY;
     let keyspace = &state.keyspace;
     let keys = if state.authority.has_many_children() {
@@ -93,41 +99,48 @@ pub(super) fn digest(state: &State) -> u64 {
         let [large, small] = keyspace.share(round, bits);
         let of = |tables: Vec<(&[u8], usize, &Table)>, round| {
             let keys = tables.iter().map(|(.., table)| table.len()).sum();
-            digest_slice(tables, keys, round)
+            digest_slice(tables, policies, keys, round)
         };
-        of(large, round).wrapping_add(of(small, round >> bits))
+        of(large, round)?.wrapping_add(of(small, round >> bits)?)
     } else {
         let keys = keyspace.len() + keyspace.shadow_len();
-        digest_slice(keyspace.all_tables(), keys, round)
+        digest_slice(keyspace.all_tables(), policies, keys, round)?
     };
     let mut frame = Vec::new();
     put_frame(&mut frame, state);
-    xxh3_64_with_seed(&frame, keys)
+    Some(xxh3_64_with_seed(&frame, keys))
 }
 
 /// Sums the hashes of the keys whose turn it is, among tables with about so many `keys` in all.
 fn digest_slice<'a>(
     tables: impl IntoIterator<Item = (&'a [u8], usize, &'a Table)>,
+    policies: &Policies,
     keys: usize,
     round: u64,
-) -> u64 {
+) -> Option<u64> {
     let bits = slice_bits(keys);
     let slice = round & ((1 << bits) - 1);
     let mut sum = 0u64;
     let mut record = Vec::with_capacity(256);
     for (prefix, database, table) in tables {
-        let mut add = |entry| {
+        let add = |entry: Cow<'_, Entry>| {
+            let value = match policies.stores_on_disk(entry.key()) {
+                Some(true) => (u8::MAX, fingerprint(&entry).into()),
+                _ if entry.cold_value().is_some() => return None,
+                _ => value_digest(&entry, round),
+            };
             record.clear();
-            put_entry(&mut record, database, entry, round);
+            put_entry(&mut record, database, &entry, value);
             sum = sum.wrapping_add(xxh3_64(&record));
+            Some(())
         };
         if table.len() >= SMALL_TABLE_KEYS {
-            table.iter_slice(slice, bits).for_each(add);
+            table.iter_slice(slice, bits).try_for_each(add)?;
         } else if is_turn_of(prefix, database, slice, bits) {
-            table.iter().for_each(&mut add);
+            table.iter().try_for_each(add)?;
         }
     }
-    sum
+    Some(sum)
 }
 
 /// Whether a small table belongs to a slice.
@@ -194,7 +207,7 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
     }
 }
 
-fn put_entry(out: &mut Vec<u8>, database: usize, entry: &Entry, round: u64) {
+fn put_entry(out: &mut Vec<u8>, database: usize, entry: &Entry, (kind, value): (u8, u64)) {
     put_varint(out, database as u64);
     out.extend_from_slice(&entry.version().to_le_bytes());
     let expires_at_ms = entry.expires_at_ms();
@@ -202,7 +215,21 @@ fn put_entry(out: &mut Vec<u8>, database: usize, entry: &Entry, round: u64) {
     out.extend_from_slice(&expires_at_ms.unwrap_or(0).to_le_bytes());
     put_varint(out, entry.key().len() as u64);
     out.extend_from_slice(entry.key());
-    let (kind, value) = match entry.value() {
+    out.push(kind);
+    out.extend_from_slice(&value.to_le_bytes());
+}
+
+/// One byte that depends on the value, and is known also if that is on disk.
+pub(super) fn fingerprint(entry: &Entry) -> u8 {
+    if let Some(cold) = entry.cold_value() {
+        return cold.locator().fingerprint;
+    }
+    let (kind, value) = value_digest(entry, 0);
+    xxh3_64_with_seed(&[kind], value) as u8
+}
+
+fn value_digest(entry: &Entry, round: u64) -> (u8, u64) {
+    match entry.value() {
         ValueRef::Int(number) => (0, number as u64),
         ValueRef::String(bytes) => (1, string(bytes, round)),
         ValueRef::Object(ObjectRef::String(bytes)) => (2, string(bytes, round)),
@@ -212,9 +239,7 @@ fn put_entry(out: &mut Vec<u8>, database: usize, entry: &Entry, round: u64) {
         ValueRef::Object(ObjectRef::Hash(hash)) => (5, elements(&hash, round)),
         ValueRef::Object(ObjectRef::SortedSet(set)) => (6, elements(&set, round)),
         ValueRef::Object(ObjectRef::Stream(stream)) => (7, elements(stream, round)),
-    };
-    out.push(kind);
-    out.extend_from_slice(&value.to_le_bytes());
+    }
 }
 
 fn string(bytes: &[u8], round: u64) -> u64 {

@@ -104,7 +104,7 @@ impl State {
             }
             let database = at.database;
             at.position = table.scan(at.position, keys, |entry| {
-                put_entry(entry, database, &mut chunk, exported);
+                put_entry(&entry, database, &mut chunk, exported);
                 sent += 1;
             });
             if at.position == 0 {

@@ -32,6 +32,7 @@ mod serve;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub mod tier;
 
 use std::sync::Arc;
 
@@ -118,6 +119,8 @@ pub struct State {
     pub copies: Arc<Copies>,
     /// Receiver of effects for Redis replicas; not part of the replicated state.
     pub outlet: Outlet,
+    /// The values on disk; not part of the replicated state.
+    pub tier: Option<Arc<tier::Tier>>,
     /// Not part of a checkpoint: a node that loads one has nothing to compare yet.
     digests: Digests,
     /// Set while the last entry is applied only in part.
@@ -212,6 +215,7 @@ impl State {
             waiters: Waiters::default(),
             copies: Arc::default(),
             outlet: Outlet::default(),
+            tier: None,
             digests: Digests::default(),
             suspension: None,
         }

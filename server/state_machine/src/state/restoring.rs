@@ -72,8 +72,8 @@ impl State {
                 .filter(|it| !it.is_expired(self.time_ms))
             {
                 record.clear();
-                put_record(entry, database, Stamp::default(), &mut record);
-                sum = sum.wrapping_add(record_hash(entry, database, &record));
+                put_record(&entry, database, Stamp::default(), &mut record);
+                sum = sum.wrapping_add(record_hash(&entry, database, &record));
             }
         }
         sum

@@ -57,7 +57,7 @@ impl AwaitedType {
     /// Returns the kind of an entry's value, if clients can wait for it.
     #[must_use]
     pub fn of(entry: &Entry) -> Option<Self> {
-        let name = entry.value().type_name();
+        let name = entry.type_name();
         Self::ALL.into_iter().find(|kind| kind.type_name() == name)
     }
 

@@ -25,6 +25,7 @@ pub static WAYS: &[Way] = &[
     Way::new("spread", moving::start_spread).without(moving::LEFT_OUT),
     Way::new("scattered", scattered::start).without(scattered::LEFT_OUT),
     Way::new("http", http::start).without(http::LEFT_OUT),
+    Way::new("cold", nodes::cold),
 ];
 
 /// A way that a command can take.

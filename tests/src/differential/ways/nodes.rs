@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Address, Client, Value};
 use bailiwick_harness::cluster::{Cluster, Options, field};
-use bailiwick_harness::server::{Launch, Server, wait_until};
+use bailiwick_harness::server::{ALL_COLD, Launch, Server, wait_until};
 
 use super::{Connection, Deployment, speaking};
 
@@ -21,8 +21,18 @@ pub(super) fn options(nodes: u32) -> Options {
 struct Alone(Server);
 
 pub(super) fn alone() -> Result<Box<dyn Deployment>> {
+    alone_with(&[])
+}
+
+/// A node alone that keeps nearly all values on disk.
+pub(super) fn cold() -> Result<Box<dyn Deployment>> {
+    alone_with(&ALL_COLD)
+}
+
+fn alone_with(flags: &[&str]) -> Result<Box<dyn Deployment>> {
     let launch = Launch::bailiwick()?
         .args(FLAGS)
+        .args(flags.iter().copied())
         .args(["--enable-debug-command", "yes"]);
     Ok(Box::new(Alone(launch.start()?)))
 }

@@ -48,7 +48,12 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
             words.extend([key.to_owned(), number]);
         }
     }
-    for (key, example) in [("maxmemory", "100mb"), ("maxmemory-policy", "allkeys-lru")] {
+    for (key, example) in [
+        ("store", "disk"),
+        ("maxdisk", "10gb"),
+        ("maxmemory", "100mb"),
+        ("maxmemory-policy", "allkeys-lru"),
+    ] {
         if entry.table.contains_key(key) {
             words.extend([key.to_owned(), toml.string(entry, key, example)?.value]);
         }

@@ -16,7 +16,7 @@ use std::{io, mem};
 
 use bailiwick_keyspace::Garbage;
 use bailiwick_replication::{CheckpointHeader, CheckpointWriter, LogIndex, checkpoint};
-use bailiwick_state_machine::state::FrozenState;
+use bailiwick_state_machine::state::{ContentWriter, FrozenState};
 use parking_lot::{Condvar, Mutex};
 
 use super::trimming::CheckpointSizes;
@@ -397,7 +397,18 @@ impl Group {
         };
         let directory = self.data().group_checkpoint_path(self.id);
         let writer = CheckpointWriter::create(&directory, header)?;
-        let writer = self.write_content(frozen, writer, &mut claim)?;
+        let pinned = self
+            .shared
+            .tier
+            .as_ref()
+            .and_then(|it| Some((it, it.pin_checkpoint(index)?)));
+        let content = frozen
+            .into_writer()
+            .leaving_cold_values(pinned.as_ref().map(|it| it.1.clone()));
+        let writer = self.write_content(content, writer, &mut claim)?;
+        if let Some((tier, _)) = pinned {
+            tier.values.files().sync()?;
+        }
         let bytes = writer.bytes_written();
         // A group of one has no other copy of what it applied. In a larger group the others may
         // hold entries that were decided without this node, and then these are on the disks of a
@@ -410,6 +421,9 @@ impl Group {
             stop_process(&error.to_string());
         }
         writer.finish()?;
+        pinned
+            .iter()
+            .for_each(|(tier, pin)| tier.note_checkpoint(index, pin));
         let status = &self.checkpoints;
         *status.sizes.lock() = CheckpointSizes {
             file_bytes: bytes,
@@ -453,11 +467,10 @@ impl Group {
     /// waits for the checkpoint or for room, or if the log has grown by another checkpoint's worth meanwhile.
     fn write_content(
         &self,
-        frozen: FrozenState,
+        mut content: ContentWriter,
         mut writer: CheckpointWriter,
         claim: &mut SpaceClaim<'_>,
     ) -> io::Result<CheckpointWriter> {
-        let mut content = frozen.into_writer();
         let log_bytes = || self.shared.totals.log_bytes.load(Ordering::Relaxed);
         let begun_at = log_bytes();
         let mut rests = Rests::begin(self.totals().accesses());

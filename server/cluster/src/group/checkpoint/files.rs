@@ -31,9 +31,13 @@ use parking_lot::Mutex;
 
 use super::recovery::{LoadProgress, RecoverError, read_checkpoint};
 use super::store::{CheckpointPiece, CheckpointStore};
+use crate::group::Shared;
+use crate::group::tier::{CheckpointStream, WholeContent};
 
 /// Idle time after which a file is closed, which frees its space if it was deleted.
 const IDLE: Duration = Duration::from_secs(3);
+/// The same for a stream, which takes long to make again.
+const STREAM_IDLE: Duration = Duration::from_secs(30);
 /// Maximum number of files held open for peers; the least recently read one is closed first.
 const MAX_OPEN: usize = 8;
 
@@ -51,6 +55,10 @@ pub struct CheckpointFiles {
     wake: Arc<Wake>,
     make_room: Arc<MakeRoom>,
     open: Vec<OpenFile>,
+    /// The group, for its values on disk.
+    shared: Option<Arc<Shared>>,
+    /// Those that are made for peers, with their indexes and last use.
+    streams: Vec<(LogIndex, CheckpointStream, Instant)>,
     /// The checkpoint being received; never the one being loaded.
     partial: Option<PartialCheckpoint>,
     /// The load, until its outcome has been taken.
@@ -97,9 +105,50 @@ impl CheckpointFiles {
             wake: Arc::from(wake),
             make_room: Arc::from(make_room),
             open: Vec::new(),
+            shared: None,
+            streams: Vec::new(),
             partial: None,
             load: None,
         }
+    }
+
+    /// Makes it send the values that this group has on disk, and spill what it receives.
+    #[must_use]
+    pub fn with_tier_of(mut self, shared: Arc<Shared>) -> Self {
+        self.shared = Some(shared);
+        self
+    }
+
+    /// Reads from the stream that is nearest to an offset, or from a new one.
+    fn read_stream(
+        &mut self,
+        shared: &Shared,
+        (index, offset): (LogIndex, u64),
+        max_bytes: usize,
+    ) -> io::Result<Option<CheckpointPiece>> {
+        let usable = self
+            .streams
+            .iter()
+            .enumerate()
+            .filter(|(_, it)| it.0 == index && it.1.start <= offset);
+        let mut stream = match usable.max_by_key(|(_, it)| it.1.start) {
+            Some((at, _)) => self.streams.remove(at).1,
+            None => match WholeContent::open(shared, &self.directory, index)? {
+                Some(content) => CheckpointStream::start(content, self.wake.clone())?,
+                None => return Ok(None),
+            },
+        };
+        let piece = stream.read(offset, max_bytes);
+        if piece
+            .as_ref()
+            .err()
+            .is_none_or(|it| it.kind() == io::ErrorKind::WouldBlock)
+        {
+            self.streams
+                .drain(..(self.streams.len() + 1).saturating_sub(MAX_OPEN));
+            self.streams.push((index, stream, Instant::now()));
+        }
+        piece.map(Some)
     }
 
     /// The position in `open` of the checkpoint at `index`, which is opened if necessary.
@@ -146,6 +195,12 @@ impl CheckpointStore for CheckpointFiles {
         offset: u64,
         max_bytes: usize,
     ) -> io::Result<Option<CheckpointPiece>> {
+        // A file that is open already is from before the first value went to disk.
+        if let Some(shared) = self.shared.clone().filter(|it| it.has_cold_values())
+            && self.open.iter().all(|it| it.index != index)
+        {
+            return self.read_stream(&shared, (index, offset), max_bytes);
+        }
         let now = Instant::now();
         let Some(at) = self.open_at(index)? else {
             return Ok(None);
@@ -163,6 +218,7 @@ impl CheckpointStore for CheckpointFiles {
     }
 
     fn close_idle(&mut self) {
+        self.streams.retain(|it| it.2.elapsed() < STREAM_IDLE);
         if !self.open.is_empty() {
             self.close_idle_at(Instant::now());
         }
@@ -210,6 +266,7 @@ impl CheckpointStore for CheckpointFiles {
             newest: self.newest.clone(),
             wake: self.wake.clone(),
             make_room: self.make_room.clone(),
+            shared: self.shared.clone(),
             stop: Arc::clone(&stop),
             outcome: Arc::clone(&outcome),
         };
@@ -243,7 +300,11 @@ impl CheckpointStore for CheckpointFiles {
         self.open.clear();
         self.partial = None;
         self.newest.store(0, Ordering::Release);
-        remove_directory(&self.directory)
+        self.streams.clear();
+        match &self.shared {
+            Some(shared) => shared.giving_up_values(|| remove_directory(&self.directory)),
+            None => remove_directory(&self.directory),
+        }
     }
 }
 
@@ -281,6 +342,7 @@ struct LoadJob {
     newest: Arc<AtomicU64>,
     wake: Arc<Wake>,
     make_room: Arc<MakeRoom>,
+    shared: Option<Arc<Shared>>,
     stop: Arc<AtomicBool>,
     outcome: Arc<Mutex<Option<LoadOutcome>>>,
 }
@@ -343,7 +405,12 @@ impl LoadJob {
         {
             (self.make_room)(index);
         }
-        let (_, state) = read_checkpoint(path, &LoadProgress::default(), &self.stop)?;
+        let tier = self.shared.as_ref().and_then(|shared| {
+            let tier = shared.tier.as_ref()?.values.clone();
+            tier.limit_loading(shared.hooks.loading_bytes(&shared.tuning()));
+            Some(tier)
+        });
+        let (_, state) = read_checkpoint(path, tier, &LoadProgress::default(), &self.stop)?;
         if (header.group, header.index, state.applied) != (group, index, index) {
             return Err(LoadFailure::Refused(format!(
                 "it is of group {} at entry {} with a state at entry {}, not of group {group}",

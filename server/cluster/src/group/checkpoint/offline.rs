@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use bailiwick_keyspace::AccessPolicy;
@@ -18,7 +19,7 @@ use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{Executor, State, moment_of};
 
 use super::recovery::{read_checkpoint, report_cuts};
-use crate::group::{FIRST_CONFIGURATION, LoadProgress, ROOT_GROUP, RecoverError};
+use crate::group::{FIRST_CONFIGURATION, LoadProgress, NodeTier, ROOT_GROUP, RecoverError};
 
 /// Number of bytes of the log that are read at once.
 const READ_BYTES: usize = 4 << 20;
@@ -111,9 +112,13 @@ impl StoppedNode {
     /// The files do not reach back so far, or cannot be used.
     pub fn state_at(&self, group: GroupId, moment_ms: i64) -> Result<State, RecoverError> {
         let (mut refused, progress) = (String::new(), LoadProgress::default());
+        let tier =
+            Arc::<NodeTier>::default().open(self.data.group_checkpoint_path(group), false)?;
         let points = self.starting_points(group, &mut refused);
         for point in points.iter().filter(|it| it.moment_ms <= moment_ms) {
-            let read = |path| read_checkpoint(path, &progress, &AtomicBool::new(false));
+            let read = |path| {
+                read_checkpoint(path, Some(tier.clone()), &progress, &AtomicBool::new(false))
+            };
             match point
                 .path
                 .as_deref()

@@ -64,6 +64,6 @@ impl Group {
             }
             thread::sleep(LOOK_AGAIN);
         }
-        Ok(())
+        self.purge_values().map_err(|error| error.to_string())
     }
 }

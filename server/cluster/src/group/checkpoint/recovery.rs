@@ -13,6 +13,7 @@ use bailiwick_replication::{
     WalOptions, checkpoint,
 };
 use bailiwick_state_machine::commands::Counters;
+use bailiwick_state_machine::state::tier::Tier;
 use bailiwick_state_machine::state::{
     CONTENT_VERSION, ExecuteError, Executor, Origin, PROXIED, RestoreError, Restorer, State,
 };
@@ -65,6 +66,14 @@ pub enum RecoverError {
         "checkpoint {path}: {source}; restore this file from a copy, or remove it if an older checkpoint is there"
     )]
     Content { path: PathBuf, source: RestoreError },
+    /// The values on disk cannot be opened.
+    #[error(
+        "the values in {path} cannot be opened: {source}; if other members have the group, create the file REFETCH there, and otherwise restore a backup"
+    )]
+    Values {
+        path: PathBuf,
+        source: std::io::Error,
+    },
     /// A checkpoint was written by an incompatible version.
     #[error(
         "checkpoint {path} holds content of version {found}, this version reads up to {CONTENT_VERSION}; start the version that wrote it"
@@ -127,7 +136,9 @@ impl Group {
         hooks: GroupHooks,
         progress: &LoadProgress,
     ) -> Result<Arc<Self>, RecoverError> {
-        let (state, checkpoint_time_ms, refused) = load_checkpoint(&data, ROOT_GROUP, progress)?;
+        let tier = open_tier(&data, ROOT_GROUP, &hooks, &tuning)?;
+        let (state, checkpoint_time_ms, refused) =
+            load_checkpoint(&data, ROOT_GROUP, tier, progress)?;
         let checkpoint_index = state.applied;
         let options = WalOptions {
             reserve_bytes,
@@ -236,16 +247,34 @@ pub(crate) fn report_cuts(recovery: &Recovery) {
     }
 }
 
+/// The values that a group has on disk; `None` if the directory is in memory itself.
+pub(crate) fn open_tier(
+    data: &DataDir,
+    group: GroupId,
+    hooks: &GroupHooks,
+    tuning: &Tuning,
+) -> Result<Option<Arc<Tier>>, RecoverError> {
+    if data.is_in_memory() {
+        return Ok(None);
+    }
+    let tier = hooks
+        .tier
+        .open(data.group_checkpoint_path(group), tuning.is_tiered)?;
+    tier.limit_loading(hooks.loading_bytes(tuning));
+    Ok(Some(tier))
+}
+
 /// The state in the newest valid checkpoint, the time when it was taken, and the errors of newer
 /// ones.
 pub(crate) fn load_checkpoint(
     data: &DataDir,
     group: GroupId,
+    tier: Option<Arc<Tier>>,
     progress: &LoadProgress,
 ) -> Result<(State, i64, Vec<String>), RecoverError> {
     let directory = data.group_checkpoint_path(group);
     if !directory.is_dir() {
-        return Ok((State::empty(), 0, Vec::new()));
+        return Ok((State::with_tier(tier), 0, Vec::new()));
     }
     checkpoint::remove_leftovers(&directory)?;
     let newest = checkpoint::newest(&directory)?;
@@ -259,10 +288,10 @@ pub(crate) fn load_checkpoint(
         tracing::error!(error, "a checkpoint cannot be used; trying an older one");
     }
     let Some((header, path)) = newest.valid else {
-        return Ok((State::empty(), 0, refused));
+        return Ok((State::with_tier(tier), 0, refused));
     };
     let created_at_ms = header.created_at_ms as i64;
-    let state = read_checkpoint(&path, progress, &AtomicBool::new(false))?.1;
+    let state = read_checkpoint(&path, tier, progress, &AtomicBool::new(false))?.1;
     Ok((state, created_at_ms, refused))
 }
 
@@ -270,14 +299,17 @@ pub(crate) fn load_checkpoint(
 /// after `stop` has been set.
 pub(crate) fn read_checkpoint(
     path: &Path,
+    tier: Option<Arc<Tier>>,
     progress: &LoadProgress,
     stop: &AtomicBool,
 ) -> Result<(CheckpointHeader, State), RecoverError> {
     let (header, mut reader) = CheckpointReader::open(path)?;
-    let mut restorer = Restorer::of_version(header.content_version).ok_or_else(|| {
-        let (path, found) = (path.to_owned(), header.content_version);
-        RecoverError::ContentVersion { path, found }
-    })?;
+    let mut restorer = Restorer::of_version(header.content_version)
+        .ok_or_else(|| {
+            let (path, found) = (path.to_owned(), header.content_version);
+            RecoverError::ContentVersion { path, found }
+        })?
+        .with_tier(tier);
     progress
         .total_bytes
         .store(reader.total(), Ordering::Relaxed);

@@ -55,7 +55,9 @@ impl Group {
             stop_process(&error.to_string());
         }
         let progress = LoadProgress::default();
-        let (loaded, _, refused) = load_checkpoint(self.data(), self.id, &progress)?;
+        let tier = self.shared.tier.as_ref().map(|it| it.values.clone());
+        let _kept = tier.as_ref().map(|it| it.pin(true));
+        let (loaded, _, refused) = load_checkpoint(self.data(), self.id, tier, &progress)?;
         let tuning = self.tuning();
         let mut loaded = replay(
             self.data(),

@@ -28,7 +28,7 @@ pub trait CheckpointStore: Send {
     /// Reads from the checkpoint at `index`; `None` if it does not exist (any more).
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// The file cannot be read, or `WouldBlock`: the replica is woken when there is more of it.
     fn read(
         &mut self,
         index: LogIndex,

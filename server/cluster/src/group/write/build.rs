@@ -212,7 +212,7 @@ impl EntryBuilder {
             return EvictionPlan::default();
         }
         let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
-        let (allowance, random) = (shared.memory.allowance(&tuning), || self.random.u64(..));
+        let (allowance, random) = (shared.allowance(&tuning), || self.random.u64(..));
         let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
         let mut room = make_room(state, allowance, &tuning, &clock, random);
         if let Some(budget) = &mut room.budget {

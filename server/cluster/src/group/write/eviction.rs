@@ -93,7 +93,12 @@ pub fn coldness(state: &State, tuning: &Tuning, clock: &AccessClock) -> Option<u
 fn samplers(state: &State) -> Vec<Sampler<'_>> {
     let databases = 0..state.keyspace.databases();
     databases
-        .map(|it| state.authority.sampler(&state.keyspace, it))
+        .map(|it| {
+            state
+                .authority
+                .sampler(&state.keyspace, it)
+                .preferring_resident()
+        })
         .collect()
 }
 

@@ -64,7 +64,7 @@ proptest! {
         for name in NAMES.map(str::as_bytes) {
             let all = keyspace.iter(0).chain(keyspace.iter(1));
             let own = all.filter(|it| it.key().starts_with(name) && ledger.rules.named(name).is_some());
-            let bytes: u64 = own.map(Entry::booked_bytes).sum();
+            let bytes: u64 = own.map(|it| it.booked_bytes()).sum();
             prop_assert_eq!(ledger.account(name).map_or(0, |it| it.usage.bytes), bytes);
             prop_assert_eq!(ledger.due_after(b"").any(|it| it == name), bytes > 500);
             if bytes > 0 {

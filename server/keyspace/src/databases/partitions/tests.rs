@@ -56,7 +56,9 @@ fn partition_keys(keyspace: &Keyspace, prefix: &[u8]) -> Vec<(usize, Entry)> {
         let entries = table.iter().map(move |entry| (database, entry.clone()));
         entries.collect::<Vec<_>>()
     });
-    entries.collect()
+    entries
+        .map(|(database, it)| (database, it.into_owned()))
+        .collect()
 }
 
 /// Does what an importing group does, within the same keyspace: stores the same keys in a new

@@ -109,7 +109,7 @@ impl<'a> Scratch<'a> {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         for step in &part.steps {
-            limits::check_room(&self.keyspace, &step.command, step.args)?;
+            limits::check_room(&self.keyspace, ctx.authority, &step.command, step.args)?;
         }
         let script = ScriptInput {
             scope: Some(&self.scope),

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::{Entry, Keyspace};
+use bailiwick_keyspace::Keyspace;
 
 use super::part::PartStep;
 use crate::commands::glob::Glob;
@@ -100,9 +100,10 @@ impl<'a> WholeGroup<'a> {
         out: &mut Encoder<'_>,
     ) {
         let (glob, list, mut found) = (Glob::new(pattern), out.deferred_array(), 0);
-        let is_other = |entry: &&Entry| !self.named.contains(entry.key());
         let others = self.origins[ctx.database].into_iter();
-        let others = others.flat_map(|it| group.iter(it)).filter(is_other);
+        let others = others
+            .flat_map(|it| group.iter(it))
+            .filter(|it| !self.named.contains(it.key()));
         for entry in others.chain(ctx.keyspace.iter(ctx.database)) {
             if glob.matches(entry.key()) && !entry.is_expired(ctx.now_ms) {
                 out.bulk(entry.key());

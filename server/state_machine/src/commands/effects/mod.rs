@@ -39,7 +39,7 @@ pub(crate) fn run(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    super::limits::check_room(ctx.keyspace, command, args)?;
+    super::limits::check_room(ctx.keyspace, ctx.authority, command, args)?;
     match ctx.counters.effects.is_on() {
         true => run_recorded(ctx, command, handler, args, out),
         false => handler(ctx, args, out),

@@ -68,7 +68,7 @@ pub(in crate::commands) fn around_flush(
         .filter(|_| databases.contains(&FEED_DATABASE))
     {
         let present = ctx.keyspace.get(FEED_DATABASE, name, ctx.now_ms);
-        if event == swap || present.is_some_and(|it| it.value().type_name() == "stream") {
+        if event == swap || present.is_some_and(|it| it.type_name() == "stream") {
             // After a swap, a key of the same name in the other database would be in the way.
             let taken = databases
                 .iter()

@@ -24,7 +24,7 @@ impl NewState {
             Err(_) => Some(("dump", dump_within(entry, max_bytes)?)),
         });
         Self {
-            kind: entry.map_or("none", |it| it.value().type_name()),
+            kind: entry.map_or("none", |it| it.type_name()),
             expires_at_ms: entry
                 .and_then(Entry::expires_at_ms)
                 .map(|it| it.to_string()),

@@ -68,7 +68,7 @@ pub(super) enum Ended {
     /// Its writes need more memory than its entry may take.
     NoRoom,
     /// It would add to this prefix, which is full.
-    Full(Box<[u8]>),
+    Full(Box<str>),
     /// It was killed, at this source location.
     Killed(Option<(String, i64)>),
 }

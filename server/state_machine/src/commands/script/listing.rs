@@ -3,6 +3,8 @@
 //! The usual replies depend on how the tables have grown, which differs between replicas that have
 //! loaded checkpoints. Here keys are ordered by position, which depends only on their hashes.
 
+use std::borrow::Cow;
+
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 
@@ -28,11 +30,11 @@ pub(super) fn replacement(name: &str) -> Option<ReadHandler> {
 fn keys(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let glob = Glob::new(args.arg(1));
     let entries = ctx.keyspace.iter(ctx.database);
-    let wanted = |entry: &&Entry| glob.matches(entry.key()) && !entry.is_expired(ctx.now_ms);
-    let mut found: Vec<&[u8]> = entries.filter(wanted).map(Entry::key).collect();
-    found.sort_unstable_by_key(|key| (ctx.keyspace.position_of(key), *key));
+    let mut found =
+        Vec::from_iter(entries.filter(|it| glob.matches(it.key()) && !it.is_expired(ctx.now_ms)));
+    sort(ctx, &mut found);
     out.array(found.len());
-    found.iter().for_each(|key| out.bulk(key));
+    found.iter().for_each(|entry| out.bulk(entry.key()));
     Ok(())
 }
 
@@ -56,8 +58,8 @@ fn scan(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
 
 /// More than `count` entries from a position on, in order, or all there are. How many more depends
 /// on the table.
-fn page<'a>(ctx: &ReadContext<'a>, from: u64, count: usize) -> Vec<&'a Entry> {
-    let mut found: Vec<&Entry> = Vec::new();
+fn page<'a>(ctx: &ReadContext<'a>, from: u64, count: usize) -> Vec<Cow<'a, Entry>> {
+    let mut found = Vec::new();
     let mut next = from;
     loop {
         let wanted = count.saturating_sub(found.len()) + 2;
@@ -68,8 +70,13 @@ fn page<'a>(ctx: &ReadContext<'a>, from: u64, count: usize) -> Vec<&'a Entry> {
             break;
         }
     }
-    found.sort_unstable_by_key(|entry| (ctx.keyspace.position_of(entry.key()), entry.key()));
+    sort(ctx, &mut found);
     found
+}
+
+fn sort(ctx: &ReadContext<'_>, entries: &mut [Cow<'_, Entry>]) {
+    let position = |entry: &Entry| ctx.keyspace.position_of(entry.key());
+    entries.sort_unstable_by(|a, b| (position(a), a.key()).cmp(&(position(b), b.key())));
 }
 
 fn randomkey(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
@@ -89,8 +96,8 @@ fn randomkey(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outco
     }
     let entries = ctx.keyspace.iter(ctx.database);
     let living = entries.filter(|entry| !entry.is_expired(ctx.now_ms));
-    match living.map(Entry::key).min() {
-        Some(key) => out.bulk(key),
+    match living.min_by(|a, b| a.key().cmp(b.key())) {
+        Some(entry) => out.bulk(entry.key()),
         None => out.null(),
     }
     Ok(())

@@ -1,12 +1,14 @@
 //! Incremental writing of a frozen state.
 
 use std::io;
+use std::sync::Arc;
 
-use bailiwick_keyspace::SharedSegment;
 use bailiwick_keyspace::codec::put_bytes;
+use bailiwick_keyspace::{Entry, SharedSegment};
 
 use super::Part;
 use crate::record::{PARTITION, put_chunk, put_end, put_head};
+use crate::state::tier::{CheckpointPin, blocks};
 
 /// Size at which a block is handed to the sink.
 pub(super) const BLOCK_BYTES: usize = 256 * 1024;
@@ -26,6 +28,9 @@ pub struct ContentWriter {
     chunk: Vec<u8>,
     /// The part that is too large to be written, if any.
     oversized: Option<&'static str>,
+    /// If there is one, cold values stay where they are, and it keeps them.
+    pin: Option<Arc<CheckpointPin>>,
+    cold_block: Vec<u8>,
 }
 
 /// A place within a segment, whose entries keep their order as long as it is not written to.
@@ -37,6 +42,8 @@ struct SegmentPosition {
     /// Number of pieces written of the next entry's value; if set, the head of its record is
     /// written too.
     pieces: Option<usize>,
+    /// The cold keys that are yet to be written with their values.
+    stubs: Vec<Entry>,
 }
 
 impl ContentWriter {
@@ -48,7 +55,16 @@ impl ContentWriter {
             out,
             chunk: Vec::new(),
             oversized: None,
+            pin: None,
+            cold_block: Vec::new(),
         }
+    }
+
+    /// Makes it name the values that are on disk instead of copying them. The content is then of use
+    /// only beside their files, and only if its blocks stay as they are cut.
+    #[must_use]
+    pub fn leaving_cold_values(self, pin: Option<Arc<CheckpointPin>>) -> Self {
+        Self { pin, ..self }
     }
 
     /// Makes writing fail because this part of the state is too large for the format.
@@ -69,11 +85,13 @@ impl ContentWriter {
         }
         let mut chunks = 0;
         for _ in 0..count {
-            let position = self.position.take().or_else(|| self.next_segment());
+            let position = match self.position.take() {
+                None => self.next_segment(&mut sink)?,
+                position => position,
+            };
             let Some(position) = position else {
-                for block in std::mem::take(&mut self.out).chunks(4 * BLOCK_BYTES) {
-                    sink(block)?;
-                }
+                self.flush_cold(&mut sink)?;
+                self.flush(&mut sink)?;
                 return Ok(false);
             };
             self.position = self.write_segment(position, &mut chunks, &mut sink)?;
@@ -85,24 +103,42 @@ impl ContentWriter {
     }
 
     /// Returns the start of the next segment, after writing what comes before it.
-    fn next_segment(&mut self) -> Option<SegmentPosition> {
-        loop {
-            match self.parts.next()? {
+    fn next_segment(
+        &mut self,
+        sink: &mut impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<Option<SegmentPosition>> {
+        while let Some(part) = self.parts.next() {
+            match part {
                 Part::Segment(database, segment) => {
+                    let mut stubs = Vec::new();
+                    match &self.pin {
+                        Some(pin) => {
+                            blocks::put_segment(database, &segment, pin, &mut self.cold_block)
+                        }
+                        None => {
+                            stubs.extend(segment.cold_keys().into_iter().flat_map(|it| it.stubs()))
+                        }
+                    }
+                    if self.cold_block.len() >= BLOCK_BYTES {
+                        self.flush_cold(sink)?;
+                    }
                     segment.prefetch_all();
-                    return Some(SegmentPosition {
+                    return Ok(Some(SegmentPosition {
                         database,
                         segment,
                         entry: 0,
                         pieces: None,
-                    });
+                        stubs,
+                    }));
                 }
                 Part::Partition(prefix) => {
+                    self.flush_cold(sink)?;
                     self.out.push(PARTITION);
                     put_bytes(&mut self.out, &prefix);
                 }
             }
         }
+        Ok(None)
     }
 
     /// Writes a segment from `position` on. Returns where it stopped if that is not the end.
@@ -113,7 +149,7 @@ impl ContentWriter {
         sink: &mut impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<Option<SegmentPosition>> {
         let segment = position.segment.clone();
-        for entry in segment.iter().skip(position.entry) {
+        for entry in segment.resident().skip(position.entry) {
             if position.pieces.is_none() {
                 put_head(entry, position.database, entry.stamp(), &mut self.out);
             }
@@ -134,6 +170,13 @@ impl ContentWriter {
             self.flush_if_full(sink)?;
             position.entry += 1;
         }
+        while let Some(stub) = position.stubs.pop() {
+            blocks::put_cold_key(position.database, &stub, &mut self.out)
+                .map_err(io::Error::other)?;
+            if self.out.len() >= BLOCK_BYTES {
+                return self.flush(sink).map(|()| Some(position));
+            }
+        }
         Ok(None)
     }
 
@@ -141,6 +184,21 @@ impl ContentWriter {
         if self.out.len() < BLOCK_BYTES {
             return Ok(());
         }
+        self.flush(sink)
+    }
+
+    /// Must be called between two records.
+    fn flush_cold(&mut self, sink: &mut impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
+        if !self.cold_block.is_empty() {
+            self.flush(sink)?;
+            sink(&[])?;
+            sink(&self.cold_block)?;
+            self.cold_block.clear();
+        }
+        Ok(())
+    }
+
+    fn flush(&mut self, sink: &mut impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         for block in self.out.chunks(4 * BLOCK_BYTES) {
             sink(block)?;
         }

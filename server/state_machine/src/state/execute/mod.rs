@@ -144,6 +144,7 @@ impl Executor {
         let environment = Environment::new(policy, counters);
         let executed = self.execute(state, index, entry, environment, &mut NoClients);
         self.proxied.clear();
+        state.spill_while_loading(policy);
         executed
     }
 

@@ -56,9 +56,9 @@ impl Execution<'_> {
         let lacks_memory = commands.iter().any(|(it, _)| applier.lacks_memory_for(it));
         applier.is_proxied = false;
         let all = commands.iter().map(|(command, args)| (&**command, *args));
-        let room = all
-            .clone()
-            .try_for_each(|(it, args)| limits::check_room(&applier.state.keyspace, it, args));
+        let room = all.clone().try_for_each(|(it, args)| {
+            limits::check_room(&applier.state.keyspace, &applier.state.authority, it, args)
+        });
         let refusal = applier.view().check_transaction(&transaction.watched, all);
         let no_memory = if lacks_memory {
             Some(CommandError::OUT_OF_MEMORY)

@@ -50,14 +50,14 @@ impl LargeKeys {
     }
 
     fn is_large(&self, entry: &Entry) -> bool {
-        let is_above = |bytes| entry.memory_bytes() > bytes;
+        let is_above = |bytes| entry.loaded_bytes() > bytes;
         self.above_bytes.is_some_and(is_above) && PatchSender::is_possible(entry)
     }
 
     /// What was sent of a key, unless it is better to start from nothing.
     fn base_of(&self, hash: u64, entry: &Entry) -> Option<&LargeKey> {
         self.sent.get(&hash).filter(|sent| {
-            sent.sender.can_reach(entry) && entry.memory_bytes() >= sent.memory_bytes / 2
+            sent.sender.can_reach(entry) && entry.loaded_bytes() >= sent.memory_bytes / 2
         })
     }
 }
@@ -142,7 +142,7 @@ impl State {
         let expected = keys.iter().filter_map(|(database, key)| {
             let entry = self.keyspace.partition_entry(prefix, *database, key);
             let entry = entry.filter(|entry| large.is_large(entry))?;
-            let (hash, bytes) = (key_hash(*database, key), entry.memory_bytes());
+            let (hash, bytes) = (key_hash(*database, key), entry.loaded_bytes());
             let known = large.base_of(hash, entry).zip(large.round_bytes.get(&hash));
             Some(known.map_or(bytes, |(sent, last)| {
                 last + bytes.abs_diff(sent.memory_bytes)
@@ -173,7 +173,7 @@ impl State {
                 memory_bytes: 0,
             }
         });
-        sent.memory_bytes = entry.memory_bytes();
+        sent.memory_bytes = entry.loaded_bytes();
         let (patch, is_last) = sent.sender.next_patch(entry, out, &mut large.garbage);
         let start = chunk.len();
         put_key_item(PATCH, database, entry.key(), chunk);

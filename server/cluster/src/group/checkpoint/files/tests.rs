@@ -179,7 +179,7 @@ fn a_checkpoint_travels_in_pieces_with_a_restart_on_the_way() {
     assert_eq!(target.bytes(42), bytes, "it can be passed on");
     let (progress, stop) = (LoadProgress::default(), AtomicBool::new(false));
     let path = target.files.directory.join(final_name(42));
-    read_checkpoint(&path, &progress, &stop).unwrap();
+    read_checkpoint(&path, None, &progress, &stop).unwrap();
     let loaded = progress.loaded_bytes.load(Ordering::Relaxed);
     assert_eq!(loaded, bytes.len() as u64);
     assert_eq!(loaded, progress.total_bytes.load(Ordering::Relaxed));
@@ -392,6 +392,7 @@ fn a_load_that_is_given_up_keeps_what_was_received() {
     target.receive(30, &bytes);
     let files = &mut target.files;
     let job = LoadJob {
+        shared: None,
         make_room: Arc::new(|_| {}),
         directory: files.directory.clone(),
         group: GROUP,

@@ -94,7 +94,10 @@ impl Group {
         if let Err(error) = self.wal().begin_anew(self.id, &meta.encode()) {
             stop_process(&error.to_string());
         }
-        if let Err(error) = self.data().set_aside(self.id) {
+        if let Err(error) = self
+            .shared
+            .giving_up_values(|| self.data().set_aside(self.id))
+        {
             stop_process(&error.to_string());
         }
         self.checkpoints.set_last(LogIndex::ZERO, 0);
@@ -103,7 +106,7 @@ impl Group {
         standing.set_leader(None, None, false);
         standing.set_shows_copies(false);
         let mut state = self.shared.state.write();
-        *state = State::empty();
+        *state = State::with_tier(state.tier.take());
         self.shared.hooks.cluster_level.forget();
         self.shared.databases.store(0, Ordering::Relaxed);
         self.shared.note_replaced(self.id, &state);

@@ -140,6 +140,7 @@ impl LocalOrder {
         log: &mut impl LocalLog,
     ) -> Result<Committed, ExecuteError> {
         assert!(!self.is_suspended(), "the last entry is not finished");
+        shared.relieve_memory();
         let index = shared.state.read().applied.next();
         let cluster_level = &shared.hooks.cluster_level;
         if index == LogIndex(1) {

@@ -28,13 +28,19 @@ impl Member {
         if self.is_loading() {
             return Ok(());
         }
+        if self.shared.has_cold_values() {
+            self.note_if_dispensable();
+        }
         loop {
             let (first, entries) = self.replica.take_decided(APPLY_BYTES);
             if entries.is_empty() {
                 break;
             }
             let is_parked = self.park();
+            let fetched = self.shared.fetch_for_entries(&entries);
             let applied = self.apply_entries(first, &entries, now);
+            drop(fetched);
+            self.shared.relieve_memory();
             if let Some(record) = &mut self.skipping.record {
                 record.pause();
             }
@@ -45,6 +51,22 @@ impl Member {
         }
         self.finish_reads(now);
         Ok(())
+    }
+
+    /// Tells the tier whether the group would keep a majority if this member gave up its data.
+    fn note_if_dispensable(&self) {
+        let members = self.replica.configuration().members;
+        let linked = members
+            .iter()
+            .filter(|it| self.peers.contains_key(&it.node))
+            .count();
+        let is_dispensable =
+            linked >= 2 && linked + 1 == members.len() && self.replica.leader().is_some();
+        if let Some(files) = self.shared.tier.as_ref().and_then(|it| it.files()) {
+            files
+                .can_refetch
+                .store(is_dispensable, std::sync::atomic::Ordering::Relaxed);
+        }
     }
 
     fn apply_entries(

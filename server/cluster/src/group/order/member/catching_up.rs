@@ -80,6 +80,7 @@ impl Member {
         let index = new.applied;
         let mut state = self.shared.state.write();
         new.copies = state.copies.clone();
+        new.tier = state.tier.clone();
         if index <= state.applied {
             drop(state);
             return self.replica.install_checkpoint(index, new.last_entry);
@@ -87,6 +88,8 @@ impl Member {
         let old = mem::replace(&mut *state, new);
         self.shared.lacks_keys.store(false, Ordering::Relaxed);
         state.authority.note_installed(index);
+        self.shared.tier.iter().for_each(|it| it.note_state(&state));
+        self.shared.start_spilling();
         // It is known whether these were applied, but not with which outcome.
         let origin = self.options.origin;
         let is_applied = |sequence, _: &_| state.origins.contains(origin, sequence);

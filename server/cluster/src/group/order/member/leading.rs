@@ -282,7 +282,11 @@ impl Member {
     /// Whether the entries in flight allow another one now.
     fn may_propose(&mut self, now: u64) -> bool {
         let in_flight = &self.leading.in_flight;
-        let has_to_evict = || self.shared.memory.is_over_target(&self.shared.tuning());
+        let has_to_evict = || {
+            self.shared
+                .memory
+                .is_over(self.shared.allowance(&self.shared.tuning()))
+        };
         let next_at = in_flight.next_at(self.replica.far_round_trip_ns(), now);
         match next_at.filter(|_| in_flight.is_empty() || !has_to_evict()) {
             Some(at) if at <= now => return true,

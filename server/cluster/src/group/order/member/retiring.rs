@@ -109,6 +109,7 @@ impl Member {
         let mut state = shared.state.write();
         let old = mem::replace(&mut *state, State::empty());
         state.copies = old.copies.clone();
+        state.tier = old.tier.clone();
         shared.lacks_keys.store(false, Ordering::Relaxed);
         shared.note_served(&state);
         shared.memory.note(state.memory_bytes());

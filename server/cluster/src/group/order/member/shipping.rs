@@ -64,6 +64,8 @@ pub(super) struct Shipping {
     shared: Arc<Shared>,
     checkpoint_store: Box<dyn CheckpointStore>,
     download: Option<Download>,
+    /// Requests for pieces that are still being made, the oldest first.
+    unanswered: Vec<(NodeId, LogIndex, u64)>,
     out: Vec<(NodeId, Class, Message)>,
 }
 
@@ -73,6 +75,7 @@ impl Shipping {
             shared,
             checkpoint_store,
             download: None,
+            unanswered: Vec::new(),
             out: Vec::new(),
         }
     }
@@ -109,6 +112,14 @@ impl Shipping {
 
     /// Sends a piece of a checkpoint (a snapshot of the state) to a member that is too far behind.
     pub(super) fn send_checkpoint_piece(&mut self, to: NodeId, index: LogIndex, offset: u64) {
+        // A node that asks again has given up on the later pieces. So it has a few requests here at most.
+        self.unanswered.retain(|it| {
+            it.0 != to
+                || it.1 == index && (1..WINDOW * PIECE_BYTES).contains(&offset.wrapping_sub(it.2))
+        });
+        if self.unanswered.iter().any(|it| it.0 == to) {
+            return self.unanswered.push((to, index, offset));
+        }
         let message = match self
             .checkpoint_store
             .read(index, offset, PIECE_BYTES as usize)
@@ -120,6 +131,9 @@ impl Shipping {
                 bytes,
             },
             Ok(None) => Message::PieceGone { index },
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                return self.unanswered.push((to, index, offset));
+            }
             Err(error) => {
                 tracing::error!(
                     group = self.shared.name(),
@@ -139,6 +153,9 @@ impl Shipping {
         wanted: Option<(NodeId, LogIndex)>,
         now: u64,
     ) -> Option<Arrival> {
+        for (to, index, offset) in std::mem::take(&mut self.unanswered) {
+            self.send_checkpoint_piece(to, index, offset);
+        }
         self.checkpoint_store.close_idle();
         if self.is_loading() {
             return self.finish_load();

@@ -20,13 +20,14 @@ use super::inbox::{Event, Inbox};
 use super::runtime::Runtime;
 use crate::cluster_file::Cluster;
 use crate::group::checkpoint::files::{CheckpointFiles, remove_directory};
-use crate::group::checkpoint::recovery::{entropy, load_checkpoint};
+use crate::group::checkpoint::recovery::{entropy, load_checkpoint, open_tier};
 use crate::group::checkpoint::replay_record::ReplayRecord;
 use crate::group::clock::boot_ns;
 use crate::group::host::{Host, read_meta};
 use crate::group::order::member::{
     Change, ChangeGuard, Description, Member, MemberOptions, Survey,
 };
+use crate::group::tier::wants_refetch;
 use crate::group::{
     Checkpoints, Files, Group, GroupHooks, LoadProgress, ROOT_GROUP, RecoverError, Shared,
     Standing, Tuning, stop_process,
@@ -343,13 +344,21 @@ impl Group {
     ) -> Result<Arc<Self>, RecoverError> {
         let (id, data, wal) = (group_config.id, &host.data, &host.wal);
         let meta = read_meta(data, wal, id)?;
-        let meta = meta.unwrap_or_else(|| Meta::new(Configuration::default()));
+        let mut meta = meta.unwrap_or_else(|| Meta::new(Configuration::default()));
+        if let Some(anew) = meta
+            .for_refetch()
+            .filter(|_| wants_refetch(&data.group_checkpoint_path(id)))
+        {
+            wal.begin_anew(id, &anew.encode())?;
+            meta = anew;
+        }
         if meta.begins_anew() && meta.retired().is_some() {
             finish_retiring(data, id);
         } else if meta.begins_anew() {
             set_aside(data, id)?;
         }
-        let (state, checkpoint_time_ms, refused) = load_checkpoint(data, id, progress)?;
+        let tier = open_tier(data, id, &hooks, &tuning)?;
+        let (state, checkpoint_time_ms, refused) = load_checkpoint(data, id, tier, progress)?;
         let applied = state.applied;
         if applied < meta.trimmed() {
             return Err(RecoverError::Gap {
@@ -415,6 +424,7 @@ impl GroupReplica {
                 Box::new(move |index| shared.drop_keys(index)),
             )
         };
+        let checkpoint_store = checkpoint_store.with_tier_of(shared.clone());
         let options = member_options(host, group_config);
         let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
         member.record_replay(record);

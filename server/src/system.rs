@@ -31,6 +31,24 @@ pub fn total_memory_bytes() -> u64 {
     u64::try_from(pages).unwrap_or(0) * page_bytes()
 }
 
+/// The memory of the machine, or the limit of this process's cgroup if that is less.
+#[must_use]
+pub fn usable_memory_bytes() -> u64 {
+    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let paths = groups
+        .lines()
+        .filter_map(|it| it.rsplit(':').next())
+        .chain([""]);
+    let files = paths.flat_map(|it| {
+        [
+            format!("/sys/fs/cgroup{it}/memory.max"),
+            format!("/sys/fs/cgroup/memory{it}/memory.limit_in_bytes"),
+        ]
+    });
+    let limits = files.filter_map(|it| std::fs::read_to_string(it).ok()?.trim().parse().ok());
+    limits.fold(total_memory_bytes(), u64::min)
+}
+
 fn page_bytes() -> u64 {
     // SAFETY: a plain call without pointers.
     let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };

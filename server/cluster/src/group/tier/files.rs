@@ -1,0 +1,209 @@
+//! [`TierFiles`]: the values of one group in the directory `values` beside its checkpoints.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::Instant;
+
+use bailiwick_keyspace::Unreadable;
+use bailiwick_replication::LogIndex;
+use bailiwick_state_machine::state::tier::{CheckpointPin, ValueFiles};
+use bailiwick_value_store::ValueStore;
+use parking_lot::{Mutex, RwLock};
+
+use super::{NodeTier, READ_TIME_BOUNDS_US};
+use crate::group::checkpoint::files::remove_directory;
+use crate::group::checkpoint::restart::restart_process;
+
+const VALUES: &str = "values";
+/// A copy that is to replace them, which is complete once they have become the old ones.
+const NEW_VALUES: &str = "values.new";
+const OLD_VALUES: &str = "values.old";
+/// An empty file that makes the next start fetch the group from its other members.
+const REFETCH: &str = "REFETCH";
+
+pub(in crate::group) struct TierFiles {
+    /// That of the checkpoints.
+    pub(super) directory: PathBuf,
+    node: Arc<NodeTier>,
+    /// `None` before the first value.
+    store: RwLock<Option<ValueStore>>,
+    /// The checkpoints that name values, the oldest first.
+    pub(super) pins: Mutex<Vec<(LogIndex, Arc<CheckpointPin>)>>,
+    damage: Mutex<Option<Unreadable>>,
+    /// True while the group can do without this member.
+    pub(in crate::group) can_refetch: AtomicBool,
+}
+
+/// Whether the group with these checkpoints is to be fetched from its other members.
+pub(in crate::group) fn wants_refetch(checkpoints: &Path) -> bool {
+    checkpoints.join(REFETCH).exists()
+}
+
+impl TierFiles {
+    pub(super) fn open(directory: PathBuf, node: Arc<NodeTier>) -> io::Result<Self> {
+        Ok(Self {
+            store: RwLock::new(open_present(&directory)?),
+            directory,
+            node,
+            pins: Mutex::default(),
+            damage: Mutex::default(),
+            can_refetch: AtomicBool::new(false),
+        })
+    }
+
+    pub(super) fn disk_bytes(&self) -> u64 {
+        self.store.read().as_ref().map_or(0, ValueStore::disk_bytes)
+    }
+
+    pub(super) fn damage(&self) -> Option<String> {
+        self.damage.lock().as_ref().map(Unreadable::to_string)
+    }
+
+    pub(super) fn maintain(&self) -> io::Result<()> {
+        self.with_store(ValueStore::maintain)
+    }
+
+    /// Lets go of the files, which are about to be removed.
+    pub(super) fn close(&self) {
+        *self.store.write() = None;
+        self.pins.lock().clear();
+    }
+
+    /// Replaces the files by new ones with only these values. None may be written or removed meanwhile.
+    pub(super) fn rewrite(&self, mut ids: impl Iterator<Item = u32>) -> io::Result<()> {
+        let [values, new, old] = [VALUES, NEW_VALUES, OLD_VALUES].map(|it| self.directory.join(it));
+        let copied = remove_directory(&new)
+            .and_then(|()| ValueStore::open(&new))
+            .and_then(|copy| {
+                ids.try_for_each(|id| self.get(id)?.map_or(Ok(()), |it| copy.put(id, &it)))?;
+                copy.sync()
+            });
+        copied.inspect_err(|_| drop(remove_directory(&new)))?;
+        let mut store = self.store.write();
+        *store = None;
+        let renamed = sync_directory(&self.directory).and_then(|()| fs::rename(values, old));
+        *store = open_present(&self.directory).unwrap_or_else(|error| {
+            tracing::error!(%error, "the values on disk cannot be opened again; restarting");
+            restart_process()
+        });
+        renamed
+    }
+
+    /// Restarts the node to fetch the group again, if a value is damaged and the others can do without
+    /// this member. They may have changed that value since, so it cannot be fetched alone.
+    pub(super) fn refetch_if_damaged(&self) {
+        if let Some(error) = self.damage().filter(|_| self.can_refetch.load(Relaxed))
+            && File::create(self.directory.join(REFETCH)).is_ok()
+        {
+            tracing::error!(
+                error,
+                "restarting, to fetch the group's data from its other members"
+            );
+            restart_process();
+        }
+    }
+
+    fn with_store<T: Default>(
+        &self,
+        act: impl FnOnce(&ValueStore) -> io::Result<T>,
+    ) -> io::Result<T> {
+        self.store.read().as_ref().map_or(Ok(T::default()), act)
+    }
+
+    fn write(&self, id: u32, value: &[u8]) -> io::Result<()> {
+        if self.node.room_bytes.fetch_sub(value.len() as i64, Relaxed) < value.len() as i64 {
+            let text = "the disk has only the room that the log and the checkpoints need";
+            return Err(io::Error::new(ErrorKind::StorageFull, text));
+        }
+        if self.store.read().is_none() {
+            let store = ValueStore::open(&self.directory.join(VALUES))?;
+            self.directory
+                .ancestors()
+                .take(3)
+                .filter(|it| it.is_dir())
+                .try_for_each(sync_directory)?;
+            *self.store.write() = Some(store);
+            self.node.is_used.store(true, Relaxed);
+        }
+        self.with_store(|it| it.put(id, value))
+    }
+}
+
+impl ValueFiles for TierFiles {
+    fn put(&self, id: u32, value: &[u8]) -> io::Result<()> {
+        let (written, counters) = (self.write(id, value), &self.node.counters);
+        let failure = written.as_ref().err().map(io::Error::to_string);
+        if let (None, Err(error)) = (
+            std::mem::replace(&mut *self.node.failure.lock(), failure),
+            &written,
+        ) {
+            tracing::warn!(%error, "values cannot go to disk, so maxmemory applies as without a disk tier");
+        }
+        written?;
+        counters.writes.fetch_add(1, Relaxed);
+        counters
+            .written_bytes
+            .fetch_add(value.len() as u64, Relaxed);
+        Ok(())
+    }
+
+    fn get(&self, id: u32) -> io::Result<Option<Vec<u8>>> {
+        self.with_store(|store| {
+            let (began, counters) = (Instant::now(), &self.node.counters);
+            let value = store.get(id);
+            let us = began.elapsed().as_micros() as u64;
+            counters.read_times[READ_TIME_BOUNDS_US.partition_point(|it| *it < us)]
+                .fetch_add(1, Relaxed);
+            counters.read_us.fetch_add(us, Relaxed);
+            value
+        })
+    }
+
+    fn remove(&self, id: u32) -> io::Result<()> {
+        self.with_store(|it| it.remove(id))
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.with_store(ValueStore::sync)
+    }
+
+    fn note_damage(&self, error: &Unreadable) {
+        let count = self.node.counters.damaged.fetch_add(1, Relaxed) + 1;
+        *self.damage.lock() = Some(error.clone());
+        if count < 100 || count.is_power_of_two() {
+            tracing::error!(directory = %self.directory.display(), %error, "a value on disk is damaged");
+        }
+    }
+
+    fn give_up(&self, error: &Unreadable) -> ! {
+        self.refetch_if_damaged();
+        tracing::error!(
+            %error,
+            "stopping, because a command cannot go on without this value. Check the disk. If other \
+             members have the group, create the file {} and start again; otherwise start again, skip \
+             the log entry if the node names one, and delete or restore the key",
+            self.directory.join(REFETCH).display()
+        );
+        std::process::exit(1)
+    }
+}
+
+/// Opens the values if there are any, after ending a rewrite that was under way.
+fn open_present(directory: &Path) -> io::Result<Option<ValueStore>> {
+    let [values, new, old] = [VALUES, NEW_VALUES, OLD_VALUES].map(|it| directory.join(it));
+    if old.exists() && !values.exists() {
+        fs::rename(&new, &values).and_then(|()| sync_directory(directory))?;
+    }
+    remove_directory(&old).and(remove_directory(&new))?;
+    values
+        .try_exists()?
+        .then(|| ValueStore::open(&values))
+        .transpose()
+}
+
+fn sync_directory(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}

@@ -1,0 +1,239 @@
+//! Keeps the memory of a node's data below `maxmemory` by moving values to disk.
+//!
+//! A thread of the node begins shortly before the limit. If requests are faster than that, this node's
+//! clients wait for it. Beyond half of the slack, whoever applies writes helps, which slows those of
+//! other nodes to the pace of the disk.
+//!
+//! *Invariant: no key is evicted, and no write refused, for memory that spilling is about to free,*
+//! unless the data exceeds the limit by more than its slack.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bailiwick_keyspace::AccessClock;
+use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
+
+use super::GroupTier;
+use crate::group::clock::clock_ms;
+use crate::group::memory::Allowance;
+use crate::group::{Group, GroupHooks, Shared, Tuning};
+
+/// The thread keeps one part in this many of the limit free, and works in batches of one in that many.
+const HEADROOM: u64 = 32;
+const BATCH: u64 = 128;
+/// Values come back for good while one part in this many is free.
+const ROOM: u64 = 8;
+/// While values can go, the data may exceed the limit by one part in this many, and by an entry or two.
+const SLACK: u64 = 8;
+const SLACK_BYTES: u64 = 2 << 20;
+/// A group that had nothing to spill counts again after growth by one part in this many.
+const REGROWTH: u64 = 64;
+/// Pauses of the thread while memory is nearly full or in use, and otherwise.
+const BUSY_PAUSE: Duration = Duration::from_millis(5);
+const IDLE_PAUSE: Duration = Duration::from_millis(100);
+/// Attempts to get the lock of the state, of a millisecond each. A script may hold it for long.
+const LOCK_TRIES: usize = 50;
+/// Interval for looking at the disk, and for starting the upkeep.
+const DISK_EVERY: Duration = Duration::from_millis(100);
+const UPKEEP_EVERY: Duration = Duration::from_secs(1);
+/// Values leave this much of the disk to the log, beside its reserve and room for a checkpoint.
+const LOG_BYTES: u64 = 16 << 20;
+
+impl GroupHooks {
+    pub(crate) fn lags_in_spilling(&self, tuning: &Tuning) -> bool {
+        (1..self.data_bytes()).contains(&tuning.max_memory_bytes)
+            && self.memory.can_spill.load(Relaxed)
+    }
+
+    /// The memory of the node's data, with what was read from disk for single requests.
+    fn data_bytes(&self) -> u64 {
+        self.memory.used_bytes() + self.tier.cached_bytes()
+    }
+
+    /// The memory that a group may take while it is loaded.
+    pub(in crate::group) fn loading_bytes(&self, tuning: &Tuning) -> u64 {
+        limit_of(tuning)
+            .saturating_sub(self.memory.used_bytes())
+            .max(limit_of(tuning) / ROOM)
+    }
+}
+
+impl Shared {
+    /// The memory that the group may take under these settings, if this node leads it.
+    #[inline]
+    pub(in crate::group) fn allowance(&self, tuning: &Tuning) -> Allowance {
+        let allowance = self.memory.allowance(tuning);
+        match tuning.max_memory_bytes > 0
+            && (self.can_spill() || self.hooks.memory.can_spill.load(Relaxed))
+        {
+            true => allowance.more(tuning.max_memory_bytes / SLACK + SLACK_BYTES),
+            false => allowance,
+        }
+    }
+
+    /// Spills until the node is within half of its slack. The caller holds no lock of the state.
+    #[inline]
+    pub(in crate::group) fn relieve_memory(&self) {
+        if let Some(tier) = self.tier.as_ref().filter(|it| it.is_active()) {
+            self.relieve(tier);
+        }
+    }
+
+    #[cold]
+    fn relieve(&self, tier: &GroupTier) {
+        self.start_spilling();
+        let limit = limit_of(&self.tuning());
+        let limit = limit.saturating_add(limit / SLACK / 2);
+        while self.hooks.data_bytes() > limit && self.can_spill() {
+            let walk = &mut tier.values.walk();
+            if self.hooks.data_bytes() <= limit || self.spill_step(tier, walk).is_none() {
+                return;
+            }
+        }
+    }
+
+    /// Starts the node's thread, if this group has work for it.
+    pub(in crate::group) fn start_spilling(&self) {
+        let node = &self.hooks.tier;
+        if !node.is_spilling.load(Relaxed)
+            && self
+                .tier
+                .as_ref()
+                .is_some_and(|it| it.is_active() && it.files().is_some())
+            && !node.is_spilling.swap(true, Relaxed)
+        {
+            let hooks = self.hooks.clone();
+            node.threads.run(move || run_spilling(&hooks));
+        }
+    }
+
+    #[inline]
+    fn can_spill(&self) -> bool {
+        let tier = self.tier.as_ref().filter(|it| it.may_spill.load(Relaxed));
+        tier.is_some_and(|it| self.hooks.memory.used_bytes() >= it.exhausted_bytes.load(Relaxed))
+    }
+
+    /// Takes one step of the walk, unless it has nothing to do or a script holds the state. Returns
+    /// whether more can be freed.
+    fn spill_step(&self, tier: &GroupTier, walk: &mut SpillWalk) -> Option<bool> {
+        let (tuning, used) = (self.tuning(), self.hooks.data_bytes());
+        let (limit, node) = (limit_of(&tuning), &self.hooks.tier);
+        let state = self
+            .state
+            .try_read_for(BUSY_PAUSE)
+            .filter(|_| !self.lacks_keys())?;
+        let goal = SpillGoal {
+            excess_bytes: used
+                .checked_sub(limit - limit / HEADROOM)
+                .map_or(0, |it| 1 + it + limit / BATCH),
+            may_write: state.may_spill() && node.room_bytes.load(Relaxed) >= 0,
+            has_room: used < limit - limit / ROOM,
+            clock: &AccessClock::new(tuning.access, clock_ms(), 0),
+        };
+        let seen = (state.authority.changes(), goal.has_room);
+        if std::mem::replace(&mut *tier.seen.lock(), seen) != seen {
+            walk.unsettle();
+        }
+        if goal.excess_bytes == 0 {
+            tier.exhausted_bytes.store(0, Relaxed);
+            node.failure.lock().take_if(|_| goal.has_room);
+            if walk.is_settled(&tier.values) || !tier.values.is_used() {
+                return None;
+            }
+        }
+        let mut step = walk.plan(&tier.values, &state, goal);
+        drop(state);
+        let has_failed = step.use_disk(&tier.values).is_err();
+        if has_failed {
+            // Until the next look at the disk.
+            node.room_bytes.store(-1, Relaxed);
+        }
+        if !step.is_empty() {
+            let mut state = (0..LOCK_TRIES).find_map(|_| self.state.try_write())?;
+            step.apply(&mut state.keyspace);
+            self.memory.note(state.memory_bytes());
+        }
+        let is_exhausted = has_failed || walk.is_exhausted();
+        if has_failed || is_exhausted && step.ends_round {
+            let bytes = self.hooks.memory.used_bytes() + 1 + limit / REGROWTH;
+            tier.exhausted_bytes.store(bytes, Relaxed);
+        } else if step.freed_bytes > 0 {
+            tier.exhausted_bytes.store(0, Relaxed);
+        }
+        Some(goal.excess_bytes > 0 && !is_exhausted)
+    }
+}
+
+/// The thread of the node. It ends when no group has a use for it.
+fn run_spilling(hooks: &GroupHooks) {
+    let (node, mut tended) = (&hooks.tier, Instant::now());
+    loop {
+        let mut groups = hooks.disk_space.groups();
+        groups.retain(|it| {
+            !it.checkpoints.is_closed() && it.shared.tier.as_ref().is_some_and(GroupTier::is_active)
+        });
+        let Some(first) = groups.first() else {
+            hooks.memory.can_spill.store(false, Relaxed);
+            return node.is_spilling.store(false, Relaxed);
+        };
+        let spare = first.spare_disk_bytes().unwrap_or(i64::MAX as u64);
+        node.room_bytes.store(
+            spare.saturating_sub(LOG_BYTES + hooks.memory.used_bytes()) as i64,
+            Relaxed,
+        );
+        if tended.elapsed() >= UPKEEP_EVERY && !node.is_tending.swap(true, Relaxed) {
+            tended = Instant::now();
+            let (groups, own) = (groups.clone(), node.clone());
+            node.threads.run(move || {
+                groups.iter().for_each(|it| it.tend_values());
+                own.is_tending.store(false, Relaxed);
+            });
+        }
+        node.threads.retry();
+        let (began, reads, mut is_busy) = (Instant::now(), node.cached_bytes(), false);
+        while began.elapsed() < DISK_EVERY {
+            let outcome = step_any(&groups);
+            hooks
+                .memory
+                .can_spill
+                .store(groups.iter().any(|it| it.shared.can_spill()), Relaxed);
+            let limit = limit_of(&first.tuning());
+            is_busy |= outcome.is_some() || reads > 0 || hooks.data_bytes() > limit - limit / ROOM;
+            if outcome != Some(true) {
+                thread::sleep(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE });
+            }
+        }
+    }
+}
+
+/// Takes steps, in the first group that can free more and those before it. A group is first by its
+/// share of the memory, so that all walks go round at the same pace.
+fn step_any(groups: &[Arc<Group>]) -> Option<bool> {
+    let mut left = fastrand::u64(..=groups.iter().map(|it| it.memory_bytes()).sum::<u64>());
+    let first = groups.iter().position(|it| {
+        left.checked_sub(it.memory_bytes())
+            .map(|it| left = it)
+            .is_none()
+    });
+    let mut outcome = None;
+    for group in groups
+        .iter()
+        .cycle()
+        .skip(first.unwrap_or(0))
+        .take(groups.len())
+    {
+        let tier = group.shared.tier.as_ref()?;
+        outcome = outcome.max(group.shared.spill_step(tier, &mut tier.values.walk()));
+        if outcome == Some(true) {
+            break;
+        }
+    }
+    outcome
+}
+
+fn limit_of(tuning: &Tuning) -> u64 {
+    let limits = [tuning.max_memory_bytes, tuning.spill_above_bytes].into_iter();
+    limits.filter(|it| *it > 0).min().unwrap_or(u64::MAX)
+}

@@ -1,0 +1,96 @@
+//! An entry as the stub of a [cold](crate::cold) value.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use super::Entry;
+use crate::cold::{ColdValue, TYPE_NAMES, Unreadable};
+use crate::{NewValue, Object, ValueRef};
+
+impl Entry {
+    /// The value, if this is a stub.
+    #[must_use]
+    #[inline]
+    pub fn cold_value(&self) -> Option<&Arc<ColdValue>> {
+        match self.0.object()? {
+            Object::Cold(value) => Some(value),
+            _ => None,
+        }
+    }
+
+    /// The name of the value's type, for which nothing is read.
+    #[must_use]
+    pub fn type_name(&self) -> &'static str {
+        match self.cold_value() {
+            Some(cold) => TYPE_NAMES[usize::from(cold.locator().type_number)],
+            None => self.value().type_name(),
+        }
+    }
+
+    /// Reads the value of a stub, so that looking at it neither waits nor fails.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    #[inline]
+    pub fn load(&self) -> Result<(), Unreadable> {
+        match self.cold_value().map(|it| it.load(self.key())) {
+            Some(Err(error)) => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Entry::memory_bytes`], as if the value were not on disk. Reads it.
+    #[must_use]
+    pub fn loaded_bytes(&self) -> usize {
+        match self.cold_value() {
+            Some(_) => self.thawed().memory_bytes(),
+            None => self.memory_bytes(),
+        }
+    }
+
+    /// An equal entry whose value is at hand. Unlike after [`Entry::load`], a stub does not keep it.
+    ///
+    /// # Errors
+    /// It cannot be read.
+    pub fn read_once(&self) -> Result<Cow<'_, Self>, Unreadable> {
+        let Some(cold) = self.cold_value() else {
+            return Ok(Cow::Borrowed(self));
+        };
+        let value = cold.store.load(self.key(), cold.locator())?;
+        Ok(Cow::Owned(Self::new(
+            self.key(),
+            NewValue::Same(&value),
+            self.expires_at_ms(),
+            self.stamp(),
+        )))
+    }
+
+    /// An equal entry that is no stub.
+    #[cold]
+    pub(crate) fn thawed(&self) -> Self {
+        Self::new(
+            self.key(),
+            NewValue::Same(self),
+            self.expires_at_ms(),
+            self.stamp(),
+        )
+    }
+
+    /// The entry that has the value: this one, unless it is a stub.
+    #[inline]
+    pub(super) fn holder(&self) -> &Self {
+        self.cold_value().map_or(self, |cold| self.loaded(cold))
+    }
+
+    #[cold]
+    #[inline(never)]
+    pub(super) fn loaded_value(&self) -> ValueRef<'_> {
+        self.holder().value()
+    }
+
+    #[cold]
+    fn loaded<'a>(&self, cold: &'a ColdValue) -> &'a Self {
+        cold.load(self.key())
+            .unwrap_or_else(|error| cold.store.give_up(error))
+    }
+}

@@ -1,0 +1,197 @@
+//! [`ColdRecords`]: the cold keys of a segment in one block, the same in memory and in checkpoints.
+//!
+//! ```text
+//! records = what all keys begin with | record*
+//! record  = rest of the key | flags u8 | fingerprint u8 | version u32 | id u32 | size u16 or u32
+//!         | [expiry i64]
+//! ```
+//!
+//! Strings follow their length in LEB128. A search reads the block from its start, which takes far
+//! less time than the disk does, and needs no index.
+
+use std::ops::Range;
+
+use crate::codec::{Reader, put_bytes};
+use crate::cold::{Locator, TYPE_NAMES};
+
+const TYPE_MASK: u8 = 0x3f;
+const LARGE: u8 = 0x40;
+const EXPIRES: u8 = 0x80;
+
+#[derive(Clone, Default)]
+pub(super) struct ColdRecords {
+    bytes: Box<[u8]>,
+    len: usize,
+}
+
+/// A cold key.
+#[derive(Clone, Copy)]
+pub(super) struct ColdRecord<'a> {
+    /// In two parts.
+    pub(super) key: [&'a [u8]; 2],
+    pub(super) version: u32,
+    pub(super) expires_at_ms: Option<i64>,
+    pub(super) locator: Locator,
+}
+
+impl ColdRecords {
+    /// `None` if the bytes are malformed.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let mut this = Self {
+            bytes: bytes.into(),
+            len: 0,
+        };
+        let (len, end) = this
+            .placed()
+            .fold((0, 0), |(len, _), it| (len + 1, it.0.end));
+        this.len = len;
+        (len > 0 && end == bytes.len()).then_some(this)
+    }
+
+    /// Packs records whose keys all begin with `shared`.
+    pub(super) fn of<'a>(shared: &[u8], records: impl Iterator<Item = ColdRecord<'a>>) -> Self {
+        let (mut bytes, mut len) = (Vec::new(), 0);
+        put_bytes(&mut bytes, shared);
+        for record in records {
+            record.put(shared.len(), &mut bytes);
+            len += 1;
+        }
+        // Shrinking in place would leave the allocation as large as it was.
+        Self {
+            bytes: bytes[..].into(),
+            len,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// What all keys begin with.
+    pub(super) fn shared(&self) -> &[u8] {
+        Reader::new(&self.bytes).string().unwrap_or_default()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = ColdRecord<'_>> {
+        self.placed().map(|it| it.1)
+    }
+
+    /// Adds a key that is not there.
+    pub(super) fn insert(&mut self, record: ColdRecord<'_>) {
+        let (key, shared) = (record.whole_key(), self.shared());
+        let common = key.iter().zip(shared).take_while(|(a, b)| a == b).count();
+        if self.len == 0 || common < shared.len() {
+            let shared = if self.len == 0 { &key } else { &key[..common] };
+            *self = Self::of(shared, self.iter().chain([record]));
+            return;
+        }
+        let (mut bytes, mut added) = (
+            std::mem::take(&mut self.bytes).into_vec(),
+            Vec::with_capacity(64),
+        );
+        record.put(common, &mut added);
+        bytes.reserve_exact(added.len());
+        bytes.extend_from_slice(&added);
+        (self.bytes, self.len) = (bytes.into(), self.len + 1);
+    }
+
+    /// Removes the record at a place that [`ColdRecords::find`] has returned.
+    pub(super) fn remove(&mut self, place: Range<usize>) {
+        self.bytes = [&self.bytes[..place.start], &self.bytes[place.end..]]
+            .concat()
+            .into();
+        self.len -= 1;
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Option<(Range<usize>, ColdRecord<'_>)> {
+        let mut reader = Reader::new(&self.bytes);
+        let shared = reader.string().ok()?;
+        let wanted = key.strip_prefix(shared)?;
+        loop {
+            let (start, rest) = (reader.at(), reader.string().ok()?);
+            if rest.last() == wanted.last() && rest == wanted {
+                let record = ColdRecord::take([shared, rest], &mut reader)?;
+                return Some((start..reader.at(), record));
+            }
+            let [flags] = reader.array().ok()?;
+            let has = |flag| usize::from(flags & flag != 0);
+            reader.range(11 + 2 * has(LARGE) + 8 * has(EXPIRES)).ok()?;
+        }
+    }
+
+    fn placed(&self) -> impl Iterator<Item = (Range<usize>, ColdRecord<'_>)> {
+        let mut reader = Reader::new(&self.bytes);
+        let shared = reader.string().ok();
+        std::iter::from_fn(move || {
+            let start = reader.at();
+            let record = ColdRecord::take([shared?, reader.string().ok()?], &mut reader)?;
+            Some((start..reader.at(), record))
+        })
+    }
+}
+
+impl<'a> ColdRecord<'a> {
+    pub(super) fn whole_key(&self) -> smallvec::SmallVec<[u8; 64]> {
+        let mut key = smallvec::SmallVec::from_slice(self.key[0]);
+        key.extend_from_slice(self.key[1]);
+        key
+    }
+
+    fn put(&self, shared_len: usize, out: &mut Vec<u8>) {
+        let Locator {
+            id,
+            bytes,
+            fingerprint,
+            type_number,
+        } = self.locator;
+        let (large, width) = if bytes > u16::MAX.into() {
+            (LARGE, 4)
+        } else {
+            (0, 2)
+        };
+        put_bytes(out, &self.whole_key()[shared_len..]);
+        out.extend([
+            type_number | large | self.expires_at_ms.map_or(0, |_| EXPIRES),
+            fingerprint,
+        ]);
+        out.extend_from_slice(&self.version.to_le_bytes());
+        out.extend_from_slice(&id.to_le_bytes());
+        out.extend_from_slice(&bytes.to_le_bytes()[..width]);
+        if let Some(at_ms) = self.expires_at_ms {
+            out.extend_from_slice(&at_ms.to_le_bytes());
+        }
+    }
+
+    #[inline]
+    fn take(key: [&'a [u8]; 2], reader: &mut Reader<'_>) -> Option<Self> {
+        let [flags, fingerprint] = reader.array().ok()?;
+        let version = u32::from_le_bytes(reader.array().ok()?);
+        let id = u32::from_le_bytes(reader.array().ok()?);
+        let bytes = match flags & LARGE {
+            0 => u16::from_le_bytes(reader.array().ok()?).into(),
+            _ => u32::from_le_bytes(reader.array().ok()?),
+        };
+        let expires_at_ms = match flags & EXPIRES {
+            0 => None,
+            _ => Some(i64::from_le_bytes(reader.array().ok()?)),
+        };
+        let type_number =
+            Some(flags & TYPE_MASK).filter(|it| usize::from(*it) < TYPE_NAMES.len())?;
+        let locator = Locator {
+            id,
+            bytes,
+            fingerprint,
+            type_number,
+        };
+        Some(Self {
+            key,
+            version,
+            expires_at_ms,
+            locator,
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Waits for the values on disk that the next requests need, while the thread serves other clients.
+
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::group::{NodeTier, ROOT_GROUP};
+use bailiwick_cluster::proposal::Target;
+use bailiwick_cluster::routing::Route;
+use bailiwick_frame::Args;
+use bailiwick_keyspace::parse_canonical_int;
+use bailiwick_state_machine::commands::{CommandError, lookup};
+use bailiwick_state_machine::state::tier::NeededValues;
+use tokio::sync::oneshot;
+
+use super::{Step, Stop};
+use crate::connection::Connection;
+
+/// Interval for looking whether enough values have gone to disk.
+const LOOK_AGAIN: Duration = Duration::from_millis(1);
+
+/// The first request of a batch whose values have not been read.
+pub(in crate::connection) struct Unfetched {
+    at: usize,
+    /// Set if they cannot be.
+    refusal: Option<CommandError>,
+}
+
+/// The values that some requests need.
+#[derive(Default)]
+pub(super) struct Fetched {
+    values: NeededValues,
+    /// The request of each stub.
+    requests: Vec<usize>,
+    /// True if any of them may add data.
+    may_grow: bool,
+}
+
+impl Connection {
+    /// Whether values have to be read before this request runs.
+    #[inline]
+    pub(super) fn lacks_values(&self, at: usize) -> bool {
+        self.unfetched.as_ref().is_some_and(|it| it.at <= at)
+    }
+
+    /// Finds the cold values of the requests from `first` on, as many as are read at once. They stay in
+    /// memory while the result is held.
+    pub(super) fn find_cold_values(&mut self, first: usize) -> Option<Box<Fetched>> {
+        self.unfetched = None;
+        let (core, request) = (
+            &self.guard.worker.node.core,
+            &self.proposal.as_ref()?.request,
+        );
+        let (groups, routes) = (core.group_replicas.all(), core.routes());
+        let (mut fetched, mut database, mut locked) =
+            (Fetched::default(), self.session.database, None);
+        let mut is_last = !self.session.is_authenticated;
+        for at in first..request.requests.len() {
+            if at > first && (is_last || fetched.values.is_full()) {
+                self.unfetched = Some(Box::new(Unfetched { at, refusal: None }));
+                break;
+            }
+            let args = request.args(at);
+            let Ok(command) = lookup(args) else { continue };
+            // The next requests may be of another user.
+            is_last |= matches!(command.name, "auth" | "hello" | "reset");
+            if is_last || self.session.user.denies(command, args).is_some() {
+                continue;
+            }
+            if command.name == "select" {
+                database = parse_canonical_int(args.arg(1)).map_or(database, |it| it as usize);
+            }
+            let id = match routes.as_ref().map(|it| it.of(&command, args)) {
+                None => ROOT_GROUP,
+                Some(Route::To(Target::Group(id))) => id,
+                Some(_) => continue,
+            };
+            locked.take_if(|(group, _)| *group != id);
+            let lock = || {
+                (
+                    id,
+                    groups
+                        .get(&id)
+                        .filter(|it| it.has_cold_values())
+                        .and_then(|it| it.state_unless_held()),
+                )
+            };
+            if let (_, Some(state)) = locked.get_or_insert_with(lock) {
+                fetched
+                    .values
+                    .add(&state.keyspace, database, &command, args);
+                fetched.may_grow |= command.may_grow();
+                fetched.requests.resize(fetched.values.stubs.len(), at);
+            }
+        }
+        core.group_replicas.tier().count_request(&fetched.values);
+        let has_to_wait = fetched.may_grow && core.group_replicas.lags_in_spilling();
+        (has_to_wait || !fetched.requests.is_empty()).then(|| Box::new(fetched))
+    }
+
+    /// Reads what [`Connection::find_cold_values`] has found, once there is memory for it.
+    pub(super) async fn fetch_values(&mut self, first: usize, fetched: &Fetched) {
+        let replicas = &self.guard.worker.node.core.group_replicas;
+        let takes_memory = fetched.may_grow || fetched.values.unread().next().is_some();
+        let until = Instant::now() + replicas.tuning().request_timeout;
+        while takes_memory && replicas.lags_in_spilling() && Instant::now() < until {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        let (token, dropped) = oneshot::channel::<()>();
+        replicas.tier().fetch(fetched.values.unread(), token);
+        let _nothing_is_sent = dropped.await;
+        if let Some((stub, error)) = fetched.values.first_failure() {
+            // An earlier request may replace the value.
+            let at = fetched.requests[stub];
+            let refusal = (at == first).then(|| NodeTier::refusal(error));
+            self.unfetched = Some(Box::new(Unfetched { at, refusal }));
+        }
+    }
+
+    /// Deals with a request that [lacks values](Connection::lacks_values).
+    #[cold]
+    pub(super) fn step_unfetched(&mut self, args: Args<'_>, out: &mut Vec<u8>) -> Step {
+        let Some(error) = self.unfetched.as_mut().and_then(|it| it.refusal.take()) else {
+            return Step::Before(Stop::Propose);
+        };
+        self.break_transaction();
+        self.refuse(&error, args, out);
+        Step::On
+    }
+}

@@ -1,0 +1,42 @@
+//! Values that cannot go to disk, or are damaged there.
+
+use super::{Problem, Severity};
+use crate::node::tier_report::TierReport;
+use crate::status::snapshot::ClusterStatus;
+use crate::status::text::size;
+
+pub(super) fn problems(status: &ClusterStatus) -> impl Iterator<Item = Problem> {
+    let texts = reports(status).flat_map(|(id, it)| {
+        let failure = it.failure.as_ref().map(|why| {
+            format!("Node {id} cannot move values to disk: {why}. Make room there, or remove keys.")
+        });
+        let damage = it.damage.as_ref().map(|what| {
+            format!(
+                "On node {id}, {what}. Check its disk, and delete, overwrite or restore the key."
+            )
+        });
+        failure.into_iter().chain(damage)
+    });
+    texts.map(|it| Severity::Warning.says(it))
+}
+
+/// One line with the sums over all nodes.
+pub(super) fn summary(status: &ClusterStatus) -> Option<String> {
+    let slowest_us = reports(status).map(|it| it.1.read_p99_us).max()?;
+    let sum = |of: fn(&TierReport) -> u64| reports(status).map(|it| of(it.1)).sum::<u64>();
+    Some(format!(
+        "Disk tier: {} values with {}, on all nodes together. {} hits in memory, {} misses; 99 % of reads within {} ms.",
+        sum(|it| it.values),
+        size(sum(|it| it.value_bytes)),
+        sum(|it| it.hits),
+        sum(|it| it.misses),
+        slowest_us as f64 / 1000.0
+    ))
+}
+
+fn reports(status: &ClusterStatus) -> impl Iterator<Item = (u64, &TierReport)> {
+    status
+        .nodes
+        .iter()
+        .filter_map(|it| Some((it.id, it.report.as_ref()?.tier.as_ref()?)))
+}

@@ -1,0 +1,168 @@
+//! [`Holders`]: who needs each value on disk.
+//!
+//! *Invariant: an id is given out again only after its value was removed, and that only while nothing
+//! in memory retains it and no pin has it.*
+
+use std::sync::{Arc, Weak};
+
+use bailiwick_keyspace::Locator;
+use parking_lot::Mutex;
+
+/// The count of an id without a value.
+const FREE: u8 = u8::MAX;
+/// A count that has got here stays, and so does its value until the next start.
+const COUNTLESS: u8 = FREE - 1;
+/// Ids are added, and examined, this many at a time.
+const STEP_IDS: usize = 4096;
+
+/// The values that something in memory retains.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TierUsage {
+    pub values: u64,
+    pub bytes: u64,
+    /// The size of all that were given up since the start.
+    pub released_bytes: u64,
+}
+
+/// Keeps the values that a checkpoint names, until it is dropped.
+pub struct CheckpointPin {
+    /// All ids below it are kept.
+    floor: u32,
+    bits: Mutex<Vec<u64>>,
+    /// [`TierUsage::released_bytes`] when it was made.
+    pub released_bytes: u64,
+}
+
+pub(super) struct Holders {
+    /// The number of holders, by id.
+    counts: Vec<u8>,
+    /// No id below it is free.
+    first_free: usize,
+    pins: Vec<Weak<CheckpointPin>>,
+    pub(super) usage: TierUsage,
+}
+
+impl CheckpointPin {
+    /// The caller must retain them meanwhile.
+    pub(super) fn add(&self, values: impl Iterator<Item = Locator>) {
+        let mut bits = self.bits.lock();
+        for Locator { id, .. } in values {
+            let word = id as usize / 64;
+            if word >= bits.len() {
+                bits.resize(word + 1, 0);
+            }
+            bits[word] |= 1 << (id % 64);
+        }
+    }
+
+    /// Whether the checkpoint names no value.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.floor == 0 && self.bits.lock().is_empty()
+    }
+}
+
+impl Holders {
+    /// All ids below `end` may have values.
+    pub(super) fn with_leftovers(end: u32) -> Self {
+        let counts = vec![0; end.max(1) as usize];
+        Self {
+            first_free: counts.len(),
+            counts,
+            pins: Vec::new(),
+            usage: TierUsage::default(),
+        }
+    }
+
+    pub(super) fn end(&self) -> u32 {
+        self.counts.len() as u32
+    }
+
+    /// The lowest free id, which retaining it takes, and the end of all.
+    pub(super) fn next_id(&mut self) -> Option<(u32, u32)> {
+        let len = self.counts.len();
+        let skipped = self.counts[self.first_free..]
+            .iter()
+            .position(|it| *it == FREE);
+        self.first_free = skipped.map_or(len, |it| self.first_free + it);
+        if skipped.is_none() {
+            u32::try_from(len + STEP_IDS).ok()?;
+            if len + STEP_IDS > self.counts.capacity() {
+                self.counts.reserve_exact(STEP_IDS + len / 8);
+            }
+            self.counts.resize(len + STEP_IDS, FREE);
+        }
+        Some((self.first_free as u32, self.end()))
+    }
+
+    pub(super) fn retain(&mut self, value: Locator) {
+        match &mut self.counts[value.id as usize] {
+            count @ (0 | &mut FREE) => {
+                *count = 1;
+                self.usage.values += 1;
+                self.usage.bytes += u64::from(value.bytes);
+            }
+            count => *count = COUNTLESS.min(*count + 1),
+        }
+    }
+
+    pub(super) fn release(&mut self, value: Locator) {
+        let count = &mut self.counts[value.id as usize];
+        assert!(
+            !matches!(*count, 0 | FREE),
+            "value {} has no holder",
+            value.id
+        );
+        *count -= u8::from(*count != COUNTLESS);
+        if *count == 0 {
+            self.usage.values -= 1;
+            self.usage.bytes -= u64::from(value.bytes);
+            self.usage.released_bytes += u64::from(value.bytes);
+        }
+    }
+
+    pub(super) fn pin(&mut self, keeps_all: bool) -> Arc<CheckpointPin> {
+        let floor = if keeps_all && self.end() > 1 {
+            self.end()
+        } else {
+            0
+        };
+        let released_bytes = self.usage.released_bytes;
+        let pin = Arc::new(CheckpointPin {
+            floor,
+            bits: Mutex::default(),
+            released_bytes,
+        });
+        self.pins.retain(|it| it.strong_count() > 0);
+        self.pins.push(Arc::downgrade(&pin));
+        pin
+    }
+
+    /// Examines the next ids. Returns those that can be removed, and counts those that only pins keep.
+    pub(super) fn unneeded(&self, from: &mut u32, pinned: &mut u64) -> Vec<u32> {
+        let ids = *from..from.saturating_add(STEP_IDS as u32).min(self.end());
+        *from = ids.end;
+        let mut ids = Vec::from_iter(ids.filter(|id| self.counts[*id as usize] == 0));
+        let unheld = ids.len();
+        for pin in self.pins.iter().filter_map(Weak::upgrade) {
+            let bits = pin.bits.lock();
+            let has = |id: u32| {
+                bits.get(id as usize / 64)
+                    .is_some_and(|it| it >> (id % 64) & 1 == 1)
+            };
+            ids.retain(|id| *id >= pin.floor && !has(*id));
+        }
+        *pinned += (unheld - ids.len()) as u64;
+        ids
+    }
+
+    pub(super) fn free(&mut self, id: u32) {
+        let count = std::mem::replace(&mut self.counts[id as usize], FREE);
+        assert_eq!(count, 0, "value {id} was removed while it was needed");
+        self.first_free = self.first_free.min(id as usize);
+    }
+
+    pub(super) fn is_free(&self, id: u32) -> bool {
+        self.counts[id as usize] == FREE
+    }
+}

@@ -1,0 +1,297 @@
+//! A replica that spills, crashes and sweeps at random must stay equal to one that has no disk.
+
+use std::sync::Arc;
+
+use bailiwick_frame::{Protocol, RequestBuf};
+use bailiwick_keyspace::{AccessClock, AccessPolicy};
+use bailiwick_replication::{GroupId, Level};
+
+use super::{CheckpointPin, MemoryFiles, NeededValues, SpillGoal, Tier};
+use crate::commands::{ScriptInput, lookup};
+use crate::state::testing::restored;
+use crate::state::{EntryHead, FrozenState, Restorer, State, execute_single};
+
+/// `K` and `J` stand for keys, and `N` for a number.
+const COMMANDS: &[&str] = &[
+    "SET K vN",
+    "SET K N",
+    "SET K vN PX N",
+    "SET K N GET",
+    "MSET K a J b",
+    "INCR K",
+    "APPEND K N",
+    "GETDEL K",
+    "GETEX K",
+    "GETEX K PX N",
+    "DEL K",
+    "PEXPIRE K N",
+    "PERSIST K",
+    "RENAME K J",
+    "COPY K J",
+    "MOVE K 1",
+    "HSET K N N",
+    "HPEXPIRE K N FIELDS 1 N",
+    "RPUSH K N",
+    "LMOVE K J LEFT RIGHT",
+    "SADD K N",
+    "SPOP K",
+    "ZADD K N N",
+    "ZUNIONSTORE K 1 J",
+    "XADD K * a N",
+    "SET K N NX FENCE",
+    "SWAPDB 0 1",
+    "EVAL return(redis.call('dump','K')) 0",
+    "EVAL return(redis.call('scan',0,'type','hash')) 0",
+];
+
+/// A state with a tier, its last checkpoint, and the log after that.
+struct TieredReplica {
+    state: State,
+    files: Arc<MemoryFiles>,
+    checkpoint: Vec<Vec<u8>>,
+    pin: Option<Arc<CheckpointPin>>,
+    log: Vec<String>,
+}
+
+/// An empty line removes expired keys.
+fn run(state: &mut State, line: &str) -> Vec<u8> {
+    let (is_new, seed) = (state.applied.0 == 0, state.applied.0);
+    let head = EntryHead {
+        level: Level::CURRENT,
+        time_ms: state.time_ms + 1,
+        seed,
+    };
+    let request = RequestBuf::of(line.split(' ').map(str::as_bytes));
+    let (_, reply) = execute_single(
+        state,
+        head,
+        ScriptInput::NONE,
+        Protocol::Resp2,
+        |it| match line {
+            _ if is_new => it.genesis(2, 7, GroupId(0)),
+            "" => it.expire(100),
+            _ => it.command(0, request.get(0)),
+        },
+    );
+    drop(state.keyspace.take_garbage());
+    reply
+}
+
+impl TieredReplica {
+    fn new() -> Self {
+        let files = Arc::<MemoryFiles>::default();
+        let state = State::with_tier(Tier::open(files.clone(), true, Arc::default()).ok());
+        let mut this = Self {
+            state,
+            files,
+            checkpoint: Vec::new(),
+            pin: None,
+            log: Vec::new(),
+        };
+        this.run("");
+        this.save();
+        this
+    }
+
+    fn tier(&self) -> Arc<Tier> {
+        self.state.tier.clone().unwrap()
+    }
+
+    fn run(&mut self, line: &str) -> Vec<u8> {
+        self.log.push(line.to_owned());
+        run(&mut self.state, line)
+    }
+
+    fn spill_all(&mut self) {
+        self.tier().limit_loading(0);
+        self.state.spill_while_loading(AccessPolicy::default());
+        self.tier().limit_loading(u64::MAX);
+    }
+
+    fn save(&mut self) {
+        self.pin = Some(self.tier().pin(false));
+        (self.checkpoint, self.log) = Default::default();
+        let mut writer = FrozenState::of(&self.state)
+            .into_writer()
+            .leaving_cold_values(self.pin.clone());
+        let mut sink = |block: &[u8]| {
+            self.checkpoint.push(block.to_vec());
+            Ok(())
+        };
+        while writer.step(3, &mut sink).unwrap() {}
+    }
+
+    fn crash(&mut self) {
+        let left = self.files.0.lock().clone();
+        self.files = Arc::new(MemoryFiles(left.into()));
+        let tier = Tier::open(self.files.clone(), true, Arc::default()).unwrap();
+        self.pin = Some(tier.pin(true));
+        let mut restorer = Restorer::new().with_tier(Some(tier));
+        self.checkpoint
+            .iter()
+            .for_each(|it| restorer.block(it).unwrap());
+        self.state = restorer.finish().unwrap();
+        self.log
+            .iter()
+            .for_each(|it| drop(run(&mut self.state, it)));
+    }
+}
+
+#[test]
+fn no_reply_depends_on_what_is_cold_and_no_value_is_lost_or_left() {
+    for seed in 0..12 {
+        let (mut random, keys) = (
+            fastrand::Rng::with_seed(seed),
+            [20, 1500][seed as usize % 2],
+        );
+        let (mut plain, mut tiered, mut step) = (State::empty(), TieredReplica::new(), None);
+        let mut frozen = (FrozenState::of(&tiered.state), 0);
+        run(&mut plain, "");
+        for _ in 0..3000 {
+            let mut key = || format!("{}:{}", ["k", "key"][random.usize(..2)], random.u32(..keys));
+            let (one, other, number) = (key(), key(), random.u32(1..300).to_string());
+            let words = COMMANDS
+                .get(random.usize(..=COMMANDS.len()))
+                .unwrap_or(&"")
+                .split(' ');
+            let words = words.map(|word| match word {
+                "K" => one.clone(),
+                "J" => other.clone(),
+                "N" | "vN" => word.replace('N', &number),
+                _ => word.replace("'K'", &format!("'{one}'")),
+            });
+            let (line, tier) = (Vec::from_iter(words).join(" "), tiered.tier());
+            assert_eq!(
+                tiered.run(&line),
+                run(&mut plain, &line),
+                "seed {seed}: {line}"
+            );
+            match (random.u32(..400), step.take()) {
+                // Commands run between the parts of a step.
+                (0..100, None) => {
+                    let (has_room, clock) = (random.bool(), &AccessClock::default());
+                    let goal = SpillGoal {
+                        excess_bytes: random.u64(..9000),
+                        may_write: true,
+                        has_room,
+                        clock,
+                    };
+                    step.insert(tier.walk().plan(&tier, &tiered.state, goal))
+                        .use_disk(&tier)
+                        .unwrap();
+                }
+                (0..200, Some(step)) => step.apply(&mut tiered.state.keyspace),
+                (200..203, _) => tiered.save(),
+                (203, _) => tiered.crash(),
+                (204..210, _) => drop(tier.sweep(|| true).unwrap()),
+                (210, _) => {
+                    let (old, digest) = std::mem::replace(
+                        &mut frozen,
+                        (FrozenState::of(&tiered.state), plain.digest_of_keys()),
+                    );
+                    let (mut writer, mut restorer) = (old.into_writer(), Restorer::new());
+                    while writer
+                        .step(9, |it| restorer.block(it).map_err(std::io::Error::other))
+                        .unwrap()
+                    {}
+                    assert_eq!(
+                        restorer.finish().unwrap().digest_of_keys(),
+                        digest,
+                        "seed {seed}"
+                    );
+                    tiered.state.check_invariants();
+                }
+                (_, kept) => step = kept,
+            }
+        }
+        assert!(
+            tiered.tier().usage().values > u64::from(keys) / 4,
+            "seed {seed}"
+        );
+        assert_eq!(
+            restored(&tiered.state).digest_of_keys(),
+            plain.digest_of_keys(),
+            "seed {seed}"
+        );
+        drop((step, frozen, tiered.run("FLUSHALL")));
+        tiered.save();
+        assert_eq!(tiered.tier().sweep(|| true).unwrap(), 0);
+        assert_eq!(tiered.files.0.lock().len(), 1, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_cold_key_of_16_bytes_takes_at_most_32_and_its_checkpoint_has_no_value() {
+    let (mut replica, mut random, keys) =
+        (TieredReplica::new(), fastrand::Rng::with_seed(1), 20_000);
+    for _ in 0..keys {
+        replica.run(&format!(
+            "SET doc:{:012x} {}",
+            random.u64(..1 << 48),
+            "v".repeat(100)
+        ));
+    }
+    replica.spill_all();
+    replica.save();
+    for _ in 0..2 {
+        // One more byte counts the holders.
+        assert!(
+            replica.state.memory_bytes() <= 31 * keys,
+            "{}",
+            replica.state.memory_bytes()
+        );
+        replica.crash();
+    }
+    assert!(replica.checkpoint.concat().len() <= 31 * keys);
+}
+
+#[test]
+fn commands_that_are_not_fetched_for_need_no_value_and_damage_is_named() {
+    let mut replica = TieredReplica::new();
+    for line in [
+        "SET a 1",
+        "SET a 1 XX KEEPTTL",
+        "SETNX a 1",
+        "SETEX a 9 1",
+        "MSET a 1",
+        "MSETNX a 1",
+        "DEL a",
+        "UNLINK a",
+        "PEXPIRE a 1",
+        "EXPIRE a 0",
+        "PERSIST a",
+        "TYPE a",
+        "TTL a",
+        "EXISTS a",
+        "GET a",
+    ] {
+        replica.run("SET a value PX 2");
+        replica.spill_all();
+        replica
+            .files
+            .0
+            .lock()
+            .values_mut()
+            .for_each(|it| it[0] = 0xee);
+        let (request, mut needed) = (
+            RequestBuf::of(line.split(' ').map(str::as_bytes)),
+            NeededValues::default(),
+        );
+        needed.add(
+            &replica.state.keyspace,
+            0,
+            &lookup(request.get(0)).unwrap(),
+            request.get(0),
+        );
+        assert_eq!(needed.stubs.len(), usize::from(line == "GET a"), "{line}");
+        match needed.stubs.first() {
+            Some(stub) => assert!(
+                stub.load()
+                    .unwrap_err()
+                    .0
+                    .ends_with("its checksum is wrong")
+            ),
+            None => drop([line, "", "", ""].map(|it| replica.run(it))),
+        }
+    }
+}
