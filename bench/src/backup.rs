@@ -66,7 +66,7 @@ pub(crate) fn run(args: &BackupArgs) -> Result<()> {
         1,
         &["nodes", "pipeline", "SET/s", "with backup", "rate", "p99"],
     );
-    let (alone, address) = start(args, &directory.path().join("alone"))?;
+    let (alone, address) = start_on(&args.sampling, &directory.path().join("alone"), &[])?;
     costs(&args.sampling, &[address], &target, &mut table)?;
     alone.kill();
     let mut cluster = Cluster::start(&args.sampling.node, &[])?;
@@ -158,7 +158,7 @@ fn is_safe(node: SocketAddr) -> Result<bool> {
 
 fn restores(args: &BackupArgs, directory: &Path, target: &str) -> Result<Table> {
     let (data, restored) = (directory.join("full"), directory.join("restored"));
-    let (node, address) = start(args, &data)?;
+    let (node, address) = start_on(&args.sampling, &data, &[])?;
     LoadSpec::at_random(address, 50, Mix::Set, (args.restore_keys, 1024)).fill()?;
     set_target(&[address], target)?;
     let keys = Admin::connect(address)?.ask(&["DBSIZE"])?;
@@ -166,7 +166,10 @@ fn restores(args: &BackupArgs, directory: &Path, target: &str) -> Result<Table> 
     let mut table = Table::new(0, &["start s", "restore s", "ratio"]);
     for _ in 0..3 {
         let began = Instant::now();
-        let (node, start_s) = (start(args, &data)?.0, began.elapsed().as_secs_f64());
+        let (node, start_s) = (
+            start_on(&args.sampling, &data, &[])?.0,
+            began.elapsed().as_secs_f64(),
+        );
         node.kill();
         let (began, mut tool) = (Instant::now(), Command::new(args.sampling.node.path()));
         tool.args(["restore", target, "--data"])
@@ -174,7 +177,7 @@ fn restores(args: &BackupArgs, directory: &Path, target: &str) -> Result<Table> 
             .stderr(Stdio::null());
         ensure!(tool.status()?.success(), "the restore has failed");
         let restore_s = began.elapsed().as_secs_f64();
-        let (node, address) = start(args, &restored)?;
+        let (node, address) = start_on(&args.sampling, &restored, &[])?;
         ensure!(
             Admin::connect(address)?.ask(&["DBSIZE"])? == keys,
             "the restore lacks keys"
@@ -191,14 +194,19 @@ fn restores(args: &BackupArgs, directory: &Path, target: &str) -> Result<Table> 
 }
 
 /// Starts a node on a directory that outlives it, and waits until it has loaded.
-fn start(args: &BackupArgs, data: &Path) -> Result<(Process, SocketAddr)> {
+pub(crate) fn start_on(
+    args: &Sampling,
+    data: &Path,
+    flags: &[&str],
+) -> Result<(Process, SocketAddr)> {
     let (address, mut command) = (
         TcpListener::bind("127.0.0.1:0")?.local_addr()?,
-        args.sampling.node.command(),
+        args.node.command(),
     );
     command
         .args(["--port", &address.port().to_string(), "--data"])
-        .arg(data);
+        .arg(data)
+        .args(flags);
     let mut process = Process::spawn("bailiwick", command, &data.with_extension("log"))?;
     let answers = || {
         Admin::connect(address)

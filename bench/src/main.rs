@@ -71,6 +71,7 @@ mod stats;
 mod summary;
 mod target;
 mod template;
+mod tier;
 mod timed;
 mod tls;
 mod transactions;
@@ -120,6 +121,8 @@ enum Command {
     Feeds(feeds::FeedsArgs),
     /// What a tenant far beyond its MAXOPS and MAXMEMORY does to its neighbour
     Limits(limits::LimitsArgs),
+    /// Reads, space and restart with many times maxmemory on disk
+    Tier(tier::TierArgs),
     /// How long writes wait when the leader of three nodes is killed
     Failover(failover::FailoverArgs),
     /// Throughput of three nodes while a follower that missed writes catches up
@@ -214,6 +217,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::FieldExpiry(args) => field_expiry::run(args),
         Command::Feeds(args) => feeds::run(args),
         Command::Limits(args) => limits::run(args),
+        Command::Tier(args) => tier::run(args),
         Command::Failover(args) => failover::run(args),
         Command::Catchup(args) => catchup::run(args),
         Command::Grow(args) => grow::run(args),

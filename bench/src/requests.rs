@@ -40,6 +40,8 @@ pub(crate) enum KeyOrder {
     Random,
     /// 0, 1, 2 and so on, which fills a server with each key once.
     Sequential,
+    /// Key `n` with a probability of about `1 / n^0.99`, as in YCSB.
+    Zipf,
 }
 
 /// What the requests look like.
@@ -177,6 +179,12 @@ impl Content {
     pub(crate) fn pick_key(&mut self) -> u64 {
         match self.shape.order {
             KeyOrder::Random => self.random.below(self.shape.keys),
+            KeyOrder::Zipf => {
+                // The inverse of the integral of that, from a half on.
+                let [low, high] = [0.5, self.shape.keys as f64 + 0.5].map(|it| it.powf(0.01));
+                let share = self.random.below(1 << 52) as f64 / (1u64 << 52) as f64;
+                (((low + share * (high - low)).powi(100) - 0.5) as u64).min(self.shape.keys - 1)
+            }
             KeyOrder::Sequential => {
                 let key = self.next_key;
                 self.next_key = (key + 1) % self.shape.keys;
