@@ -95,6 +95,13 @@ impl Entry {
         }
     }
 
+    /// The value, if it is a string within the entry, as most are.
+    #[must_use]
+    #[inline(always)]
+    pub fn inline_string(&self) -> Option<&[u8]> {
+        (self.0.kind() == KIND_STRING).then(|| self.0.bytes())
+    }
+
     /// The value, if it is a string in a buffer that can be shared.
     #[must_use]
     #[inline]
@@ -108,7 +115,10 @@ impl Entry {
     /// The value, if it has an allocation of its own.
     #[inline]
     pub(crate) fn separate_object(&self) -> Option<&Object> {
-        self.holder().0.object()
+        match self.0.object()? {
+            Object::Cold(_) => self.holder().0.object(),
+            object => Some(object),
+        }
     }
 
     /// Whether it has clones.

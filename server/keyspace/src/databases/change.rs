@@ -117,7 +117,7 @@ impl Keyspace {
     }
 
     /// Changes a table and updates the totals.
-    #[inline]
+    #[inline(always)]
     pub(super) fn change_table<R>(
         &mut self,
         slot: usize,

@@ -114,16 +114,21 @@ impl<'a> ReadContext<'a> {
     #[inline]
     pub fn count_access(&self, entry: &Entry) {
         let has_changed = match self.keyspace.ledger.has_clocks() {
-            true => self
-                .keyspace
-                .clock_for(entry.key(), self.clock)
-                .touch(entry),
+            true => self.touch_by_rule(entry),
             false => self.clock.touch(entry),
         };
         // A script in the log reads on every replica anyway.
         if has_changed && self.chance.is_none() {
             self.keyspace.read_log.note(self.database, entry);
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn touch_by_rule(&self, entry: &Entry) -> bool {
+        self.keyspace
+            .clock_for(entry.key(), self.clock)
+            .touch(entry)
     }
 
     fn note_miss(&self, key: &[u8]) {

@@ -137,7 +137,7 @@ fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
 }
 
 /// Like [`write_string`], without a copy of a large string.
-#[inline]
+#[inline(always)]
 pub(super) fn write_value(entry: Option<&Entry>, out: &mut Encoder<'_>) -> Outcome {
     match entry.and_then(Entry::shared_string) {
         Some(bytes) => out.bulk_shared(bytes),

@@ -20,6 +20,14 @@ impl<'a> StringRef<'a> {
     /// Returns the string in `entry`; `WRONGTYPE` if it has another type.
     #[inline]
     pub fn of(entry: &'a Entry) -> Result<Self, CommandError> {
+        match entry.inline_string() {
+            Some(bytes) => Ok(Self::Bytes(bytes)),
+            None => Self::of_other(entry),
+        }
+    }
+
+    #[inline(never)]
+    fn of_other(entry: &'a Entry) -> Result<Self, CommandError> {
         match entry.value() {
             ValueRef::Int(number) => Ok(Self::Int(number)),
             ValueRef::String(bytes) => Ok(Self::Bytes(bytes)),

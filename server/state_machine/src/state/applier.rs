@@ -161,13 +161,16 @@ impl<'a> Applier<'a> {
             let first_change = key_changes.is_on().then(|| key_changes.len());
             let outcome = match not_served_by(context.authority, head.level, command, args) {
                 Some(not_served) => Err(CommandError::NotServed(Box::new(not_served))),
-                None => check_writable(context.upstream.mode, command).and_then(|()| {
-                    context.random = next_random(head, &mut ordinal);
-                    match has_limits {
-                        true => limits::run_bounded(context, command, handler, args, out),
-                        false => effects::run(context, command, handler, args, out),
+                None => match check_writable(context.upstream.mode, command) {
+                    Ok(()) => {
+                        context.random = next_random(head, &mut ordinal);
+                        match has_limits {
+                            true => limits::run_bounded(context, command, handler, args, out),
+                            false => effects::run(context, command, handler, args, out),
+                        }
                     }
-                }),
+                    Err(error) => Err(error),
+                },
             };
             if let Some(first_change) = first_change {
                 events::name(command, args, key_changes, first_change);

@@ -31,7 +31,7 @@ use rules::Executed;
 const MAX_FLUSHED_KEYS: usize = 100_000;
 
 /// Runs a writing command unless its prefix is full, and records its effects if they are wanted.
-#[inline]
+#[inline(always)]
 pub(crate) fn run(
     ctx: &mut WriteContext<'_>,
     command: &Command,
