@@ -15,6 +15,8 @@ use crate::sys;
 const BUFFER_BYTES: usize = 256 << 10;
 /// Synced at least this often, so that the log's syncs do not have to wait for gigabytes.
 const SYNC_BYTES: u64 = 32 << 20;
+/// The disk is given its work in steps of this size, so that it writes while the next are made.
+const WRITEBACK_BYTES: u64 = 2 << 20;
 
 /// A checkpoint being written.
 #[derive(Debug)]
@@ -27,6 +29,7 @@ pub struct CheckpointWriter {
     buffer: Vec<u8>,
     encoder: CheckpointEncoder,
     synced: u64,
+    written_back: u64,
 }
 
 impl CheckpointWriter {
@@ -45,6 +48,7 @@ impl CheckpointWriter {
             buffer: head,
             encoder,
             synced: 0,
+            written_back: 0,
         })
     }
 
@@ -86,6 +90,14 @@ impl CheckpointWriter {
         }
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush()?;
+        }
+        let (from, in_file) = (
+            self.written_back,
+            self.encoder.bytes - self.buffer.len() as u64,
+        );
+        self.written_back = in_file - in_file % WRITEBACK_BYTES;
+        if let len @ 1.. = self.written_back - from {
+            sys::start_writeback(self.file(), from, len);
         }
         if self.encoder.bytes - self.synced >= SYNC_BYTES {
             self.file().sync_data()?;

@@ -98,7 +98,8 @@ impl Table {
 
     /// Returns all entries, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = Cow<'_, Entry>> {
-        self.segments.iter().flat_map(|segment| segment.iter())
+        let segments = self.segments.iter().inspect(|it| it.prefetch_all());
+        segments.flat_map(|segment| segment.iter())
     }
 
     /// Returns all entries whose hashes begin with the low `bits` bits of `slice`, in no particular
