@@ -58,13 +58,15 @@ impl ColdKeys {
         (access, bytes): (u32, &[u8]),
         end_id: u32,
     ) -> Option<Self> {
-        let records = ColdRecords::decode(bytes).filter(|it| it.len() <= SEGMENT_MAX_ENTRIES)?;
-        if records.iter().any(|it| it.locator.id >= end_id) {
+        let mut locators = Vec::with_capacity(SEGMENT_MAX_ENTRIES);
+        let records = ColdRecords::decode(bytes, &mut locators)?;
+        if locators.len() > SEGMENT_MAX_ENTRIES || locators.iter().any(|it| it.id >= end_id) {
             return None;
         }
         let mut this = Self::new(store);
         (this.records, this.access) = (records, access);
-        this.store.retain(&mut this.held());
+        // Nothing is parsed in between, so the cache misses of their counts overlap.
+        this.store.retain(&mut locators.into_iter());
         Some(this)
     }
 
@@ -176,10 +178,14 @@ impl ColdKeys {
         self.get(hash, &keys.find(|it| KeyHash::of(it, seed) == hash)?)
     }
 
-    /// The expiries with the hashes of their keys.
-    pub(crate) fn expiries(&self, seed: u64) -> impl Iterator<Item = (i64, KeyHash)> {
-        let records = self.records.iter();
-        records.filter_map(move |it| Some((it.expires_at_ms?, KeyHash::of(&it.whole_key(), seed))))
+    /// Passes on the expiries with the hashes of their keys, and returns the size of all values.
+    pub(crate) fn survey(&self, seed: u64, mut note: impl FnMut(i64, KeyHash)) -> u64 {
+        self.records.iter().fold(0, |bytes, it| {
+            if let Some(at_ms) = it.expires_at_ms {
+                note(at_ms, KeyHash::of(&it.whole_key(), seed));
+            }
+            bytes + u64::from(it.locator.bytes)
+        })
     }
 
     /// The key with this expiry and hash.

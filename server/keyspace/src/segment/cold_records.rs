@@ -35,17 +35,17 @@ pub(super) struct ColdRecord<'a> {
 }
 
 impl ColdRecords {
-    /// `None` if the bytes are malformed.
-    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut this = Self {
+    /// Also collects their locators. `None` if the bytes are malformed.
+    pub(super) fn decode(bytes: &[u8], locators: &mut Vec<Locator>) -> Option<Self> {
+        let mut reader = Reader::new(bytes);
+        let shared = reader.string().ok()?;
+        while !reader.is_done() {
+            locators.push(ColdRecord::take(shared, &mut reader)?.locator);
+        }
+        (!locators.is_empty()).then(|| Self {
             bytes: bytes.into(),
-            len: 0,
-        };
-        let (len, end) = this
-            .placed()
-            .fold((0, 0), |(len, _), it| (len + 1, it.0.end));
-        this.len = len;
-        (len > 0 && end == bytes.len()).then_some(this)
+            len: locators.len(),
+        })
     }
 
     /// Packs records whose keys all begin with `shared`.
@@ -77,7 +77,9 @@ impl ColdRecords {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = ColdRecord<'_>> {
-        self.placed().map(|it| it.1)
+        let mut reader = Reader::new(&self.bytes);
+        let shared = reader.string().ok();
+        std::iter::from_fn(move || ColdRecord::take(shared?, &mut reader))
     }
 
     /// Adds a key that is not there.
@@ -110,27 +112,31 @@ impl ColdRecords {
     pub(super) fn find(&self, key: &[u8]) -> Option<(Range<usize>, ColdRecord<'_>)> {
         let mut reader = Reader::new(&self.bytes);
         let shared = reader.string().ok()?;
-        let wanted = key.strip_prefix(shared)?;
+        let (wanted, mut start) = (key.strip_prefix(shared)?, reader.at());
         loop {
-            let (start, rest) = (reader.at(), reader.string().ok()?);
+            let bytes = self.bytes.get(start..)?;
+            let (rest, tail) = split_key(bytes)?;
             if rest.last() == wanted.last() && rest == wanted {
-                let record = ColdRecord::take([shared, rest], &mut reader)?;
-                return Some((start..reader.at(), record));
+                let mut reader = Reader::new(bytes);
+                let record = ColdRecord::take(shared, &mut reader)?;
+                return Some((start..start + reader.at(), record));
             }
-            let [flags] = reader.array().ok()?;
-            let has = |flag| usize::from(flags & flag != 0);
-            reader.range(11 + 2 * has(LARGE) + 8 * has(EXPIRES)).ok()?;
+            let flags = tail.first()?;
+            let has = |flag: u8| usize::from(flags & flag != 0);
+            start += bytes.len() - tail.len() + 12 + 2 * has(LARGE) + 8 * has(EXPIRES);
         }
     }
+}
 
-    fn placed(&self) -> impl Iterator<Item = (Range<usize>, ColdRecord<'_>)> {
-        let mut reader = Reader::new(&self.bytes);
-        let shared = reader.string().ok();
-        std::iter::from_fn(move || {
-            let start = reader.at();
-            let record = ColdRecord::take([shared?, reader.string().ok()?], &mut reader)?;
-            Some((start..reader.at(), record))
-        })
+/// Splits off the string with which a record begins.
+#[inline(always)]
+fn split_key(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match bytes.split_first()? {
+        (&len @ ..0x80, rest) => rest.split_at_checked(len.into()),
+        _ => {
+            let mut reader = Reader::new(bytes);
+            Some((reader.string().ok()?, &bytes[reader.at()..]))
+        }
     }
 }
 
@@ -166,8 +172,9 @@ impl<'a> ColdRecord<'a> {
         }
     }
 
-    #[inline]
-    fn take(key: [&'a [u8]; 2], reader: &mut Reader<'_>) -> Option<Self> {
+    #[inline(always)]
+    fn take(shared: &'a [u8], reader: &mut Reader<'a>) -> Option<Self> {
+        let key = [shared, reader.string().ok()?];
         let [flags, fingerprint] = reader.array().ok()?;
         let version = u32::from_le_bytes(reader.array().ok()?);
         let id = u32::from_le_bytes(reader.array().ok()?);

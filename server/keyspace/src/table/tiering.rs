@@ -94,11 +94,10 @@ impl Table {
         {
             return keys.stubs().for_each(|it| self.insert(it));
         }
-        keys.expiries(seed)
-            .for_each(|(at_ms, hash)| self.index(at_ms, hash));
+        let bytes = keys.survey(seed, |at_ms, hash| self.index(at_ms, hash));
         self.len += keys.len();
         self.cold_len += keys.len();
-        self.cold_bytes += keys.locators().map(|it| u64::from(it.bytes)).sum::<u64>();
+        self.cold_bytes += bytes;
         self.change_segment(hash, |it| {
             it.set_cold_keys(keys);
             it.fit(seed);
