@@ -156,11 +156,13 @@ impl Keyspace {
         self.partition_tables(prefix).iter().map(Table::len).sum()
     }
 
-    /// Returns the memory used by a partition in bytes.
+    /// Returns the size of a partition in bytes: its memory, and its values that are only on disk.
     #[must_use]
     pub fn partition_bytes(&self, prefix: &[u8]) -> usize {
         let tables = self.partition_tables(prefix).iter();
-        tables.map(Table::memory_bytes).sum()
+        tables
+            .map(|it| it.memory_bytes() + it.cold_totals().1 as usize)
+            .sum()
     }
 
     /// Returns the entry of a key in a partition of any visibility, expired or not.

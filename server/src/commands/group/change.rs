@@ -84,7 +84,7 @@ fn check_room(node: &Node, group: &Group, joiner: NodeId) -> Outcome {
     let bytes = group.memory_bytes();
     let request = RemoteRequest::Room {
         memory_bytes: bytes,
-        disk_bytes: bytes,
+        disk_bytes: bytes + group.tier_figures().map_or(0, |it| it.bytes),
     };
     let reply = node.core.remote.ask(joiner, request, Protocol::Resp2);
     match reply.map(|reply| internal_request::parse(&reply)) {
