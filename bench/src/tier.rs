@@ -5,9 +5,12 @@
 //!
 //! How it fails: like the load, and if a restart lacks keys.
 
+mod disk;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -20,9 +23,11 @@ use crate::report::{Table, figure, times};
 use crate::requests::{KeyOrder, Mix};
 use crate::sampling::Sampling;
 use crate::schedule::Stop;
-use crate::stats::quantile_us;
+use crate::stats::{median, quantile, quantile_us};
 
 const VALUE_BYTES: usize = 1024;
+/// Time that a node gets to finish its checkpoints, and to reclaim space.
+const SETTLING: Duration = Duration::from_secs(15);
 
 /// What to measure.
 #[derive(Debug, clap::Args)]
@@ -38,6 +43,9 @@ pub(crate) struct TierArgs {
     /// The directory of a cgroup for the node with the tier
     #[arg(long)]
     cgroup: Option<PathBuf>,
+    /// Measure only restarts, for which the values need not fit into memory
+    #[arg(long)]
+    restarts_only: bool,
 }
 
 /// Measures and prints the figures.
@@ -51,14 +59,47 @@ pub(crate) fn run(args: &TierArgs) -> Result<()> {
     );
     let directory = args.sampling.node.disk_dir()?;
     let data = directory.path().join("tiered");
-    let (plain, plain_address) = start_on(&args.sampling, &directory.path().join("plain"), &[])?;
     let (node, address) = start_tiered(args, &data)?;
-    let spec = |address, clients, mix, keys| {
-        LoadSpec::at_random(address, clients, mix, (keys, VALUE_BYTES))
-    };
-    for address in [plain_address, address] {
-        spec(address, 50, Mix::Set, args.values).fill()?;
+    spec(address, 50, Mix::Set, args.values).fill()?;
+    if !args.restarts_only {
+        print!("{}", reads(args, &data, address)?.render());
+        churn(args, address)?;
     }
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid()))?;
+    let peak = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
+    println!("peak of resident memory: {}", peak.unwrap_or("").trim());
+    node.kill();
+    for ending in ["a kill", "a shutdown"] {
+        let began = Instant::now();
+        let (node, address) = start_tiered(args, &data)?;
+        println!(
+            "start after {ending}: {} s",
+            figure(began.elapsed().as_secs_f64(), 2)
+        );
+        let mut admin = Admin::connect(address)?;
+        ensure!(
+            admin.ask(&["DBSIZE"])? == args.values.to_string(),
+            "keys are missing"
+        );
+        shut_down(node, &mut admin);
+    }
+    Ok(())
+}
+
+fn shut_down(mut node: Process, admin: &mut Admin) {
+    let _no_reply = admin.ask(&["SHUTDOWN"]);
+    while node.check_alive().is_ok() {
+        thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn spec(address: SocketAddr, clients: usize, mix: Mix, keys: u64) -> LoadSpec {
+    LoadSpec::at_random(address, clients, mix, (keys, VALUE_BYTES))
+}
+
+fn reads(args: &TierArgs, data: &Path, address: SocketAddr) -> Result<Table> {
+    let (plain, plain_address) = start_on(&args.sampling, &data.with_file_name("plain"), &[])?;
+    spec(plain_address, 50, Mix::Set, args.values).fill()?;
     let mut table = Table::new(
         1,
         &[
@@ -110,38 +151,42 @@ pub(crate) fn run(args: &TierArgs) -> Result<()> {
         ]);
     }
     plain.kill();
-    print!("{}", table.render());
+    for (name, threads) in [("the disk, 32 threads", 32), ("the disk, one thread", 1)] {
+        let (values, seconds) = (
+            data.join("checkpoint/group-0/values"),
+            args.sampling.seconds,
+        );
+        let us = disk::read_at_random(&values, threads, Duration::try_from_secs_f64(seconds)?)?;
+        let figures = [
+            us.len() as f64 / seconds,
+            quantile(us.clone(), 0.99),
+            median(us),
+        ];
+        let cells = figures
+            .into_iter()
+            .flat_map(|it| [String::new(), figure(it, 0)]);
+        table.row([name.to_owned()].into_iter().chain(cells).collect());
+    }
+    Ok(table)
+}
+
+fn churn(args: &TierArgs, address: SocketAddr) -> Result<()> {
     let began = Instant::now();
     spec(address, 50, Mix::Set, args.values).fill()?;
-    let rate = args.values as f64 / began.elapsed().as_secs_f64();
-    let files = Admin::connect(address)?
-        .info("tier", "tier_file_bytes")?
-        .context("no tier")?;
-    let share = files.parse::<f64>()? / (args.values * VALUE_BYTES as u64) as f64;
+    let rate = figure(args.values as f64 / began.elapsed().as_secs_f64(), 0);
+    let share = || {
+        let files = Admin::connect(address)?
+            .info("tier", "tier_file_bytes")?
+            .context("no tier")?;
+        anyhow::Ok(times(
+            files.parse::<f64>()? / (args.values * VALUE_BYTES as u64) as f64,
+        ))
+    };
+    let at_once = share()?;
+    thread::sleep(SETTLING);
     println!(
-        "\nreplacing all values: {} /s; the files then take {} of their size",
-        figure(rate, 0),
-        times(share)
-    );
-    let status = fs::read_to_string(format!("/proc/{}/status", node.pid()))?;
-    println!(
-        "peak of resident memory: {}",
-        status
-            .lines()
-            .find_map(|it| it.strip_prefix("VmHWM:"))
-            .unwrap_or("")
-            .trim()
-    );
-    node.kill();
-    let began = Instant::now();
-    let (_node, address) = start_tiered(args, &data)?;
-    println!(
-        "start after a kill: {} s",
-        figure(began.elapsed().as_secs_f64(), 2)
-    );
-    ensure!(
-        Admin::connect(address)?.ask(&["DBSIZE"])? == args.values.to_string(),
-        "keys are missing"
+        "\nreplacing all values: {rate} /s; the files then take {at_once} of their size, and {} after {SETTLING:?}",
+        share()?
     );
     Ok(())
 }
