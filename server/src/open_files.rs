@@ -13,6 +13,7 @@
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
+use bailiwick_cluster::group::limit_value_files;
 use bailiwick_replication::WalOptions;
 use bailiwick_replication::link::LinkLimits;
 use parking_lot::Mutex;
@@ -25,8 +26,11 @@ const PER_THREAD: u64 = 4;
 /// Connections with another node, two of which are for large transfers.
 const PER_NODE: u64 = 4;
 
-/// Files of the log that a node with much data may have beyond its needs, if the system allows it.
-const SPARE_LOG_FILES: u64 = 8192;
+/// Files that a node with much data may have open beyond its needs, if the system allows it. A third is
+/// for the disk tier, and the rest for the log.
+const SPARE_FILES: u64 = 12_288;
+/// The tier gets this many of the various descriptors in any case.
+const VALUE_FILES: u64 = 16;
 
 /// Connections beyond `max-clients` that the Unix socket and the HTTP port each take, so that a full
 /// node does not seem dead to health checks. They are among the various descriptors.
@@ -119,6 +123,7 @@ pub fn claim(demand: Demand) -> Share {
     wanted.clients += needs.clients;
     wanted.own += needs.own;
     let limit = fit(*wanted);
+    limit_value_files((VALUE_FILES + third_of_spare()) as usize);
     let (room, max_clients) = (room(), demand.max_clients);
     if room < max_clients {
         tracing::warn!(
@@ -155,8 +160,11 @@ pub fn max_clients(allowed: usize) -> usize {
 /// descriptors. It is trimmed one checkpoint behind, and grows while one is written.
 #[must_use]
 pub fn extra_checkpoint_log_bytes() -> u64 {
-    let files = SPARE.load(Ordering::Relaxed).min(SPARE_LOG_FILES);
-    files * WalOptions::default().file_bytes / 3
+    2 * third_of_spare() * WalOptions::default().file_bytes / 3
+}
+
+fn third_of_spare() -> u64 {
+    SPARE.load(Ordering::Relaxed).min(SPARE_FILES) / 3
 }
 
 /// Counts a new client; false if there is no room for it.
@@ -176,7 +184,7 @@ pub fn release() {
 /// nodes. Returns the limit.
 fn fit(wanted: Needs) -> u64 {
     let needed = wanted.clients.saturating_add(wanted.own);
-    let limit = raise(needed.saturating_add(SPARE_LOG_FILES));
+    let limit = raise(needed.saturating_add(SPARE_FILES));
     SPARE.store(limit.saturating_sub(needed), Ordering::Relaxed);
     let room = limit - wanted.own.min(limit / 2);
     ROOM.store(

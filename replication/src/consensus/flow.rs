@@ -89,7 +89,7 @@ impl Replica {
         self.limits = limits;
     }
 
-    /// Sets whether the write under way takes so long that the group should not count on this node.
+    /// Sets whether the disk takes so long that the group should not count on this node.
     pub fn set_stalled(&mut self, is_stalled: bool) {
         if std::mem::replace(&mut self.is_stalled, is_stalled) != is_stalled {
             self.tell_status();

@@ -417,16 +417,32 @@ impl Replica {
     /// Takes the next decided entries that no earlier call returned, with the index of the first:
     /// at most about `max_bytes`, but at least one.
     pub fn take_decided(&mut self, max_bytes: usize) -> (LogIndex, Vec<Bytes>) {
-        let mut log = self.log.lock();
-        let first = LogIndex(self.applied + 1);
+        let (first, entries) = self.peek_decided(max_bytes);
+        self.take_peeked(entries.len());
+        (first, entries)
+    }
+
+    /// Like [`Replica::take_decided`], but leaves them for the next call.
+    pub fn peek_decided(&self, max_bytes: usize) -> (LogIndex, Vec<Bytes>) {
+        let (log, first) = (self.log.lock(), LogIndex(self.applied + 1));
         // The state machine first has to load the checkpoint behind which the log begins.
         if self.applied < log.trimmed() {
             return (first, Vec::new());
         }
-        let entries = log.read_step(self.applied..log.decided(), max_bytes);
-        self.applied += entries.len() as u64;
-        log.shed(self.limits.resident_bytes, self.applied);
-        (first, entries)
+        (first, log.read_step(self.applied..log.decided(), max_bytes))
+    }
+
+    /// Takes so many of the entries that [`Replica::peek_decided`] has just returned.
+    pub fn take_peeked(&mut self, count: usize) {
+        self.applied += count as u64;
+        self.log
+            .lock()
+            .shed(self.limits.resident_bytes, self.applied);
+    }
+
+    /// Bounds the memory of decided entries that cannot be applied yet. They are read again then.
+    pub fn shed_unapplied(&mut self) {
+        self.log.lock().shed(self.limits.resident_bytes, u64::MAX);
     }
 
     /// Drops entries up to `index`, which are covered by checkpoints. The newest of these must

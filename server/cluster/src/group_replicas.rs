@@ -180,6 +180,12 @@ impl GroupReplicas {
         &self.hooks.regions
     }
 
+    /// The setting `request-timeout`.
+    #[must_use]
+    pub fn request_timeout(&self) -> std::time::Duration {
+        self.tuning.load().request_timeout
+    }
+
     /// What the disk tiers of its groups share.
     #[must_use]
     #[inline]

@@ -52,5 +52,6 @@ pub mod trace;
 pub mod transaction;
 pub mod upgrade;
 pub mod upgrade_notices;
+pub mod value_repair;
 
 pub use node_core::NodeCore;

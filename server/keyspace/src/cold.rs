@@ -57,11 +57,11 @@ pub trait ColdStore: Send + Sync {
     /// Counts one less.
     fn release(&self, values: &mut dyn Iterator<Item = Locator>);
 
-    /// Reads a value into an entry, whose expiry and stamp mean nothing. Blocks.
+    /// Reads the value of a stub into an entry, whose key, expiry and stamp mean nothing. Blocks.
     ///
     /// # Errors
     /// It is damaged, or the disk fails.
-    fn load(&self, key: &[u8], value: Locator) -> Result<Entry, Unreadable>;
+    fn load(&self, stub: &Entry, value: Locator) -> Result<Entry, Unreadable>;
 
     /// Notes a change in the memory of stubs, which no table counts.
     fn count_memory(&self, bytes: isize);
@@ -135,10 +135,10 @@ impl ColdValue {
                 .sum::<usize>()
     }
 
-    pub(crate) fn load(&self, key: &[u8]) -> Result<&Entry, &Unreadable> {
+    pub(crate) fn load(&self, stub: &Entry) -> Result<&Entry, &Unreadable> {
         let count = |it: &Entry| self.store.count_memory(it.memory_bytes() as isize);
         self.loaded
-            .get_or_init(|| self.store.load(key, self.locator).inspect(count))
+            .get_or_init(|| self.store.load(stub, self.locator).inspect(count))
             .as_ref()
     }
 }

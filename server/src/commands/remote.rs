@@ -6,6 +6,7 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::{Eviction, Host, ROOT_GROUP};
 use bailiwick_cluster::planner::loads;
 use bailiwick_cluster::remote::{RemoteCalls, RemoteRequest};
+use bailiwick_cluster::value_repair;
 use bailiwick_frame::Encoder;
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 
@@ -22,6 +23,7 @@ pub fn attach(node: &Arc<Node>, host: &Arc<Host>) -> Arc<RemoteCalls> {
             .map_or(Ok(()), |node| answer(&node, request, out))
     };
     remote.attach(host, node.core.attention.clone(), Box::new(handler));
+    value_repair::attach(&node.core);
     remote
 }
 
@@ -90,6 +92,11 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
             }
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
+        RemoteRequest::Value(id, name) => {
+            if let Some(copy) = value_repair::copy(&node.core, id, &name) {
+                out.bulk(&copy);
+            }
+        }
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),
         RemoteRequest::Room {
             memory_bytes,

@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
-use std::fs::Permissions;
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use bailiwick_backup::catalog::{Catalog, Spans};
@@ -11,7 +12,7 @@ use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{History, Image, Selection, Watcher, restore};
 use bailiwick_backup::{Error as BackupError, Repository};
-use bailiwick_cluster::group::NodeTier;
+use bailiwick_cluster::group::{NodeTier, ROOT_GROUP};
 use bailiwick_cluster::open::OpenSettings;
 use bailiwick_state_machine::state::tier::Tier;
 use tempfile::TempDir;
@@ -24,6 +25,8 @@ use crate::system;
 
 /// A group may take one part in this many of the memory that is left.
 const MEMORY_SHARE: u64 = 3;
+/// What the names of the directories for values begin with.
+const SPILL_FOLDER: &str = "bailiwick-restore-";
 
 /// The progress and the warnings of a run.
 pub(super) struct Reading {
@@ -122,13 +125,16 @@ impl Watcher for Reading {
     fn tier(&mut self) -> Option<Arc<Tier>> {
         // `/tmp` is often in memory.
         let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+        if self.spilled.is_empty() {
+            remove_leftovers(parent.as_ref());
+        }
         let mut builder = tempfile::Builder::new();
         let builder = builder
-            .prefix("bailiwick-restore-")
+            .prefix(SPILL_FOLDER)
             .permissions(Permissions::from_mode(0o700));
         let directory = builder.tempdir_in(parent).ok()?;
         let tier = Arc::<NodeTier>::default()
-            .open(directory.path().to_owned(), true)
+            .open(ROOT_GROUP, directory.path().to_owned(), true)
             .ok()?;
         tier.limit_loading(
             system::usable_memory_bytes().saturating_sub(system::resident_bytes()) / MEMORY_SHARE,
@@ -147,5 +153,22 @@ impl Watcher for Reading {
         self.warn(format_args!(
             "{damage}; other objects have made up for it, and nothing is lost"
         ));
+    }
+}
+
+/// Removes the values of runs that were killed. Those of a live run are locked, and have files only then.
+fn remove_leftovers(parent: &Path) {
+    for entry in fs::read_dir(parent).into_iter().flatten().flatten() {
+        let values = entry.path().join("values");
+        if entry
+            .file_name()
+            .to_string_lossy()
+            .starts_with(SPILL_FOLDER)
+            && fs::read_dir(&values).is_ok_and(|it| it.count() > 0)
+            && File::open(values).is_ok_and(|it| it.try_lock().is_ok())
+        {
+            // It may be another user's.
+            let _ = fs::remove_dir_all(entry.path());
+        }
     }
 }

@@ -54,6 +54,11 @@ static TIER: &[Metric<TierReport>] = &[
         |it| Some(it.damaged_reads as f64),
     ),
     (
+        "bailiwick_tier_repairs_total",
+        "Damaged values that were fetched from another member.",
+        |it| Some(it.repairs as f64),
+    ),
+    (
         "bailiwick_tier_failing",
         "1 while values cannot go to disk.",
         |it| Some(it.failure.is_some().into()),

@@ -24,6 +24,7 @@ pub(crate) struct TierReport {
     pub(crate) writes: u64,
     pub(crate) written_bytes: u64,
     pub(crate) damaged_reads: u64,
+    pub(crate) repairs: u64,
     /// Why values cannot go to disk.
     pub(crate) failure: Option<String>,
     pub(crate) damage: Option<String>,
@@ -57,6 +58,7 @@ impl Node {
             writes: counters.writes.load(Relaxed),
             written_bytes: counters.written_bytes.load(Relaxed),
             damaged_reads: counters.damaged.load(Relaxed),
+            repairs: counters.repaired.load(Relaxed),
             failure: tier.failure(),
             damage: groups.iter().find_map(|it| it.damage.clone()),
         })

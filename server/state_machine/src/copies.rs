@@ -54,6 +54,12 @@ impl Copies {
         self.nodes.load().contains(&node)
     }
 
+    /// The nodes of all members.
+    #[must_use]
+    pub fn members(&self) -> Vec<NodeId> {
+        self.nodes.load().to_vec()
+    }
+
     /// Returns the number of members other than the one that a client counts as its own.
     #[must_use]
     pub fn others(&self) -> usize {

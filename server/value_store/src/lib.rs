@@ -25,9 +25,14 @@ const IDS_PER_SHARD: u32 = 1 << 20;
 /// Each full buffer becomes a file, and opening takes time for each file.
 const BUFFER_BYTES: u64 = 8 * MIB;
 /// Percentage of dead bytes in a shard from which `maintain` reclaims.
-const WASTE_TO_RECLAIM: u64 = 20;
+const WASTE_TO_RECLAIM: u64 = 15;
 /// Percentage from which `put` does so too, because `maintain` does not keep up.
 const WASTE_TO_SLOW_WRITES: u64 = 25;
+
+/// Sets the number of files that all stores together keep open, unless one was opened already.
+pub fn limit_open_files(count: usize) {
+    shard::OPEN_FILES_MAX.store(count, Relaxed);
+}
 
 /// Immutable values in a directory. Dropping it is like a crash: it does not sync.
 pub struct ValueStore {

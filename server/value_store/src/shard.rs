@@ -8,6 +8,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 
 use lsm_tree::compaction::filter::Context;
@@ -34,8 +35,9 @@ const PAUSE: u32 = 5;
 // All stores of the process share these. The page cache holds the index, so the cache is small.
 static CACHE: LazyLock<Arc<Cache>> =
     LazyLock::new(|| Arc::new(Cache::with_capacity_bytes(MIB / 4)));
+pub static OPEN_FILES_MAX: AtomicUsize = AtomicUsize::new(64);
 pub static OPEN_FILES: LazyLock<Arc<DescriptorTable>> =
-    LazyLock::new(|| Arc::new(DescriptorTable::new(64)));
+    LazyLock::new(|| Arc::new(DescriptorTable::new(OPEN_FILES_MAX.load(Relaxed))));
 
 pub struct Shard {
     tree: BlobTree,
@@ -227,7 +229,7 @@ impl Shard {
             let live = live_bytes.get(&file.id()).copied().unwrap_or(0);
             let size = fs::metadata(file.path()).map_or(0, |metadata| metadata.len());
             let live_percent = live * 100 / size.max(1);
-            if live_percent < 85 || (join_small && size < BUFFER_BYTES / 2) {
+            if live_percent < 90 || (join_small && size < BUFFER_BYTES / 2) {
                 candidates.push((live_percent, live, file.id() as u32));
             }
         }

@@ -1,7 +1,11 @@
 // Preloaded into a node. Each sync takes 300 ms longer while the file $SLOW_DISK exists, and does
-// not end while the file $STALLED_DISK exists.
+// not end while the file $STALLED_DISK exists. No read of the disk tier ends while $STALLED_READS does,
+// and each such read adds a byte to that file.
 
+#include <fcntl.h>
+#include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/syscall.h>
 #include <unistd.h>
 
@@ -13,4 +17,19 @@ int fdatasync(int fd) {
         usleep(10000);
     }
     return syscall(SYS_fdatasync, fd);
+}
+
+ssize_t pread64(int fd, void *buffer, size_t count, off_t offset) {
+    int mark = open(getenv("STALLED_READS"), O_WRONLY | O_APPEND);
+    if (mark >= 0) {
+        char link[32], path[4096] = {0};
+        snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
+        int stalls = readlink(link, path, sizeof path - 1) > 0 && strstr(path, "/blobs/") &&
+                     write(mark, "r", 1) == 1;
+        close(mark);
+        while (stalls && access(getenv("STALLED_READS"), F_OK) == 0) {
+            usleep(10000);
+        }
+    }
+    return syscall(SYS_pread64, fd, buffer, count, offset);
 }

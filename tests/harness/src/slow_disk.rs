@@ -1,4 +1,4 @@
-//! A disk whose syncs can be made slow, or stalled, by a library that is preloaded into a node.
+//! A disk that can be made slow, or stalled, by a library that is preloaded into a node.
 
 use std::fs;
 
@@ -28,6 +28,7 @@ impl SlowDisk {
             [
                 format!("SLOW_DISK={directory}/slow"),
                 format!("STALLED_DISK={directory}/stalled"),
+                format!("STALLED_READS={directory}/reads"),
             ],
         )
     }
@@ -40,6 +41,17 @@ impl SlowDisk {
     /// Does something while no sync ends.
     pub fn while_stalled(&self, act: impl FnOnce()) {
         self.while_marked("stalled", act);
+    }
+
+    /// Does something while no value of the disk tier can be read.
+    pub fn while_reads_stall(&self, act: impl FnOnce()) {
+        self.while_marked("reads", act);
+    }
+
+    /// The number of reads that wait meanwhile.
+    #[must_use]
+    pub fn stalled_reads(&self) -> u64 {
+        fs::metadata(self.0.path().join("reads")).map_or(0, |it| it.len())
     }
 
     fn while_marked(&self, name: &str, act: impl FnOnce()) {

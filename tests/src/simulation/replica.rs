@@ -7,7 +7,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bailiwick_cluster::group::{GroupHooks, Member, MemberOptions, Shared, Standing, Tuning, Work};
+use bailiwick_cluster::group::{
+    GroupHooks, Member, MemberOptions, NodeTier, Shared, Standing, Tuning, Work,
+};
 use bailiwick_cluster::proposal::Proposal;
 use bailiwick_replication::consensus::{
     Configuration, LogWrite, Member as MemberId, Meta, Options, Outgoing, Replica, Timing,
@@ -90,6 +92,9 @@ pub(super) struct Running {
     /// That write, once it counts as stalled.
     pub(super) stalled: Option<LogWrite>,
     pub(super) queues: Queues,
+    tier: Arc<NodeTier>,
+    /// Time at which the reads of cold values end.
+    reads_end_at: Option<u64>,
     /// Time at which the thread continues.
     pub(super) wakes_at: u64,
     /// A checkpoint that is being written.
@@ -176,6 +181,11 @@ impl Running {
             fsync: plan.fsync,
             ..Tuning::default()
         };
+        let tier = Arc::new(NodeTier::without_threads());
+        let hooks = GroupHooks {
+            tier: tier.clone(),
+            ..hooks
+        };
         let shared = Arc::new(Shared::new(state, tuning, Standing::default(), hooks));
         let checkpoint_store = SimCheckpointStore::new(disk.clone(), shared.clone(), plan.injected);
         let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
@@ -190,6 +200,8 @@ impl Running {
             stuck: None,
             waits_since: None,
             stalled: None,
+            tier,
+            reads_end_at: None,
             wakes_at: 0,
             checkpoint: None,
             compared: applied.0,
@@ -208,6 +220,7 @@ impl Running {
         match std::mem::replace(&mut self.phase, Phase::Idle) {
             Phase::Idle => {
                 stepped.overrun = self.queues.note_taken();
+                self.tend_reads(moment, rng);
                 self.decide(moment)?;
             }
             Phase::Decided(work) => {
@@ -217,7 +230,13 @@ impl Running {
             Phase::Sent(write) => {
                 self.apply(moment)?;
                 stepped.has_applied = true;
-                stepped.sleep_ns = Some(self.begin_write(write, moment, rng));
+                let sleep_ns = self.begin_write(write, moment, rng);
+                let is_reading = matches!(self.phase, Phase::Idle) && self.tier.has_waiting_reads();
+                stepped.sleep_ns = Some(if is_reading {
+                    sleep_ns.min(MS)
+                } else {
+                    sleep_ns
+                });
             }
             Phase::Writing(log_write) if moment.is_stalled => {
                 let since = *self.waits_since.get_or_insert(moment.clock);
@@ -243,6 +262,23 @@ impl Running {
             }
         }
         Ok(stepped)
+    }
+
+    /// Most reads of cold values end by the next turn, and some outlast an election.
+    fn tend_reads(&mut self, moment: Moment, rng: &mut fastrand::Rng) {
+        if !self.tier.has_waiting_reads() || moment.is_stalled {
+            return;
+        }
+        let mut length_ns = || match rng.u32(..200) {
+            0 => rng.u64(..SECOND / 2),
+            1..40 => rng.u64(..2 * TICK_NS),
+            _ => 0,
+        };
+        let clock = moment.clock;
+        if clock >= *self.reads_end_at.get_or_insert_with(|| clock + length_ns()) {
+            self.reads_end_at = None;
+            self.tier.read_here();
+        }
     }
 
     /// First half of a turn: takes the input and decides on the actions.

@@ -123,6 +123,11 @@ fn a_damaged_value_fails_only_the_requests_that_need_it() {
     damage(launch.data_path(), 1);
     let node = launch.start().unwrap();
     let client = &mut node.lines();
+    assert!(client.call("STRLEN a:1").starts_with("-IOERR"));
+    wait_until("the warning", || {
+        client.call("CLUSTER STATUS").contains("a:1")
+    })
+    .unwrap();
     let steps = [
         ("STRLEN a:0", ":2048"),
         ("GET a:1", "-IOERR"),
@@ -139,7 +144,10 @@ fn a_damaged_value_fails_only_the_requests_that_need_it() {
         let reply = client.read();
         assert!(reply.starts_with(start), "{line}: {reply}");
     }
-    assert!(client.call("CLUSTER STATUS").contains("a:1"));
+    wait_until("the end of the warning", || {
+        !client.call("CLUSTER STATUS").contains("a:1")
+    })
+    .unwrap();
 }
 
 #[test]
@@ -148,6 +156,7 @@ fn backups_and_the_files_of_a_stopped_node_have_the_cold_values() {
     let (mut node, target) = (launch.start().unwrap(), target.path().to_str().unwrap());
     let client = &mut node.lines();
     fill(client, 0..KEYS);
+    accepts(client, &["PREFIX SET a:1 STORE disk"]);
     // Without its first entries, the backup needs a snapshot.
     accepts(
         client,
@@ -164,7 +173,14 @@ fn backups_and_the_files_of_a_stopped_node_have_the_cold_values() {
         &[target][..],
         &["--from-data", launch.data_path().to_str().unwrap()],
     ] {
-        check(&mut restored_node(source, 0).lines(), 0..KEYS);
+        let restored = restored_node(source, 0);
+        check(&mut restored.lines(), 0..KEYS);
+        assert!(
+            restored
+                .lines()
+                .call("PREFIX INFO a:1")
+                .contains("cold-keys")
+        );
     }
 }
 

@@ -3,7 +3,9 @@
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
-use super::{KEYS, MAXMEMORY, accepts, check, damage, each, figure, fill, value};
+use super::{
+    KEYS, MAXMEMORY, accepts, await_files, await_move, check, each, figure, fill, order_move, value,
+};
 
 fn start(flag: &str, size: &str) -> Cluster {
     let options = Options::direct(3).steady().with(flag, size);
@@ -39,11 +41,7 @@ fn cold_values_move_to_another_group_and_are_read_through_other_nodes() {
     let cluster = start("--maxmemory", MAXMEMORY);
     let client = &mut cluster.lines(1);
     fill(client, 0..KEYS);
-    accepts(client, &["GROUP CREATE other NODES 3"]);
-    wait_until("the order", || {
-        client.call("PREFIX CREATE a: GROUP other") == "+OK"
-    })
-    .unwrap();
+    order_move(client);
     wait_until("the move", || figure(client, "tier_values") == 0).unwrap();
     check(client, 0..KEYS);
     accepts(client, &["RENAME a:7 b"]);
@@ -60,15 +58,8 @@ fn a_large_value_that_goes_to_disk_between_its_patches_arrives_whole() {
             format!(":{}", at + 1),
         )
     });
-    accepts(client, &["GROUP CREATE other NODES 3"]);
-    wait_until("the order", || {
-        client.call("PREFIX CREATE a: GROUP other") == "+OK"
-    })
-    .unwrap();
-    wait_until("the move", || {
-        client.call("PREFIX OWNER a:").contains("other")
-    })
-    .unwrap();
+    order_move(client);
+    await_move(client);
     assert_eq!(
         client.call("LINDEX a:list 999"),
         format!("$2048|{}", value(999))
@@ -85,20 +76,17 @@ fn a_large_value_that_goes_to_disk_between_its_patches_arrives_whole() {
 }
 
 #[test]
-fn a_member_with_a_damaged_value_fetches_the_group_again() {
-    let mut cluster = start("--spill-above", "1");
-    fill(&mut cluster.lines(3), 0..10);
-    accepts(&mut cluster.lines(3), &["SET later 1", "SAVE"]);
-    cluster.kill(3).unwrap();
-    damage(cluster.launch(3).data_path(), 1);
-    cluster.restart(3).unwrap();
+fn the_size_of_a_prefix_includes_its_cold_values() {
+    let cluster = start("--spill-above", "1");
     let client = &mut cluster.lines(3);
-    check(client, 2..10);
-    // The reply is IOERR, unless the restart comes first.
-    client.send("GET a:1");
-    cluster
-        .wait_for_output(3, "previous data of the group was kept")
-        .unwrap();
-    cluster.wait_for_agreement().unwrap();
-    check(&mut cluster.lines(3), 0..10);
+    order_move(client);
+    await_move(client);
+    fill(client, 0..200);
+    await_files(client, 200);
+    wait_until("its size in the status", || {
+        let status = client.call("CLUSTER STATUS");
+        let mut sizes = status.split(r#""keys":200,"bytes":"#).skip(1);
+        sizes.any(|it| it.split([',', '}']).next().unwrap().parse::<u64>().unwrap() > 200 * 2048)
+    })
+    .unwrap();
 }

@@ -1,13 +1,19 @@
-//! More data than memory: `alone` has a single node, and `cluster` members, moves and damage.
+//! More data than memory: `alone` has a single node, `cluster` members and moves, and `repair` and
+//! `stalled` their failing disks.
 
 mod alone;
 mod cluster;
+mod repair;
+mod stalled;
 
 use std::fs;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::lines::Lines;
+use bailiwick_harness::server::wait_until;
 
 /// With their values, they take four times [`MAXMEMORY`].
 const KEYS: u32 = 4000;
@@ -53,6 +59,39 @@ fn figure(client: &mut Lines, name: &str) -> u64 {
     client.info("tier", name).parse().unwrap()
 }
 
+/// Starts nodes that keep no value of `a:` in memory.
+fn all_cold(options: Options) -> Cluster {
+    let cluster = Cluster::start(&options.steady().with("--spill-above", "1")).unwrap();
+    accepts(&mut cluster.lines(1), &["PREFIX SET a: STORE disk"]);
+    cluster
+}
+
+/// Waits until a node has so many values only in its files.
+fn await_files(client: &mut Lines, values: u64) {
+    wait_until("the values", || figure(client, "tier_values") == values).unwrap();
+    wait_until("their memory", || figure(client, "tier_cached_bytes") == 0).unwrap();
+    wait_until("their files", || {
+        figure(client, "tier_file_bytes") > figure(client, "tier_value_bytes")
+    })
+    .unwrap();
+}
+
+/// Moves `a:` to a new group of node 3.
+fn order_move(client: &mut Lines) {
+    accepts(client, &["GROUP CREATE other NODES 3"]);
+    wait_until("the order", || {
+        client.call("PREFIX CREATE a: GROUP other") == "+OK"
+    })
+    .unwrap();
+}
+
+fn await_move(client: &mut Lines) {
+    wait_until("the move", || {
+        client.call("PREFIX OWNER a:").contains("other")
+    })
+    .unwrap();
+}
+
 fn files_under(path: &Path) -> Vec<PathBuf> {
     match fs::read_dir(path) {
         Ok(entries) => entries
@@ -63,17 +102,20 @@ fn files_under(path: &Path) -> Vec<PathBuf> {
     }
 }
 
-/// Changes a byte in the value of a key, in the data directory of a stopped node.
+/// Changes a byte in the value of a key, in a data directory.
 fn damage(data: &Path, key: u32) {
     let (wanted, mut found) = (format!("<{key:06}>"), 0);
-    for path in files_under(&data.join("checkpoint/group-0/values")) {
-        let mut bytes = fs::read(&path).unwrap();
+    for path in files_under(&data.join("checkpoint"))
+        .into_iter()
+        .filter(|it| it.iter().any(|it| it == "blobs"))
+    {
+        let bytes = fs::read(&path).unwrap_or_default();
         if let Some(at) = bytes
             .windows(wanted.len())
             .position(|it| it == wanted.as_bytes())
         {
-            (bytes[at], found) = (0, found + 1);
-            fs::write(path, bytes).unwrap();
+            let file = fs::File::options().write(true).open(path).unwrap();
+            found += file.write_at(&[0], at as u64).unwrap();
         }
     }
     assert!(found > 0, "key {key} is not on disk");

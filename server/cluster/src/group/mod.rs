@@ -83,7 +83,10 @@ pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
-pub use tier::{NodeTier, READ_TIME_BOUNDS_US, TierCounters, TierFigures, WholeContent};
+pub use tier::{
+    DiskWait, NodeTier, READ_TIME_BOUNDS_US, TierCounters, TierFigures, WholeContent,
+    limit_value_files,
+};
 pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
 pub use write::build::Genesis;
 

@@ -12,6 +12,7 @@
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
+use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported, State};
 
 /// Approximate size of a chunk in bytes, unless one element is larger. Writers wait while a chunk
@@ -33,6 +34,7 @@ const MANY: usize = 100_000;
 const FEW_CHUNKS: usize = 2;
 
 const TOO_MUCH: &str = "too many changes at once; restarting the copy";
+pub(crate) const DAMAGED: &str = "a value on disk is damaged; the status names its key";
 const TOO_FAST: &str = "writes come faster than they can be copied";
 
 /// The next thing to send.
@@ -116,6 +118,15 @@ impl Copying {
         (self.ledger.count(), self.ledger.digest())
     }
 
+    /// The cold values of the next two chunks, about. Keys that have changed are hardly ever cold.
+    #[must_use]
+    pub fn needed_values(&self, state: &State) -> NeededValues {
+        let pass = self
+            .pass
+            .map(|from| state.values_to_export(&self.prefix, from, 2 * self.chunk_bytes));
+        pass.unwrap_or_default()
+    }
+
     /// The next chunk while clients are served.
     pub fn next_piece(&mut self, state: &State) -> CopyPiece {
         loop {
@@ -126,6 +137,9 @@ impl Copying {
             let (chunk, next) =
                 state.export_chunk(&self.prefix, from, self.chunk_bytes, &mut self.ledger);
             self.pass = next;
+            if self.ledger.lacks_values() {
+                return CopyPiece::Lost(DAMAGED);
+            }
             if !chunk.is_empty() {
                 return self.chunk(chunk);
             }

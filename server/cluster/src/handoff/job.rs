@@ -246,6 +246,7 @@ fn hand_over(
     let mut source = Source::new(group.id(), host.me().node, prefix);
     // Requests without an answer yet.
     let mut sent = VecDeque::new();
+    let mut _in_memory;
     let mut answer = None;
     let end = loop {
         if !may_go_on(handoffs, group) {
@@ -254,6 +255,7 @@ fn hand_over(
         if answer.as_ref().is_some_and(|it| code(it) == LOCKED) && !handoffs.pause(LOCKS_POLL) {
             break End::Later;
         }
+        _in_memory = group.read_ahead(|state| source.needed_values(state));
         let step = source.next(&group.state(), answer.take());
         source.release_garbage();
         let (keys, bytes) = source.sent();

@@ -32,6 +32,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
+use bailiwick_state_machine::state::tier::NeededValues;
 use bailiwick_state_machine::state::{ExportPosition, Exported};
 
 use super::copy::{CHUNK_BYTES, CopyPiece, Copying};
@@ -166,6 +167,15 @@ impl Source {
             || !state.keyspace.is_being_sorted(prefix)
                 && !state.authority.is_reshaping(prefix)
                 && !is_in_doubt(state, prefix)
+    }
+
+    /// The cold values that the next step may send.
+    #[must_use]
+    pub fn needed_values(&self, state: &State) -> NeededValues {
+        self.copy
+            .as_ref()
+            .map(|it| it.needed_values(state))
+            .unwrap_or_default()
     }
 
     /// The current stage.
@@ -331,6 +341,9 @@ impl Source {
         }
         let (first, mut sent) = (ExportPosition::default(), Exported::default());
         let (payload, _) = state.export_chunk(&self.prefix, first, usize::MAX, &mut sent);
+        if sent.lacks_values() {
+            return self.give_up(super::copy::DAMAGED);
+        }
         self.stage = Stage::Committing;
         let order = Order::new("_RECEIVE", &self.prefix)
             .number(self.target().epoch)

@@ -37,6 +37,7 @@ fn copy(job: &mut OpenJob) -> Outcome {
     let mut copying = Copying::of_whole_keys(&prefix, &group.state(), CHUNK_BYTES);
     loop {
         job.check_leads()?;
+        let _in_memory = group.read_ahead(|state| copying.needed_values(state));
         let (state, is_frozen) = (group.state(), job.record.stage == OpenStage::Frozen);
         if state.authority.open_record(&prefix).as_ref() != Some(&job.record) {
             return Err(SUPERSEDED);
@@ -53,7 +54,12 @@ fn copy(job: &mut OpenJob) -> Outcome {
             CopyPiece::Chunk(chunk) => import(&replica, &chunk, seed, databases)?,
             CopyPiece::Settled if !is_frozen => job.log(job.record.next(OpenStage::Frozen))?,
             CopyPiece::Settled if copying.total().0 == keys as u64 => return Ok(()),
-            CopyPiece::Settled | CopyPiece::Lost(_) => {
+            CopyPiece::Lost(why) => {
+                return Err(CommandError::composed(format!(
+                    "TRYAGAIN The keys were not copied: {why}"
+                )));
+            }
+            CopyPiece::Settled => {
                 return Err(CommandError::text(
                     "TRYAGAIN The keys changed faster than they could be copied",
                 ));

@@ -11,6 +11,7 @@
 //! number of its own, which is recorded in the executing group's log, and the group keeps the
 //! replies until the asking node confirms them.
 
+mod cold_reads;
 mod group_queue;
 mod outages;
 mod outcome;

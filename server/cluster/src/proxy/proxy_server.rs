@@ -23,6 +23,7 @@ use bailiwick_state_machine::state::{
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::cold_reads::{BatchValues, ColdReads};
 use super::proxy_handler::{self, ProxyHandler};
 use super::read_traces::ReadTraces;
 use super::work_queue::{ProxyWork, WorkQueue};
@@ -56,6 +57,7 @@ pub(super) struct ProxyServer {
     /// Nodes that were sent a long answer, which may still wait for the link.
     busy_links: Mutex<BTreeSet<NodeId>>,
     put_off: Mutex<BTreeMap<(NodeId, RequestBatch), Bytes>>,
+    cold_reads: ColdReads,
     /// Held from the making of a long reply until its link has it.
     long_reply: Mutex<()>,
 }
@@ -77,6 +79,7 @@ impl ProxyServer {
             proxy_handler: Mutex::default(),
             busy_links: Mutex::default(),
             put_off: Mutex::default(),
+            cold_reads: ColdReads::default(),
             long_reply: Mutex::default(),
         }
     }
@@ -121,6 +124,8 @@ impl ProxyServer {
     }
 
     fn serve(&self, from: NodeId, request_batch: RequestBatch, body: Bytes) {
+        let name = (from, request_batch);
+        let fetched = self.cold_reads.take(name);
         let group_replica = self.group_replicas.get(request_batch.group);
         let Some(group) = group_replica.filter(|it| it.standing().serves()) else {
             return self.send(from, &elsewhere(request_batch));
@@ -147,16 +152,18 @@ impl ProxyServer {
                 );
             }
         };
-        let fetched = group.fetch_for(&proposals);
-        if let Some((_, error)) = fetched.first_failure() {
-            let reason = crate::group::NodeTier::refusal(error).to_string();
-            return self.send(
-                from,
-                &ProxyMessage::Refused {
-                    request_batch,
-                    reason,
-                },
-            );
+        let mut fetched = fetched.or_else(|| BatchValues::find(&group, &proposals));
+        if let Some(needed) = fetched.take_if(|it| it.has_unread()) {
+            if !self
+                .cold_reads
+                .start((name, &body), needed, (group.node_tier(), &self.queue))
+            {
+                self.put_off(from, request_batch, body);
+            }
+            return;
+        }
+        if let Some(refusal) = fetched.as_ref().and_then(|it| it.cut(&mut proposals)) {
+            return self.send(from, &self.done(&group, name, refusal));
         }
         let (mut outcomes, mut turn, mut is_held_up) = (Vec::new(), None, false);
         let may_be_long = || {

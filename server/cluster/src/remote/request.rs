@@ -7,6 +7,7 @@
 use crate::directory::SurveyOrder;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::state::tier::ValueName;
 
 use crate::group::{Change, ChangeGuard};
 
@@ -45,6 +46,8 @@ pub enum RemoteRequest {
     Backup,
     /// A step of a single snapshot.
     Capture(Vec<u8>),
+    /// The copy of a value, for a member.
+    Value(GroupId, ValueName),
 }
 
 impl RemoteRequest {
@@ -74,6 +77,7 @@ impl RemoteRequest {
             Self::Backup => (50, Vec::new()),
             Self::Capture(_) => (51, Vec::new()),
             Self::Limits(_) => (60, Vec::new()),
+            Self::Value(group, ref name) => (61, vec![group.0.into(), name.version.into()]),
             Self::Survey(it) => (40, vec![it.id, it.parent, it.salt, it.keep_ms]),
         };
         out.push(kind);
@@ -85,6 +89,7 @@ impl RemoteRequest {
             Self::Check(it) | Self::Limits(it) | Self::Purge(it) | Self::Capture(it) => {
                 put_bytes(out, it)
             }
+            Self::Value(_, name) => put_bytes(out, &name.key),
             _ => {}
         }
     }
@@ -118,6 +123,13 @@ impl RemoteRequest {
             [50] => Self::Backup,
             [51] => Self::Capture(reader.string()?.to_vec()),
             [60] => Self::Limits(reader.string()?.to_vec()),
+            [61] => Self::Value(
+                group(reader)?,
+                ValueName {
+                    version: reader.varint()? as u32,
+                    key: reader.string()?.to_vec(),
+                },
+            ),
             [40] => Self::Survey(SurveyOrder {
                 id: reader.varint()?,
                 parent: reader.varint()?,

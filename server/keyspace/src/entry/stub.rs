@@ -33,7 +33,7 @@ impl Entry {
     /// It cannot be read.
     #[inline]
     pub fn load(&self) -> Result<(), Unreadable> {
-        match self.cold_value().map(|it| it.load(self.key())) {
+        match self.cold_value().map(|it| it.load(self)) {
             Some(Err(error)) => Err(error.clone()),
             _ => Ok(()),
         }
@@ -56,7 +56,7 @@ impl Entry {
         let Some(cold) = self.cold_value() else {
             return Ok(Cow::Borrowed(self));
         };
-        let value = cold.store.load(self.key(), cold.locator())?;
+        let value = cold.store.load(self, cold.locator())?;
         Ok(Cow::Owned(Self::new(
             self.key(),
             NewValue::Same(&value),
@@ -90,7 +90,7 @@ impl Entry {
 
     #[cold]
     fn loaded<'a>(&self, cold: &'a ColdValue) -> &'a Self {
-        cold.load(self.key())
+        cold.load(self)
             .unwrap_or_else(|error| cold.store.give_up(error))
     }
 }

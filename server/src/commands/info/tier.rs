@@ -24,6 +24,7 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
         ("tier_writes", it.writes),
         ("tier_written_bytes", it.written_bytes),
         ("tier_damaged_reads", it.damaged_reads),
+        ("tier_repairs", it.repairs),
     ] {
         lines.field(name, number);
     }

@@ -1,5 +1,8 @@
 //! Waits for the values on disk that the next requests need, while the thread serves other clients.
 
+use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::group::{NodeTier, ROOT_GROUP};
@@ -9,7 +12,7 @@ use bailiwick_frame::Args;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::commands::{CommandError, lookup};
 use bailiwick_state_machine::state::tier::NeededValues;
-use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 use super::{Step, Stop};
 use crate::connection::Connection;
@@ -68,27 +71,32 @@ impl Connection {
             if command.name == "select" {
                 database = parse_canonical_int(args.arg(1)).map_or(database, |it| it as usize);
             }
-            let id = match routes.as_ref().map(|it| it.of(&command, args)) {
-                None => ROOT_GROUP,
-                Some(Route::To(Target::Group(id))) => id,
-                Some(_) => continue,
-            };
-            locked.take_if(|(group, _)| *group != id);
-            let lock = || {
-                (
-                    id,
-                    groups
+            let mut look_in = |id| {
+                locked.take_if(|(group, _)| *group != id);
+                let lock = || {
+                    let group = groups
                         .get(&id)
-                        .filter(|it| it.has_cold_values())
-                        .and_then(|it| it.state_unless_held()),
-                )
+                        .filter(|it| it.has_cold_values() && it.standing().serves());
+                    (id, group.and_then(|it| it.state_unless_held()))
+                };
+                if let (_, Some(state)) = locked.get_or_insert_with(lock) {
+                    fetched
+                        .values
+                        .add(&state.keyspace, database, &command, args);
+                    fetched.may_grow |= command.may_grow();
+                    fetched.requests.resize(fetched.values.stubs.len(), at);
+                }
             };
-            if let (_, Some(state)) = locked.get_or_insert_with(lock) {
-                fetched
-                    .values
-                    .add(&state.keyspace, database, &command, args);
-                fetched.may_grow |= command.may_grow();
-                fetched.requests.resize(fetched.values.stubs.len(), at);
+            match routes.as_ref().map(|it| (it, it.of(&command, args))) {
+                None => look_in(ROOT_GROUP),
+                Some((_, Route::To(Target::Group(id)))) => look_in(id),
+                Some((routes, Route::Several)) => {
+                    let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+                    BTreeSet::from_iter(keys.map(|it| routes.group_of(it)))
+                        .into_iter()
+                        .for_each(look_in);
+                }
+                Some(_) => {}
             }
         }
         core.group_replicas.tier().count_request(&fetched.values);
@@ -99,15 +107,27 @@ impl Connection {
     /// Reads what [`Connection::find_cold_values`] has found, once there is memory for it.
     pub(super) async fn fetch_values(&mut self, first: usize, fetched: &Fetched) {
         let replicas = &self.guard.worker.node.core.group_replicas;
-        let takes_memory = fetched.may_grow || fetched.values.unread().next().is_some();
-        let until = Instant::now() + replicas.tuning().request_timeout;
-        while takes_memory && replicas.lags_in_spilling() && Instant::now() < until {
-            tokio::time::sleep(LOOK_AGAIN).await;
+        let (mut unread, tier) = (fetched.values.unread().peekable(), replicas.tier());
+        let patience = replicas.request_timeout();
+        if (fetched.may_grow || unread.peek().is_some()) && replicas.lags_in_spilling() {
+            let until = Instant::now() + patience;
+            while replicas.lags_in_spilling() && Instant::now() < until {
+                sleep(LOOK_AGAIN).await;
+            }
         }
-        let (token, dropped) = oneshot::channel::<()>();
-        replicas.tier().fetch(fetched.values.unread(), token);
-        let _nothing_is_sent = dropped.await;
-        if let Some((stub, error)) = fetched.values.first_failure() {
+        if unread.peek().is_some() {
+            let mut wait = None;
+            let reads = poll_fn(|context| {
+                let wait = wait.get_or_insert_with(|| tier.fetch(&mut unread, context.waker()));
+                if wait.is_over() {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
+            let _seen_in_the_stubs = timeout(patience, reads).await;
+        }
+        if let Some((stub, error)) = fetched.values.first_missing() {
             // An earlier request may replace the value.
             let at = fetched.requests[stub];
             let refusal = (at == first).then(|| NodeTier::refusal(error));

@@ -79,13 +79,13 @@ impl RestoreDirectory {
         }
         // Setting the rule again adds the mark that makes consumers begin anew, as they have to.
         for (prefix, policy) in image.root().authority.policies().iter() {
-            if !policy.limits.is_empty() {
+            if policy.limits.memory_bytes.or(policy.limits.ops).is_some() {
                 let each = policy
                     .each
                     .map(|it| format!("EACH \"{}\" ", it.delimiter.escape_ascii()))
                     .unwrap_or_default();
                 reading.progress.say(&format!(
-                    "note: rules are off until you send: PREFIX SET \"{}\" {each}{}",
+                    "note: limits are off until you send: PREFIX SET \"{}\" {each}{}",
                     prefix.escape_ascii(),
                     policy.limits
                 ));
@@ -98,7 +98,7 @@ impl RestoreDirectory {
             }
         }
         let tier = if image.root().authority.policies().has_disk_rules() {
-            " --storage tiered --maxmemory SIZE"
+            " --maxmemory SIZE"
         } else {
             ""
         };

@@ -17,7 +17,13 @@ pub(super) fn problems(status: &ClusterStatus) -> impl Iterator<Item = Problem> 
         });
         failure.into_iter().chain(damage)
     });
-    texts.map(|it| Severity::Warning.says(it))
+    let repairs = reports(status).filter(|it| it.1.repairs > 0).map(|(id, it)| {
+        Severity::Notice.says(format!(
+            "Node {id} has replaced damaged values by copies of other members ({} so far). Check its disk.",
+            it.repairs
+        ))
+    });
+    texts.map(|it| Severity::Warning.says(it)).chain(repairs)
 }
 
 /// One line with the sums over all nodes.

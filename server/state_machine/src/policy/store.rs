@@ -1,6 +1,6 @@
 //! The rule `STORE`, which lets the values of a prefix go to disk, or keeps them in memory.
 
-use super::Policies;
+use super::{ClusterTable, Policies, Policy, codec};
 
 impl Policies {
     /// Whether the longest prefix of a key that has the rule lets it go to disk; `None` without one.
@@ -11,6 +11,24 @@ impl Policies {
             return None;
         }
         self.stores.longest(key).map(|it| *it.1)
+    }
+
+    /// The first version of a table with only these rules.
+    pub(crate) fn only_stores(&self) -> Self {
+        let own = self.stores.iter().map(|(prefix, on_disk)| {
+            let mut policy = Policy::default();
+            policy.limits.on_disk = Some(*on_disk);
+            (prefix.to_vec(), policy)
+        });
+        let own = own.collect();
+        let content = codec::encode(&own).into();
+        Self::index(
+            own,
+            ClusterTable {
+                version: 1,
+                content,
+            },
+        )
     }
 
     /// Whether any prefix has `STORE disk`.

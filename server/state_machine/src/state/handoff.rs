@@ -25,10 +25,11 @@ mod large_keys;
 
 use std::collections::HashMap;
 
-use bailiwick_keyspace::{Entry, Stamp};
+use bailiwick_keyspace::{Entry, Stamp, Table};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
+use super::tier::NeededValues;
 use crate::record::{DISCARD, GONE, put_key_item, put_record, record_hash};
 use large_keys::LargeKeys;
 
@@ -54,6 +55,7 @@ pub struct Exported {
     large: LargeKeys,
     /// True if keys are taken from whichever partition has them.
     is_of_visible_keys: bool,
+    lacks_values: bool,
 }
 
 impl Exported {
@@ -67,6 +69,12 @@ impl Exported {
     #[must_use]
     pub fn digest(&self) -> u64 {
         self.digest
+    }
+
+    /// Whether [`State::export_chunk`] has left out a key, whose value cannot be read from disk.
+    #[must_use]
+    pub fn lacks_values(&self) -> bool {
+        self.lacks_values
     }
 
     fn note(&mut self, database: usize, key: &[u8], record: Option<u64>) {
@@ -99,22 +107,49 @@ impl State {
         let (mut at, mut keys, mut sent) = (from, FIRST_SCAN_KEYS, 0);
         let tables = self.keyspace.partition_tables(prefix);
         while let Some(table) = tables.get(at.database) {
-            if chunk.len() >= max_bytes || exported.has_patches() {
+            if chunk.len() >= max_bytes || exported.has_patches() || exported.lacks_values {
                 return (chunk, Some(at));
             }
             let database = at.database;
             at.position = table.scan(at.position, keys, |entry| {
-                put_entry(&entry, database, &mut chunk, exported);
+                let entry = with_read_ahead(table, &entry);
+                match entry.load() {
+                    Ok(()) => put_entry(entry, database, &mut chunk, exported),
+                    Err(_) => exported.lacks_values = true,
+                }
                 sent += 1;
             });
             if at.position == 0 {
                 at.database += 1;
             }
-            // Scan as many keys as will fit if they are as large as those before.
-            let room = max_bytes.saturating_sub(chunk.len());
-            keys = (room / (chunk.len() / sent.max(1)).max(1)).clamp(1, SCAN_KEYS);
+            keys = fitting_keys(sent, chunk.len(), max_bytes);
         }
         (chunk, None)
+    }
+
+    /// The cold values among the next so many bytes of an export.
+    #[must_use]
+    pub fn values_to_export(
+        &self,
+        prefix: &[u8],
+        mut at: ExportPosition,
+        max_bytes: usize,
+    ) -> NeededValues {
+        let (mut needed, mut bytes, mut keys, mut seen) =
+            (NeededValues::default(), 0, FIRST_SCAN_KEYS, 0);
+        let tables = self.keyspace.partition_tables(prefix);
+        while let Some(table) = tables.get(at.database).filter(|_| bytes < max_bytes) {
+            at.position = table.scan(at.position, keys, |entry| {
+                bytes += entry.cold_value().map_or(entry.memory_bytes(), |it| {
+                    entry.key().len() + it.locator().bytes as usize
+                });
+                seen += 1;
+                needed.add_value(with_read_ahead(table, &entry));
+            });
+            at.database += usize::from(at.position == 0);
+            keys = fitting_keys(seen, bytes, max_bytes);
+        }
+        needed
     }
 
     /// Exports the current content of single keys, or that they are deleted, until the chunk has
@@ -150,6 +185,19 @@ impl State {
             false => self.keyspace.partition_entry(prefix, database, key),
         }
     }
+}
+
+/// The number of keys for the next scan: as many as will fit if they are as large as those before.
+fn fitting_keys(keys: usize, bytes: usize, max_bytes: usize) -> usize {
+    (max_bytes.saturating_sub(bytes) / (bytes / keys.max(1)).max(1)).clamp(1, SCAN_KEYS)
+}
+
+/// A scan makes new stubs, while lookups share theirs.
+fn with_read_ahead<'a>(table: &'a Table, entry: &'a Entry) -> &'a Entry {
+    entry
+        .cold_value()
+        .and_then(|_| table.get(entry.key()))
+        .unwrap_or(entry)
 }
 
 fn put_entry(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut Exported) {

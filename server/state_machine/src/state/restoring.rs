@@ -12,19 +12,24 @@ use crate::waiters::Waiters;
 
 impl State {
     /// Returns the first state of a new database, without keys, that has the scripts and the number of
-    /// databases of this one.
+    /// databases of this one, and the rules `STORE`, without which its keys may not fit into memory.
     #[must_use]
     pub fn successor(&self, hash_seed: u64, fence: u64) -> Self {
         let mut keyspace = Keyspace::new(self.keyspace.databases(), hash_seed);
         keyspace.thresholds = self.keyspace.thresholds;
         keyspace.raise_fence(fence);
-        Self {
+        let mut next = Self {
             keyspace,
             scripts: self.scripts.clone(),
             applied: LogIndex(1),
             level: Level::CURRENT,
             ..Self::empty()
+        };
+        if self.authority.policies().has_disk_rules() {
+            next.authority
+                .set_policies(self.authority.policies().only_stores());
         }
+        next
     }
 
     /// Applies the verdict of a committed attempt, if that still holds locks.
@@ -82,9 +87,10 @@ impl State {
 
 /// Appends a key to the content of a checkpoint of a [`State::successor`].
 pub fn put_restored_key(database: usize, entry: &Entry, content: &mut Vec<u8>) {
-    // No write of the new database may get the same version soon, or WATCH would miss it.
+    // No write of the new database may get the same version soon, or WATCH would miss it. Keys of
+    // one name differ in theirs, by which members repair values.
     let stamp = Stamp {
-        version: u32::MAX,
+        version: u32::MAX - database as u32,
         access: entry.access(),
     };
     put_record(entry, database, stamp, content);

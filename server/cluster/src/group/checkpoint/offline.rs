@@ -112,8 +112,11 @@ impl StoppedNode {
     /// The files do not reach back so far, or cannot be used.
     pub fn state_at(&self, group: GroupId, moment_ms: i64) -> Result<State, RecoverError> {
         let (mut refused, progress) = (String::new(), LoadProgress::default());
-        let tier =
-            Arc::<NodeTier>::default().open(self.data.group_checkpoint_path(group), false)?;
+        let tier = Arc::<NodeTier>::default().open(
+            group,
+            self.data.group_checkpoint_path(group),
+            false,
+        )?;
         let points = self.starting_points(group, &mut refused);
         for point in points.iter().filter(|it| it.moment_ms <= moment_ms) {
             let read = |path| {

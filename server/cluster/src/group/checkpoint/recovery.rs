@@ -13,7 +13,7 @@ use bailiwick_replication::{
     WalOptions, checkpoint,
 };
 use bailiwick_state_machine::commands::Counters;
-use bailiwick_state_machine::state::tier::Tier;
+use bailiwick_state_machine::state::tier::{NeededValues, Tier};
 use bailiwick_state_machine::state::{
     CONTENT_VERSION, ExecuteError, Executor, Origin, PROXIED, RestoreError, Restorer, State,
 };
@@ -259,7 +259,7 @@ pub(crate) fn open_tier(
     }
     let tier = hooks
         .tier
-        .open(data.group_checkpoint_path(group), tuning.is_tiered)?;
+        .open(group, data.group_checkpoint_path(group), tuning.is_tiered)?;
     tier.limit_loading(hooks.loading_bytes(tuning));
     Ok(Some(tier))
 }
@@ -378,6 +378,7 @@ pub(crate) fn replay(
     // Events of an earlier incarnation do not count for this one's statistics.
     let counters = Counters::default();
     let mut report = ProgressTimer::new();
+    let readers = Arc::<crate::group::NodeTier>::default();
     let mut next = state.applied.next();
     while next <= last {
         let applied = wal.read(
@@ -386,6 +387,11 @@ pub(crate) fn replay(
             next,
             READ_BYTES,
             &mut |index, entry| {
+                let mut needed = NeededValues::default();
+                if state.tier.as_ref().is_some_and(|it| it.is_used()) {
+                    needed.add_entry(&state.keyspace, entry);
+                    readers.fetch_now(needed.unread());
+                }
                 record.begin(index, entry, executor.skipped());
                 executor.replay(&mut state, index, entry, tuning.access, &counters)?;
                 drop(state.keyspace.take_garbage());

@@ -1,58 +1,85 @@
 //! Reads cold values before they are needed, many at once, and without a lock of the state.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, mpsc};
+use std::task::Waker;
+use std::time::Duration;
 
 use bailiwick_keyspace::{Entry, Unreadable};
 use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::NeededValues;
-use bytes::Bytes;
+use parking_lot::MutexGuard;
 
 use super::NodeTier;
+use super::disk_wait::{DiskJob, DiskWait};
 use crate::group::{Group, Shared};
-use crate::proposal::Proposal;
 
 /// Maximum number of reads that the disk has at a time.
 const READERS_MAX: usize = 32;
 
-/// The values that wait for a thread. Each client and group has one [`NeededValues`] at a time here.
+/// The values that wait for a thread. Each client and batch has one [`NeededValues`] at a time here.
 #[derive(Default)]
 pub(super) struct ReadQueue {
-    waiting: VecDeque<(Entry, Arc<dyn Send + Sync>)>,
+    waiting: VecDeque<(Entry, DiskJob)>,
     readers: usize,
+    /// True while one of them has been called, and has not come yet.
+    is_calling: bool,
 }
 
 impl NodeTier {
-    /// Has the values of stubs read, and drops `token` after the last.
+    /// The reply to a request whose values were not read in time.
+    pub(in crate::group) const TIMEOUT: &str =
+        "IOERR The disk with the values of this request does not respond. Nothing was done";
+
+    /// Has the values of stubs read, each of which keeps its outcome.
     pub fn fetch<'a>(
         self: &Arc<Self>,
         stubs: impl Iterator<Item = &'a Entry>,
-        token: impl Send + Sync + 'static,
-    ) {
-        let token: Arc<dyn Send + Sync> = Arc::new(token);
-        let mut queue = self.reads.lock();
-        let before = queue.waiting.len();
+        waker: &Waker,
+    ) -> DiskWait {
+        let (wait, mut queue) = (DiskWait::new(waker), self.reads.lock());
+        // With a stalled disk, no thread comes for them.
+        if queue.readers == READERS_MAX && queue.waiting.len() == queue.waiting.capacity() {
+            queue.waiting.retain(|it| !it.1.is_abandoned());
+        }
         queue
             .waiting
-            .extend(stubs.map(|it| (it.clone(), token.clone())));
-        let new = (queue.waiting.len() - before).min(READERS_MAX - queue.readers);
-        queue.readers += new;
-        drop(queue);
-        for _ in 0..new {
-            let this = self.clone();
-            self.threads.run(move || this.read_waiting());
-        }
+            .extend(stubs.map(|it| (it.clone(), wait.add_job())));
+        self.call_reader(queue);
+        wait
     }
 
     /// Like [`NodeTier::fetch`], and blocks until then.
-    pub fn fetch_now<'a>(self: &Arc<Self>, mut stubs: impl Iterator<Item = &'a Entry>) {
+    pub(in crate::group) fn fetch_now<'a>(
+        self: &Arc<Self>,
+        mut stubs: impl Iterator<Item = &'a Entry>,
+    ) {
         if let Some(first) = stubs.next() {
-            let (token, dropped) = mpsc::channel::<()>();
-            self.fetch(stubs, token);
-            // Each stub keeps its outcome.
-            let _ = (first.load(), dropped.recv());
+            let others = self.fetch(stubs, Waker::noop());
+            let _kept_in_the_stub = first.load();
+            others.block(Duration::MAX);
         }
+    }
+
+    /// Blocks until a wait is over, or for this long.
+    pub(in crate::group) fn block_on(&self, wait: &DiskWait, longest: Duration) {
+        if self.has_threads {
+            wait.block(longest);
+        }
+    }
+
+    /// Whether any reads have yet to begin.
+    #[must_use]
+    pub fn has_waiting_reads(&self) -> bool {
+        !self.reads.lock().waiting.is_empty()
+    }
+
+    /// Makes those on this thread, for a tier [without threads](NodeTier::without_threads).
+    pub fn read_here(self: &Arc<Self>) {
+        self.reads.lock().readers += 1;
+        self.read_waiting();
     }
 
     /// Counts what clients' requests have found in memory.
@@ -62,25 +89,43 @@ impl NodeTier {
         self.counters.misses.fetch_add(misses, Relaxed);
     }
 
-    /// The reply to a request that needs a value which cannot be read.
+    /// The reply to a request that needs a value which cannot be read, or not in time.
     #[must_use]
-    pub fn refusal(error: &Unreadable) -> CommandError {
+    pub fn refusal(error: Option<&Unreadable>) -> CommandError {
+        let Some(error) = error else {
+            return CommandError::text(Self::TIMEOUT);
+        };
         CommandError::composed(format!(
-            "IOERR On this node, {error}. Nothing was done. Another member may have it; otherwise delete, \
-             overwrite or restore the key"
+            "IOERR Nothing was done, because {error}. If no other member has it, delete, overwrite or \
+             restore the key"
         ))
     }
 
-    fn read_waiting(&self) {
-        loop {
-            let mut queue = self.reads.lock();
-            let Some((stub, _token)) = queue.waiting.pop_front() else {
-                queue.readers -= 1;
-                return;
-            };
+    /// Threads are called one by one, each by the one before. Waking one takes longer than several reads
+    /// from the page cache, so those need few.
+    fn call_reader(self: &Arc<Self>, mut queue: MutexGuard<'_, ReadQueue>) {
+        if self.has_threads
+            && !queue.is_calling
+            && !queue.waiting.is_empty()
+            && queue.readers < READERS_MAX
+        {
+            queue.is_calling = true;
+            queue.readers += 1;
             drop(queue);
-            let _kept_in_the_stub = stub.load();
+            let this = self.clone();
+            self.threads.run(move || this.read_waiting());
         }
+    }
+
+    fn read_waiting(self: &Arc<Self>) {
+        let mut queue = self.reads.lock();
+        queue.is_calling = false;
+        while let Some((stub, job)) = queue.waiting.pop_front() {
+            self.call_reader(queue);
+            job.run(move || drop(stub.load()));
+            queue = self.reads.lock();
+        }
+        queue.readers -= 1;
     }
 }
 
@@ -89,48 +134,16 @@ impl Shared {
     pub(in crate::group) fn has_cold_values(&self) -> bool {
         self.tier.as_ref().is_some_and(|it| it.values.is_used())
     }
-
-    /// Reads what some log entries need. It stays in memory while the result is held.
-    #[inline]
-    pub(in crate::group) fn fetch_for_entries(&self, entries: &[Bytes]) -> NeededValues {
-        let mut needed = NeededValues::default();
-        if self.has_cold_values() {
-            let state = self.state.read();
-            entries
-                .iter()
-                .for_each(|it| needed.add_entry(&state.keyspace, it));
-            drop(state);
-            self.hooks.tier.fetch_now(needed.unread());
-        }
-        needed
-    }
 }
 
 impl Group {
-    /// The same for requests of another node.
-    pub(crate) fn fetch_for(&self, proposals: &[Box<Proposal>]) -> NeededValues {
-        let mut needed = NeededValues::default();
-        if let Some(state) = self
-            .has_cold_values()
-            .then(|| self.state_unless_held())
-            .flatten()
-        {
-            for request in proposals.iter().map(|it| &it.request) {
-                for item in &request.items {
-                    if let crate::proposal::Item::Command {
-                        request: at,
-                        database,
-                        command,
-                    } = item
-                    {
-                        needed.add(&state.keyspace, *database, command, request.args(*at));
-                    }
-                }
-            }
-            drop(state);
-            self.node_tier().count_request(&needed);
-            self.node_tier().fetch_now(needed.unread());
+    /// Reads the values that `find` names, for a thread that serves no clients. Blocks.
+    pub(crate) fn read_ahead(&self, find: impl FnOnce(&State) -> NeededValues) -> NeededValues {
+        if !self.has_cold_values() {
+            return NeededValues::default();
         }
+        let needed = find(&self.state());
+        self.node_tier().fetch_now(needed.unread());
         needed
     }
 }

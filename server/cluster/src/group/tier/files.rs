@@ -1,5 +1,6 @@
 //! [`TierFiles`]: the values of one group in the directory `values` beside its checkpoints.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -8,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
 use bailiwick_keyspace::Unreadable;
-use bailiwick_replication::LogIndex;
-use bailiwick_state_machine::state::tier::{CheckpointPin, ValueFiles};
+use bailiwick_replication::{GroupId, LogIndex};
+use bailiwick_state_machine::state::tier::{CheckpointPin, Damage, Repair, ValueFiles, ValueName};
 use bailiwick_value_store::ValueStore;
 use parking_lot::{Mutex, RwLock};
 
@@ -23,8 +24,11 @@ const NEW_VALUES: &str = "values.new";
 const OLD_VALUES: &str = "values.old";
 /// An empty file that makes the next start fetch the group from its other members.
 const REFETCH: &str = "REFETCH";
+/// Number of damaged values that are remembered.
+const DAMAGE_MAX: usize = 100;
 
 pub(in crate::group) struct TierFiles {
+    group: GroupId,
     /// That of the checkpoints.
     pub(super) directory: PathBuf,
     node: Arc<NodeTier>,
@@ -32,7 +36,8 @@ pub(in crate::group) struct TierFiles {
     store: RwLock<Option<ValueStore>>,
     /// The checkpoints that name values, the oldest first.
     pub(super) pins: Mutex<Vec<(LogIndex, Arc<CheckpointPin>)>>,
-    damage: Mutex<Option<Unreadable>>,
+    /// By id, until the value is repaired or removed.
+    damage: Mutex<BTreeMap<u32, (Unreadable, Repair)>>,
     /// True while the group can do without this member.
     pub(in crate::group) can_refetch: AtomicBool,
 }
@@ -43,8 +48,13 @@ pub(in crate::group) fn wants_refetch(checkpoints: &Path) -> bool {
 }
 
 impl TierFiles {
-    pub(super) fn open(directory: PathBuf, node: Arc<NodeTier>) -> io::Result<Self> {
+    pub(super) fn open(
+        group: GroupId,
+        directory: PathBuf,
+        node: Arc<NodeTier>,
+    ) -> io::Result<Self> {
         Ok(Self {
+            group,
             store: RwLock::new(open_present(&directory)?),
             directory,
             node,
@@ -58,8 +68,13 @@ impl TierFiles {
         self.store.read().as_ref().map_or(0, ValueStore::disk_bytes)
     }
 
-    pub(super) fn damage(&self) -> Option<String> {
-        self.damage.lock().as_ref().map(Unreadable::to_string)
+    /// The first damage among the values that pass a test.
+    pub(super) fn damage(&self, test: impl Fn(u32, Repair) -> bool) -> Option<Unreadable> {
+        let damage = self.damage.lock();
+        damage
+            .iter()
+            .find(|(id, it)| test(**id, it.1))
+            .map(|(_, it)| it.0.clone())
     }
 
     pub(super) fn maintain(&self) -> io::Result<()> {
@@ -92,14 +107,11 @@ impl TierFiles {
         renamed
     }
 
-    /// Restarts the node to fetch the group again, if a value is damaged and the others can do without
-    /// this member. They may have changed that value since, so it cannot be fetched alone.
-    pub(super) fn refetch_if_damaged(&self) {
-        if let Some(error) = self.damage().filter(|_| self.can_refetch.load(Relaxed))
-            && File::create(self.directory.join(REFETCH)).is_ok()
-        {
+    /// Restarts the node to fetch the whole group again, if the others can do without this member.
+    pub(super) fn refetch(&self, error: &Unreadable) {
+        if self.can_refetch.load(Relaxed) && File::create(self.directory.join(REFETCH)).is_ok() {
             tracing::error!(
-                error,
+                %error,
                 "restarting, to fetch the group's data from its other members"
             );
             restart_process();
@@ -163,6 +175,7 @@ impl ValueFiles for TierFiles {
     }
 
     fn remove(&self, id: u32) -> io::Result<()> {
+        self.damage.lock().remove(&id);
         self.with_store(|it| it.remove(id))
     }
 
@@ -170,16 +183,42 @@ impl ValueFiles for TierFiles {
         self.with_store(ValueStore::sync)
     }
 
-    fn note_damage(&self, error: &Unreadable) {
-        let count = self.node.counters.damaged.fetch_add(1, Relaxed) + 1;
-        *self.damage.lock() = Some(error.clone());
-        if count < 100 || count.is_power_of_two() {
-            tracing::error!(directory = %self.directory.display(), %error, "a value on disk is damaged");
+    fn fetch_copy(&self, name: &ValueName) -> Option<Vec<u8>> {
+        self.node.copy_source.get()?(self.group, name)
+    }
+
+    fn note_damage(
+        &self,
+        Damage {
+            id,
+            error,
+            cause,
+            repair,
+        }: &Damage,
+    ) {
+        let (counters, mut known) = (&self.node.counters, self.damage.lock());
+        let (count, is_repaired) = (
+            counters.damaged.fetch_add(1, Relaxed) + 1,
+            *repair == Repair::Done,
+        );
+        if is_repaired {
+            counters.repaired.fetch_add(1, Relaxed);
+            known.remove(id);
+        } else {
+            if known.len() == DAMAGE_MAX {
+                known.pop_first();
+            }
+            known.insert(*id, (error.clone(), *repair));
+        }
+        if count < DAMAGE_MAX as u64 || count.is_power_of_two() {
+            tracing::error!(%error, %cause, is_repaired, "a value on disk is damaged; check the disk");
         }
     }
 
     fn give_up(&self, error: &Unreadable) -> ! {
-        self.refetch_if_damaged();
+        if self.damage(|_, _| true).is_some() {
+            self.refetch(error);
+        }
         tracing::error!(
             %error,
             "stopping, because a command cannot go on without this value. Check the disk. If other \

@@ -1,6 +1,7 @@
 //! The disk tier of a node's groups: files, threads and figures. `docs/internals/tiering.md` has the
 //! design; what moves when is decided in `state_machine::state::tier`.
 
+mod disk_wait;
 mod fetching;
 mod files;
 mod spilling;
@@ -10,17 +11,19 @@ mod whole_content;
 
 use std::any::Any;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
 use bailiwick_keyspace::SegmentCursor;
-use bailiwick_replication::{LogIndex, checkpoint};
+use bailiwick_replication::{GroupId, LogIndex, NodeId, checkpoint};
 use bailiwick_state_machine::state::State;
-use bailiwick_state_machine::state::tier::{CheckpointPin, Tier};
+use bailiwick_state_machine::state::tier::{CheckpointPin, Tier, ValueName};
 use parking_lot::Mutex;
 
 use super::{Group, RecoverError};
 use crate::threads::ThreadPool;
+pub use bailiwick_value_store::limit_open_files as limit_value_files;
+pub use disk_wait::DiskWait;
 use fetching::ReadQueue;
 pub(super) use files::{TierFiles, wants_refetch};
 pub(super) use stream::CheckpointStream;
@@ -30,6 +33,9 @@ pub use whole_content::WholeContent;
 pub const READ_TIME_BOUNDS_US: [u64; 10] = [
     25, 50, 100, 250, 500, 1000, 2500, 10_000, 100_000, 1_000_000,
 ];
+
+/// Gets a value from the other members of a group. Blocks.
+type CopySource = dyn Fn(GroupId, &ValueName) -> Option<Vec<u8>> + Send + Sync;
 
 /// What the tiers of a node share.
 pub struct NodeTier {
@@ -43,6 +49,8 @@ pub struct NodeTier {
     failure: Mutex<Option<String>>,
     reads: Mutex<ReadQueue>,
     threads: Arc<ThreadPool>,
+    has_threads: bool,
+    copy_source: OnceLock<Box<CopySource>>,
     is_spilling: AtomicBool,
     is_tending: AtomicBool,
 }
@@ -58,8 +66,9 @@ pub struct TierCounters {
     pub read_us: AtomicU64,
     pub writes: AtomicU64,
     pub written_bytes: AtomicU64,
-    /// Reads that have found a value damaged.
+    /// Reads that have found a value damaged, and those of them for which another member had a copy.
     pub damaged: AtomicU64,
+    pub repaired: AtomicU64,
 }
 
 /// What a group has on this node's disk.
@@ -70,7 +79,7 @@ pub struct TierFigures {
     pub bytes: u64,
     /// The size of the files.
     pub file_bytes: u64,
-    /// The last damage that was found.
+    /// One of the damaged values that are known.
     pub damage: Option<String>,
 }
 
@@ -97,6 +106,8 @@ impl Default for NodeTier {
             failure: Mutex::default(),
             reads: Mutex::default(),
             threads: ThreadPool::new("tier"),
+            has_threads: true,
+            copy_source: OnceLock::new(),
             is_spilling: AtomicBool::new(false),
             is_tending: AtomicBool::new(false),
         }
@@ -104,12 +115,26 @@ impl Default for NodeTier {
 }
 
 impl NodeTier {
+    /// For a simulator, which decides when values are [read](NodeTier::read_here).
+    #[must_use]
+    pub fn without_threads() -> Self {
+        Self {
+            has_threads: false,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn repair_from(&self, source: Box<CopySource>) {
+        self.copy_source.get_or_init(|| source);
+    }
+
     /// Opens the values beside the checkpoints in a directory. Files are made with the first value.
     ///
     /// # Errors
     /// They cannot be read.
     pub fn open(
         self: &Arc<Self>,
+        group: GroupId,
         checkpoints: PathBuf,
         takes_all_keys: bool,
     ) -> Result<Arc<Tier>, RecoverError> {
@@ -117,7 +142,8 @@ impl NodeTier {
             path: checkpoints.clone(),
             source,
         };
-        let files = Arc::new(TierFiles::open(checkpoints.clone(), self.clone()).map_err(refusal)?);
+        let files =
+            Arc::new(TierFiles::open(group, checkpoints.clone(), self.clone()).map_err(refusal)?);
         let tier =
             Tier::open(files.clone(), takes_all_keys, self.stub_bytes.clone()).map_err(refusal)?;
         if tier.is_used() {
@@ -199,6 +225,13 @@ impl GroupTier {
 }
 
 impl Group {
+    /// The other members that this node has a link to. Needs neither the state nor the member's thread.
+    pub(crate) fn linked_members(&self) -> Vec<NodeId> {
+        let (mut members, replica) = (self.shared.copies.members(), self.replica.get());
+        members.retain(|node| replica.is_some_and(|it| it.host().linked(*node).is_some()));
+        members
+    }
+
     /// What the tiers of this node share.
     #[must_use]
     #[inline]
@@ -244,7 +277,9 @@ impl Group {
             values: usage.values,
             bytes: usage.bytes,
             file_bytes: files.disk_bytes(),
-            damage: files.damage(),
+            damage: files
+                .damage(|id, _| tier.values.holds(id))
+                .map(|it| it.to_string()),
         })
     }
 }

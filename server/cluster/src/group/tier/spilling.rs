@@ -1,21 +1,22 @@
 //! Keeps the memory of a node's data below `maxmemory` by moving values to disk.
 //!
 //! A thread of the node begins shortly before the limit. If requests are faster than that, this node's
-//! clients wait for it. Beyond half of the slack, whoever applies writes helps, which slows those of
-//! other nodes to the pace of the disk.
+//! clients wait for it. Beyond half of the slack, entries wait too, which slows the writes of other
+//! nodes to the pace of the disk.
 //!
 //! *Invariant: no key is evicted, and no write refused, for memory that spilling is about to free,*
 //! unless the data exceeds the limit by more than its slack.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Waker;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
-use super::GroupTier;
+use super::{DiskWait, GroupTier};
 use crate::group::clock::clock_ms;
 use crate::group::memory::Allowance;
 use crate::group::{Group, GroupHooks, Shared, Tuning};
@@ -81,11 +82,35 @@ impl Shared {
         }
     }
 
+    /// The same on a thread of the tier; `None` if there is nothing to wait for.
+    #[inline]
+    pub(in crate::group) fn start_relief(self: &Arc<Self>, waker: &Waker) -> Option<DiskWait> {
+        let tier = self.tier.as_ref().filter(|it| it.is_active())?;
+        if !self.hooks.tier.has_threads {
+            self.relieve(tier);
+            return None;
+        }
+        self.start_spilling();
+        (self.hooks.data_bytes() > self.relief_bytes() && self.can_spill()).then(|| {
+            let wait = DiskWait::new(waker);
+            let (job, this) = (wait.add_job(), self.clone());
+            self.hooks
+                .tier
+                .threads
+                .run(move || job.run(|| this.relieve_memory()));
+            wait
+        })
+    }
+
+    fn relief_bytes(&self) -> u64 {
+        let limit = limit_of(&self.tuning());
+        limit.saturating_add(limit / SLACK / 2)
+    }
+
     #[cold]
     fn relieve(&self, tier: &GroupTier) {
         self.start_spilling();
-        let limit = limit_of(&self.tuning());
-        let limit = limit.saturating_add(limit / SLACK / 2);
+        let limit = self.relief_bytes();
         while self.hooks.data_bytes() > limit && self.can_spill() {
             let walk = &mut tier.values.walk();
             if self.hooks.data_bytes() <= limit || self.spill_step(tier, walk).is_none() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_replication::{LogIndex, checkpoint};
-use bailiwick_state_machine::state::tier::CheckpointPin;
+use bailiwick_state_machine::state::tier::{CheckpointPin, Repair, TierUsage};
 
 use super::{GroupTier, TierFiles};
 use crate::group::clock::clock_ms;
@@ -17,6 +17,8 @@ const KEPT_BYTES: u64 = 4 << 20;
 const KEPT_VALUES: u64 = 8192;
 /// So is one that has its own copy of values, once the tier has this much.
 const COPIED_BYTES: u64 = 64 << 20;
+/// And when more has gone to disk since the last than the group has in memory, and this much.
+const REPLAYED_BYTES: u64 = 128 << 20;
 /// Turns after which there is a sweep even if nothing seems to have changed. A transfer may have ended.
 const SWEEP_TURNS: u32 = 10;
 
@@ -59,7 +61,11 @@ impl Group {
         let Some((tier, files)) = self.used_tier() else {
             return;
         };
-        files.refetch_if_damaged();
+        if let Some(error) =
+            files.damage(|id, it| it == Repair::Impossible && tier.values.holds(id))
+        {
+            files.refetch(&error);
+        }
         let tended = self.sweep_values(tier, files, &mut tier.swept.lock());
         if let Err(error) = tended.and(files.maintain()) {
             tracing::debug!(group = self.name(), %error, "the space of old values was not freed");
@@ -119,13 +125,9 @@ impl Group {
             };
         }
         swept.turns_left -= 1;
-        let oldest = files.pins.lock().first().map(|it| it.1.released_bytes);
-        let released_bytes = oldest.map_or(0, |it| usage.released_bytes.saturating_sub(it));
-        let kept_bytes = released_bytes.min(files.disk_bytes().saturating_sub(usage.bytes));
-        if swept.pinned > 0 && kept_bytes > KEPT_BYTES + usage.bytes / KEPT_SHARE
-            || swept.pinned > KEPT_VALUES + usage.values / KEPT_SHARE
-            || has_copies == Some(true) && usage.bytes > COPIED_BYTES
-        {
+        let is_wasteful = has_copies == Some(true) && usage.bytes > COPIED_BYTES
+            || swept.pinned > 0 && pins_too_much(tier, files, swept.pinned);
+        if is_wasteful || has_copies.is_some() && self.would_replay_too_much(files, usage) {
             // Without new entries, another checkpoint replaces the newest, and the one before it stays.
             let newest = checkpoints.newest().load(Ordering::Acquire);
             let is_idle = self
@@ -137,6 +139,33 @@ impl Group {
         }
         Ok(())
     }
+
+    /// After a crash, the values since the last checkpoint are written again, and those that were edited
+    /// are read first. The size of the log says little about that.
+    fn would_replay_too_much(&self, files: &TierFiles, usage: TierUsage) -> bool {
+        let before = files
+            .pins
+            .lock()
+            .last()
+            .map_or(0, |it| it.1.usage.written_bytes);
+        usage.written_bytes.saturating_sub(before) > REPLAYED_BYTES.max(self.memory_bytes())
+    }
+}
+
+/// Whether the checkpoints, which alone keep so many values, should be renewed.
+fn pins_too_much(tier: &GroupTier, files: &TierFiles, pinned: u64) -> bool {
+    let (usage, oldest) = (
+        tier.values.usage(),
+        files.pins.lock().first().map(|it| it.1.usage),
+    );
+    let released_bytes = oldest.map_or(0, |it| {
+        usage.released_bytes.saturating_sub(it.released_bytes)
+    });
+    let kept_bytes = released_bytes.min(files.disk_bytes().saturating_sub(usage.bytes));
+    kept_bytes > KEPT_BYTES + usage.bytes / KEPT_SHARE
+        || pinned > KEPT_VALUES + usage.values / KEPT_SHARE
+        // One that names a damaged value is of no use to other members and backups.
+        || files.damage(|id, _| !tier.values.holds(id)).is_some()
 }
 
 /// Drops the pins of checkpoints that are gone, and returns whether any that is left has none. No

@@ -22,6 +22,8 @@ pub struct TierUsage {
     pub bytes: u64,
     /// The size of all that were given up since the start.
     pub released_bytes: u64,
+    /// The same for those that were written, each of which counts as a kilobyte at least.
+    pub written_bytes: u64,
 }
 
 /// Keeps the values that a checkpoint names, until it is dropped.
@@ -29,8 +31,8 @@ pub struct CheckpointPin {
     /// All ids below it are kept.
     floor: u32,
     bits: Mutex<Vec<u64>>,
-    /// [`TierUsage::released_bytes`] when it was made.
-    pub released_bytes: u64,
+    /// That at the time when it was made.
+    pub usage: TierUsage,
 }
 
 pub(super) struct Holders {
@@ -98,6 +100,9 @@ impl Holders {
     pub(super) fn retain(&mut self, value: Locator) {
         match &mut self.counts[value.id as usize] {
             count @ (0 | &mut FREE) => {
+                if *count == FREE {
+                    self.usage.written_bytes += u64::from(value.bytes.max(1024));
+                }
                 *count = 1;
                 self.usage.values += 1;
                 self.usage.bytes += u64::from(value.bytes);
@@ -127,11 +132,10 @@ impl Holders {
         } else {
             0
         };
-        let released_bytes = self.usage.released_bytes;
         let pin = Arc::new(CheckpointPin {
             floor,
             bits: Mutex::default(),
-            released_bytes,
+            usage: self.usage,
         });
         self.pins.retain(|it| it.strong_count() > 0);
         self.pins.push(Arc::downgrade(&pin));
@@ -160,6 +164,10 @@ impl Holders {
         let count = std::mem::replace(&mut self.counts[id as usize], FREE);
         assert_eq!(count, 0, "value {id} was removed while it was needed");
         self.first_free = self.first_free.min(id as usize);
+    }
+
+    pub(super) fn is_held(&self, id: u32) -> bool {
+        !matches!(self.counts[id as usize], 0 | FREE)
     }
 
     pub(super) fn is_free(&self, id: u32) -> bool {

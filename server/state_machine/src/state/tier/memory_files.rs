@@ -6,7 +6,7 @@ use std::io;
 use bailiwick_keyspace::Unreadable;
 use parking_lot::Mutex;
 
-use super::ValueFiles;
+use super::{Damage, ValueFiles, ValueName};
 
 /// Values in memory.
 #[derive(Default)]
@@ -31,7 +31,11 @@ impl ValueFiles for MemoryFiles {
         Ok(())
     }
 
-    fn note_damage(&self, _: &Unreadable) {}
+    fn fetch_copy(&self, _: &ValueName) -> Option<Vec<u8>> {
+        None
+    }
+
+    fn note_damage(&self, _: &Damage) {}
 
     fn give_up(&self, error: &Unreadable) -> ! {
         panic!("{error}")

@@ -11,6 +11,7 @@ pub(super) mod blocks;
 mod holders;
 mod memory_files;
 mod needs;
+mod repair;
 mod spill;
 #[cfg(test)]
 mod tests;
@@ -19,7 +20,6 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 
-use bailiwick_keyspace::slot_range::quoted;
 use bailiwick_keyspace::{
     ColdStore, ColdValue, Entry, Layout, Locator, NewValue, Stamp, Unreadable,
 };
@@ -33,12 +33,11 @@ use holders::Holders;
 pub use holders::{CheckpointPin, TierUsage};
 pub use memory_files::MemoryFiles;
 pub use needs::NeededValues;
+pub use repair::{Damage, Repair, ValueName};
 pub use spill::{SpillGoal, SpillStep, SpillWalk};
 
 /// The id under which the end of the ids is stored.
 const END_ID: u32 = 0;
-/// Messages show this much of a key.
-const SHOWN_KEY_BYTES: usize = 100;
 
 /// Values under numbers. They need to be durable only after [`ValueFiles::sync`].
 #[allow(
@@ -55,8 +54,11 @@ pub trait ValueFiles: std::any::Any + Send + Sync {
     /// Makes all changes so far durable.
     fn sync(&self) -> io::Result<()>;
 
-    /// Is told of a value that will never be read again.
-    fn note_damage(&self, error: &Unreadable);
+    /// Asks the other members for [their copy](super::State::copy_of) of a value. Blocks.
+    fn fetch_copy(&self, name: &ValueName) -> Option<Vec<u8>>;
+
+    /// Is told of each read that finds damage.
+    fn note_damage(&self, damage: &Damage);
 
     /// See [`ColdStore::give_up`].
     fn give_up(&self, error: &Unreadable) -> !;
@@ -170,6 +172,12 @@ impl Tier {
         Ok(pinned)
     }
 
+    /// Whether anything in memory needs a value.
+    #[must_use]
+    pub fn holds(&self, id: u32) -> bool {
+        self.holders.lock().is_held(id)
+    }
+
     /// The ids that the files may have.
     pub fn stored_ids(&self) -> impl Iterator<Item = u32> {
         let end = self.holders.lock().end();
@@ -183,14 +191,7 @@ impl Tier {
 
     /// Writes the value of an entry. The caller holds the walk.
     fn write(self: &Arc<Self>, entry: &Entry, out: &mut Vec<u8>) -> io::Result<Arc<ColdValue>> {
-        let stamp = Stamp::default();
-        out.clear();
-        put_record(
-            &Entry::new(b"", NewValue::Same(entry), None, stamp),
-            0,
-            stamp,
-            out,
-        );
+        encode(entry, out);
         let bytes = u32::try_from(out.len() + size_of::<u64>()).map_err(io::Error::other)?;
         let (id, end) = self
             .holders
@@ -212,13 +213,16 @@ impl Tier {
     }
 
     fn read(&self, key: &[u8], value: Locator) -> io::Result<Entry> {
-        let damage = |what| io::Error::new(ErrorKind::InvalidData, what);
         let stored = self
             .files
             .get(value.id)?
             .ok_or_else(|| damage("it is missing"))?;
+        self.decode(&stored, key, value)
+    }
+
+    fn decode(&self, stored: &[u8], key: &[u8], value: Locator) -> io::Result<Entry> {
         let record =
-            unsealed(&stored, key, value.id).filter(|_| stored.len() == value.bytes as usize);
+            unsealed(stored, key, value.id).filter(|_| stored.len() == value.bytes as usize);
         let mut record = record.ok_or_else(|| damage("its checksum is wrong"))?;
         let record = take_record(&mut record, &Layout::of_anything(self.seed.load(Relaxed)));
         let record = record.map_err(|_| damage("it is malformed"))?;
@@ -240,17 +244,9 @@ impl ColdStore for Tier {
         values.for_each(|it| holders.release(it));
     }
 
-    fn load(&self, key: &[u8], value: Locator) -> Result<Entry, Unreadable> {
-        self.read(key, value).map_err(|cause| {
-            let key = quoted(&key[..key.len().min(SHOWN_KEY_BYTES)]);
-            let error = Unreadable(
-                format!("the value of key {key} cannot be read from disk: {cause}").into(),
-            );
-            if cause.kind() == ErrorKind::InvalidData {
-                self.files.note_damage(&error);
-            }
-            error
-        })
+    fn load(&self, stub: &Entry, value: Locator) -> Result<Entry, Unreadable> {
+        self.read(stub.key(), value)
+            .or_else(|cause| self.repair(stub, value, cause))
     }
 
     fn count_memory(&self, bytes: isize) {
@@ -263,6 +259,22 @@ impl ColdStore for Tier {
     fn give_up(&self, error: &Unreadable) -> ! {
         self.files.give_up(error)
     }
+}
+
+/// Replaces `out` by the value of an entry.
+fn encode(entry: &Entry, out: &mut Vec<u8>) {
+    let stamp = Stamp::default();
+    out.clear();
+    put_record(
+        &Entry::new(b"", NewValue::Same(entry), None, stamp),
+        0,
+        stamp,
+        out,
+    );
+}
+
+fn damage(what: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, what)
 }
 
 fn checksum(content: &[u8], key: &[u8], id: u32) -> [u8; 8] {

@@ -30,54 +30,68 @@ impl NeededValues {
         self.stubs.len() >= MAX_VALUES || self.bytes >= MAX_BYTES
     }
 
+    /// The size of the values.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds what a command needs.
     pub fn add(&mut self, keyspace: &Keyspace, database: usize, command: &Command, args: Args<'_>) {
-        if !looks_at_values(command, args) {
-            return;
-        }
-        let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
-        for entry in keys.filter_map(|key| keyspace.entry(database, key)) {
-            self.hits += u64::from(entry.cold_value().is_none_or(|it| it.is_loaded()));
-            if let Some(value) = entry
-                .cold_value()
-                .filter(|_| self.bytes < COMMAND_MAX_BYTES)
-            {
-                value.count_fetch();
-                let bytes = value.locator().bytes as usize;
-                // Otherwise a pipeline on one large key would be cut into single requests.
-                let is_repeated = || {
-                    self.stubs
-                        .iter()
-                        .rev()
-                        .take(MAX_VALUES)
-                        .any(|it| it.cold_value() == Some(value))
-                };
-                if bytes > MAX_BYTES / MAX_VALUES && is_repeated() {
-                    continue;
-                }
-                self.bytes += bytes;
-                self.stubs.push(entry.clone());
+        if looks_at_values(command, args) {
+            let keys = command.keys.indexes(args).filter_map(|at| args.get(at));
+            for entry in keys.filter_map(|key| keyspace.entry(database, key)) {
+                self.hits += u64::from(entry.cold_value().is_none_or(|it| it.is_loaded()));
+                entry.cold_value().inspect(|it| it.count_fetch());
+                self.add_value(entry);
             }
+        }
+    }
+
+    /// Adds the value of an entry that a lookup has returned, if that is a stub.
+    pub(crate) fn add_value(&mut self, entry: &Entry) {
+        let Some(value) = entry
+            .cold_value()
+            .filter(|_| self.bytes < COMMAND_MAX_BYTES)
+        else {
+            return;
+        };
+        let bytes = value.locator().bytes as usize;
+        // Otherwise a pipeline on one large key would be cut into single requests.
+        let mut recent = self.stubs.iter().rev().take(MAX_VALUES);
+        if bytes <= MAX_BYTES / MAX_VALUES || !recent.any(|it| it.cold_value() == Some(value)) {
+            self.bytes += bytes;
+            self.stubs.push(entry.clone());
         }
     }
 
     /// Adds what a log entry needs. Applying it reports if it is malformed.
     pub fn add_entry(&mut self, keyspace: &Keyspace, entry: &[u8]) {
-        let Ok((_, mut reader)) = ItemReader::of_entry(entry) else {
-            return;
-        };
-        while let Ok(Some(_)) = reader.next_proposal() {
-            while let Ok(Some(item)) = reader.next_item() {
-                for call in item.calls() {
-                    let args = Some(reader.args(call)).filter(|it| !it.is_empty());
-                    if let Some((args, Ok(command))) =
-                        args.map(|it| (it, commands::lookup_logged(it)))
-                    {
-                        self.add(keyspace, call.database, &command, args);
-                    }
-                }
-                reader.forget_args();
+        if let Ok((_, mut reader)) = ItemReader::of_entry(entry) {
+            while let Ok(Some(_)) = reader.next_proposal() {
+                self.add_items(keyspace, &mut reader);
             }
+        }
+    }
+
+    /// The same for an encoded proposal.
+    pub fn add_proposal(&mut self, keyspace: &Keyspace, proposal: &[u8]) {
+        if let Ok((_, mut reader)) = ItemReader::of_proposal(proposal) {
+            self.add_items(keyspace, &mut reader);
+        }
+    }
+
+    fn add_items(&mut self, keyspace: &Keyspace, reader: &mut ItemReader<'_>) {
+        while let Ok(Some(item)) = reader.next_item() {
+            for call in item.calls() {
+                let args = reader.args(call);
+                if !args.is_empty()
+                    && let Ok(command) = commands::lookup_logged(args)
+                {
+                    self.add(keyspace, call.database, &command, args);
+                }
+            }
+            reader.forget_args();
         }
     }
 
@@ -88,11 +102,17 @@ impl NeededValues {
             .filter(|it| it.cold_value().is_some_and(|it| it.outcome().is_none()))
     }
 
-    /// The number of the first stub whose value could not be read, and the reason.
+    /// The number of the first stub that lacks its value, and the reason if its read has ended.
     #[must_use]
-    pub fn first_failure(&self) -> Option<(usize, &Unreadable)> {
-        let mut stubs = self.stubs.iter().enumerate();
-        stubs.find_map(|(at, it)| Some((at, it.cold_value()?.outcome()?.as_ref().err()?)))
+    pub fn first_missing(&self) -> Option<(usize, Option<&Unreadable>)> {
+        self.stubs
+            .iter()
+            .enumerate()
+            .find_map(|(at, it)| match it.cold_value()?.outcome() {
+                Some(Ok(_)) => None,
+                Some(Err(error)) => Some((at, Some(error))),
+                None => Some((at, None)),
+            })
     }
 }
 
@@ -106,7 +126,8 @@ fn looks_at_values(command: &Command, args: Args<'_>) -> bool {
         "set" => has_option(),
         "setex" | "psetex" | "setnx" | "mset" | "msetex" | "msetnx" | "restore" | "stagekey"
         | "del" | "unlink" | "exists" | "type" | "watch" | "ttl" | "pttl" | "expiretime"
-        | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist" => false,
+        | "pexpiretime" | "expire" | "pexpire" | "expireat" | "pexpireat" | "persist"
+        | "_reserve" => false,
         _ => true,
     }
 }

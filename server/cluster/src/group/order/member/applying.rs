@@ -20,7 +20,7 @@ use crate::group::write::replies::ClientReplies;
 const APPLY_BYTES: usize = 1 << 20;
 
 impl Member {
-    /// Applies decided entries, and answers the clients concerned.
+    /// Applies decided entries unless they wait for the disk tier, and answers the clients concerned.
     ///
     /// # Errors
     /// The log is malformed, or this node's state is wrong: the node must stop.
@@ -28,19 +28,14 @@ impl Member {
         if self.is_loading() {
             return Ok(());
         }
-        if self.shared.has_cold_values() {
-            self.note_if_dispensable();
-        }
         loop {
-            let (first, entries) = self.replica.take_decided(APPLY_BYTES);
+            let (first, entries) = self.take_applicable(APPLY_BYTES, now);
             if entries.is_empty() {
                 break;
             }
             let is_parked = self.park();
-            let fetched = self.shared.fetch_for_entries(&entries);
             let applied = self.apply_entries(first, &entries, now);
-            drop(fetched);
-            self.shared.relieve_memory();
+            self.release_values();
             if let Some(record) = &mut self.skipping.record {
                 record.pause();
             }
@@ -51,22 +46,6 @@ impl Member {
         }
         self.finish_reads(now);
         Ok(())
-    }
-
-    /// Tells the tier whether the group would keep a majority if this member gave up its data.
-    fn note_if_dispensable(&self) {
-        let members = self.replica.configuration().members;
-        let linked = members
-            .iter()
-            .filter(|it| self.peers.contains_key(&it.node))
-            .count();
-        let is_dispensable =
-            linked >= 2 && linked + 1 == members.len() && self.replica.leader().is_some();
-        if let Some(files) = self.shared.tier.as_ref().and_then(|it| it.files()) {
-            files
-                .can_refetch
-                .store(is_dispensable, std::sync::atomic::Ordering::Relaxed);
-        }
     }
 
     fn apply_entries(

@@ -10,6 +10,7 @@ use bailiwick_state_machine::state::{
 use bytes::Bytes;
 
 use super::Member;
+use super::cold_values::ValueFetch;
 use super::in_flight::GAPS;
 use super::leading::announcing::concerns_readers;
 use super::message::Message;
@@ -40,6 +41,8 @@ pub(super) struct Forwarded {
     pub(super) proposal: Bytes,
     /// True if it was examined, and every replica can run it.
     pub(super) is_fit: bool,
+    /// Its values on disk, once they were looked for.
+    pub(super) fetch: Option<Box<ValueFetch>>,
 }
 
 impl Member {
@@ -69,6 +72,7 @@ impl Member {
                 head,
                 proposal,
                 is_fit: false,
+                fetch: None,
             });
             // The sender's clients are answered when it learns that this is decided.
             self.replica.hurry(from);

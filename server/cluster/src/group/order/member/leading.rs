@@ -171,7 +171,11 @@ impl Member {
         }
         // This comes first: an entry that cannot be decided because a disk is full blocks all
         // others.
-        if self.refuse_if_full(now) || !self.replica.has_room() || !self.may_propose(now) {
+        if self.refuse_if_full(now)
+            || !self.replica.has_room()
+            || self.tier_waits.holds_entries()
+            || !self.may_propose(now)
+        {
             return;
         }
         // The time of the last entry is unknown until the old end of the log is applied.
@@ -196,7 +200,9 @@ impl Member {
         let level = self.next_level();
         let mut due = self.due(post, level, now);
         self.refuse_forbidden(&mut due);
+        let unfetched = self.take_unfetched(now);
         let admitted = self.admit(due, now);
+        self.forwarded.extend(unfetched);
         let has_requests = admitted.forwarded > 0 || !admitted.own.is_empty();
         let mut due = admitted.own.iter().copied();
         let commands: Vec<_> = self.expired(now).iter().map(ExpiredNode::command).collect();
@@ -250,7 +256,7 @@ impl Member {
         let Some(built) = built else {
             return;
         };
-        self.forwarded.drain(..taken);
+        self.drain_forwarded(taken);
         self.proposal_batches.last += u64::from(built.has_housekeeping);
         if let Some((index, _)) = draft.housekeeping.digest {
             self.leading.digest = index;
@@ -315,7 +321,10 @@ impl Member {
         };
         // There is no digest in between, and none of this node's proposals, which would have to be
         // proposed again.
-        if self.replica.applied() < end || !self.replica.has_room() {
+        if self.replica.applied() < end
+            || !self.replica.has_room()
+            || self.tier_waits.holds_entries()
+        {
             return;
         }
         let draft = Draft {

@@ -13,7 +13,8 @@
 //! Other modules handle the time by which keys expire (`timekeeping`), the choice of the leader
 //! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
-//! (`changes`), full disks (`room`), the limit of memory (`memory`), idleness (`quiet`), and
+//! (`changes`), full disks (`room`), the limit of memory (`memory`), values on disk
+//! (`cold_values`), idleness (`quiet`), and
 //! clients' requests when there is no answer (`giving_up`), no link to the leader (`cut_off`), or
 //! when this node is no longer a member (`leaving`), after which its data goes (`retiring`).
 //!
@@ -33,6 +34,7 @@ mod bootstrap;
 mod catching_up;
 mod change;
 mod changes;
+mod cold_values;
 mod contacts;
 mod copies;
 mod cut_off;
@@ -202,6 +204,7 @@ pub struct Member {
     /// True if this node's disk is full.
     is_full: bool,
     disk_room: DiskRoom,
+    tier_waits: cold_values::TierWaits,
     progress_told_at: u64,
     retiring: Retiring,
 }
@@ -254,6 +257,7 @@ impl Member {
             unled_since: None,
             is_full: false,
             disk_room: DiskRoom::default(),
+            tier_waits: cold_values::TierWaits::default(),
             progress_told_at: 0,
             retiring: Retiring::default(),
             options,

@@ -75,6 +75,7 @@ impl Member {
             || self.lost.is_some()
             || !self.shared.standing.shows_copies()
             || self.is_loading()
+            || self.tier_waits.holds_entries()
             || self.executor.has_unconfirmed_skip()
             || self.heavy_writes.is_announced(now);
         self.replica.set_busy(is_busy);

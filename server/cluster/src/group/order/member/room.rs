@@ -31,6 +31,7 @@ pub(super) struct DiskRoom {
     pub(super) is_awaited: bool,
     /// True if only removals are logged in this turn.
     is_for_removals: bool,
+    is_write_stalled: bool,
 }
 
 impl Member {
@@ -51,7 +52,13 @@ impl Member {
 
     /// Sets whether the write under way is stalled.
     pub fn set_stalled(&mut self, is_stalled: bool) {
-        self.replica.set_stalled(is_stalled);
+        self.disk_room.is_write_stalled = is_stalled;
+        self.publish_stall();
+    }
+
+    pub(super) fn publish_stall(&mut self) {
+        self.replica
+            .set_stalled(self.disk_room.is_write_stalled || self.tier_waits.is_stalled);
     }
 
     /// Replaces the default limits of the replica.

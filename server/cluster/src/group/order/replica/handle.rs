@@ -428,6 +428,7 @@ impl GroupReplica {
         let options = member_options(host, group_config);
         let mut member = Member::new(replica, shared.clone(), Box::new(checkpoint_store), options);
         member.record_replay(record);
+        member.set_waker(inbox.clone().into());
         member.share_heartbeats(host.router.heartbeats.clone());
         let runtime = Runtime::new(
             (id, timing.tick_ns),

@@ -74,6 +74,12 @@ struct InboxState {
     resume: Option<Box<dyn FnOnce() + Send>>,
 }
 
+impl std::task::Wake for Inbox {
+    fn wake(self: std::sync::Arc<Self>) {
+        self.push(Event::Look);
+    }
+}
+
 impl Inbox {
     pub(crate) fn submit(&self, proposals: &mut Vec<Box<Proposal>>) {
         let mut inner = self.inner.lock();
