@@ -434,6 +434,10 @@ impl Replica {
 
     /// Takes so many of the entries that [`Replica::peek_decided`] has just returned.
     pub fn take_peeked(&mut self, count: usize) {
+        let taken = self.applied + 1..=self.applied + count as u64;
+        if self.epoch.is_some_and(|it| taken.contains(&it.barrier)) {
+            self.reads.ask_again();
+        }
         self.applied += count as u64;
         self.log
             .lock()

@@ -187,7 +187,10 @@ impl Replica {
         let decided = self.log.lock().decided();
         let is_ready = match self.epoch {
             _ if self.sealing.is_some() => false,
-            Some(epoch) => decided >= epoch.barrier || injected_bug::is_on(InjectedBug::NoBarrier),
+            // Until it is applied, the log of earlier leaders may hide the end of this configuration.
+            Some(epoch) => {
+                self.applied >= epoch.barrier || injected_bug::is_on(InjectedBug::NoBarrier)
+            }
             None => matches!(self.engine, Engine::Solo),
         };
         if !is_ready {

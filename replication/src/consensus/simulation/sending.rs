@@ -169,6 +169,29 @@ fn entries_stay_in_memory_only_while_a_member_lacks_them() {
 }
 
 #[test]
+fn a_new_leader_confirms_no_read_before_it_has_applied_the_old_log() {
+    let mut trio = Trio::new();
+    let index = trio.propose_after(TICK);
+    let run = |trio: &mut Trio| {
+        for _ in 0..100 {
+            trio.now += TICK;
+            trio.replicas.iter_mut().for_each(|it| it.tick(trio.now));
+            trio.settle();
+        }
+    };
+    let next = trio.replicas[1].member().node;
+    trio.replicas[0].transfer(next, trio.now);
+    run(&mut trio);
+    assert!(trio.replicas[1].is_leader());
+    trio.replicas[1].read(7, trio.now);
+    run(&mut trio);
+    assert_eq!(trio.replicas[1].take_reads(), []);
+    trio.replicas[1].take_decided(usize::MAX);
+    run(&mut trio);
+    assert_eq!(trio.replicas[1].take_reads(), [(7, index)]);
+}
+
+#[test]
 fn stretched_elections_spare_a_silent_leader_until_they_are_restored() {
     let mut trio = Trio::new();
     let leader = trio.replicas[0].member().node;
