@@ -1,5 +1,7 @@
 //! The rules of prefixes in the status, each with its readers and the use of its limits.
 
+use std::collections::BTreeMap;
+
 use bailiwick_state_machine::policy::Policy;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +10,9 @@ use super::snapshot::ClusterStatus;
 use super::text::{prefix_id, prefix_name, size};
 use crate::node::Node;
 use crate::node::limit_figures::LimitFigures;
+
+/// Number of full prefixes that are named.
+pub(super) const FULL_PREFIXES_MAX: usize = 10;
 
 /// A prefix with rules of its own.
 #[derive(Serialize, Deserialize)]
@@ -25,13 +30,6 @@ pub(crate) struct PolicyStatus {
     /// The same for people.
     #[serde(default)]
     pub(crate) usage: String,
-}
-
-impl PolicyStatus {
-    /// Whether some of its keys cannot be written for `MAXMEMORY`.
-    pub(crate) fn is_full(&self) -> bool {
-        self.limits.is_some_and(|it| it.full > 0)
-    }
 }
 
 /// The reader of one group in one region.
@@ -67,6 +65,31 @@ pub(super) fn of(node: &Node, status: &ClusterStatus) -> Vec<PolicyStatus> {
     };
     let policies = node.core.policies();
     policies.iter().take(PREFIXES_MAX).map(describe).collect()
+}
+
+/// The first that are full in the groups which this node leads, and one more if there are more.
+pub(super) fn full_prefixes(node: &Node) -> BTreeMap<String, String> {
+    let (groups, mut full) = (node.core.group_replicas.all().clone(), BTreeMap::new());
+    let has_limits = !node.core.policies().memory_limits().is_empty();
+    let led = groups
+        .values()
+        .filter(|it| has_limits && it.standing().leads());
+    for state in led.filter_map(|it| it.glance()) {
+        for (name, ()) in state
+            .keyspace
+            .ledger
+            .full()
+            .iter()
+            .take(FULL_PREFIXES_MAX + 1 - full.len())
+        {
+            let is_disk = state.authority.policies().is_maxdisk(name);
+            full.insert(
+                prefix_name(name),
+                if is_disk { "MAXDISK" } else { "MAXMEMORY" }.to_owned(),
+            );
+        }
+    }
+    full
 }
 
 fn usage(policy: &Policy, it: LimitFigures) -> String {

@@ -52,6 +52,9 @@ pub(crate) struct NodeReport {
     /// Of this node's clients, and the groups that it leads.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) limits: ByPrefix<LimitFigures>,
+    /// Some prefixes and children that are full in those groups, with the names of their rules.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) full_prefixes: BTreeMap<String, String>,
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
@@ -208,6 +211,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         groups,
         open: of_open_prefixes(node),
         limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
+        full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),

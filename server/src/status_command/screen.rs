@@ -67,7 +67,8 @@ fn policies(status: &ClusterStatus, shows_all: bool) -> Vec<String> {
             Vec::from_iter(it.readers.iter().map(reader)).join("; "),
             it.usage.clone(),
         ],
-        has_trouble: it.is_full() || it.readers.iter().any(|it| it.age_ms.is_none()),
+        has_trouble: it.limits.is_some_and(|it| it.full > 0)
+            || it.readers.iter().any(|it| it.age_ms.is_none()),
     };
     match Vec::from_iter(status.policies.iter().map(row)) {
         rows if rows.is_empty() => Vec::new(),

@@ -124,6 +124,10 @@ fn each_child_has_the_limit_and_groups_share_one_above_them() {
     expect(eu, &[("SET t:c2:new 1", "prefix 't:c2:'")]);
     assert_eq!(figure(eu, "t:c2:", "keys"), Some(6));
     assert_eq!(figure(eu, "t:c", "full"), Some(2));
+    wait_until("the status", || {
+        eu.call("CLUSTER STATUS").contains("Writes below 't:c2:'")
+    })
+    .unwrap();
     assert_eq!(fill(us, "t:c3:", 0..19), 19);
     await_figure(eu, "t:", "full", 2);
     expect(
