@@ -33,6 +33,28 @@ pub fn check_prefix(node: &NodeCore, prefix: &[u8], to: Option<GroupId>) -> Outc
     let view = cluster_node(node)?.directory.snapshot();
     let to = to.unwrap_or_else(|| parent_owner(&view, prefix));
     let from = view.owner_of_prefix(prefix).map(|owner| owner.group);
+    check_above(node, prefix, (from, to), 0)
+}
+
+/// The same for a child with this home. Small ones move by the thousand, and are left to their source.
+///
+/// # Errors
+/// A member has no room.
+pub fn check_child(node: &NodeCore, child: &[u8], home: Option<GroupId>, to: GroupId) -> Outcome {
+    check_above(
+        node,
+        child,
+        (home, to),
+        super::source::SMALL_CHILD_BYTES as u64,
+    )
+}
+
+fn check_above(
+    node: &NodeCore,
+    prefix: &[u8],
+    (from, to): (Option<GroupId>, GroupId),
+    least_bytes: u64,
+) -> Outcome {
     // The order itself finds what is wrong with an unknown prefix or a lost group.
     let Some(from) = from.filter(|from| *from != to && !node.seems_lost(*from)) else {
         return Ok(());
@@ -41,7 +63,9 @@ pub fn check_prefix(node: &NodeCore, prefix: &[u8], to: Option<GroupId>) -> Outc
         Ok(Reply::Bulk(Some(text))) => Status::parse(&String::from_utf8_lossy(&text)),
         _ => None,
     };
-    let bytes = status.filter(|it| it.keys > 0).map_or(0, |it| it.bytes);
+    let bytes = status
+        .filter(|it| it.keys > 0 && it.bytes > least_bytes)
+        .map_or(0, |it| it.bytes);
     check(node, &[(from, bytes)], to, RoomScope::Disks)
 }
 

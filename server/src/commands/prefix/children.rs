@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::handoff::order::{self, Decision};
-use bailiwick_cluster::handoff::{Advice, advise as ask_for_advice};
+use bailiwick_cluster::handoff::{Advice, advise as ask_for_advice, room};
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::internal_request::{self, Failure, Reply};
 use bailiwick_frame::Encoder;
@@ -120,6 +120,7 @@ pub(super) fn relocate(node: &Node, child: &[u8], to: GroupId) -> Outcome {
             "CLUSTERDOWN Group '{group}' has to take part and cannot be reached, so nothing was done"
         )));
     }
+    room::check_child(core, child, home(node, child)?.map(|it| it.group), to)?;
     order::log_decision(core, child, Decision::Move(to)).map_err(|error| {
         match error.to_string().starts_with("NOPREFIX") {
             true => CommandError::composed(format!(
