@@ -93,8 +93,8 @@ fn answer(node: &Node, request: RemoteRequest, out: &mut Encoder<'_>) -> Outcome
         }
         RemoteRequest::Capture(step) => super::snapshot::answer(node, &step, out)?,
         RemoteRequest::Value(id, name) => {
-            if let Some(copy) = value_repair::copy(&node.core, id, &name) {
-                out.bulk(&copy);
+            if let Some(answer) = member_of(id).and_then(|it| value_repair::answer(&it, &name)) {
+                out.bulk(&answer);
             }
         }
         RemoteRequest::RangeLoads => out.bulk(&loads::report(&node.core)),

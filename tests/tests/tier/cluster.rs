@@ -90,3 +90,67 @@ fn the_size_of_a_prefix_includes_its_cold_values() {
     })
     .unwrap();
 }
+
+#[test]
+fn members_with_different_groups_in_memory_refuse_no_writes() {
+    let cluster = start("--maxmemory", "8mb");
+    let client = &mut cluster.lines(1);
+    accepts(client, &["PREFIX SET b: STORE disk"]);
+    order_move(client);
+    await_move(client);
+    wait_until("the leader", || {
+        client.call("GROUP TRANSFER root 1") == "+OK"
+    })
+    .unwrap();
+    // In the end the root group has all memory of node 1, and the other group most of node 3.
+    for prefix in ["b", "a", "a:again", "b:again"] {
+        each(client, 0..400, |key| {
+            (
+                format!("SETRANGE {prefix}:{key} 19999 x"),
+                ":20000".to_owned(),
+            )
+        });
+    }
+}
+
+#[test]
+fn a_member_without_room_for_values_stays_within_its_memory_and_gets_no_child() {
+    let options = Options {
+        on_small_disk: vec![3],
+        disk_mb: 64,
+        ..Options::direct(3)
+    };
+    let options = options
+        .steady()
+        .with("--disk-reserve", "2mb")
+        .with("--request-timeout", "30000");
+    let cluster = Cluster::start(&options.with("--maxmemory", MAXMEMORY)).unwrap();
+    let Some(disk) = cluster.disk(3) else {
+        return eprintln!(
+            "NOT CHECKED: a small disk, which takes the right to mount a file system (root)"
+        );
+    };
+    let client = &mut cluster.lines(1);
+    wait_until("the leader", || {
+        client.call("GROUP TRANSFER root 1") == "+OK"
+    })
+    .unwrap();
+    accepts(client, &["PREFIX SET a: EACH : STORE disk"]);
+    disk.fill_except(18 << 20).unwrap();
+    let write = |key: u32| format!("SETRANGE a:1:{key} 49999 x");
+    let mut replies = (0..200).map(|key| cluster.lines(3).call(&write(key)));
+    let refusal = replies.find(|it| it.starts_with('-')).unwrap();
+    assert!(refusal.starts_with("-OOM"), "{refusal}");
+    disk.empty().unwrap();
+    for key in 0..200 {
+        wait_until("room", || client.call(&write(key)) == ":50000").unwrap();
+    }
+    accepts(client, &["GROUP CREATE other NODES 3"]);
+    disk.fill_except(18 << 20).unwrap();
+    wait_until("the refusal", || {
+        let reply = client.call("PREFIX MOVE a:1: GROUP other");
+        assert_ne!(reply, "+OK");
+        reply.contains("node 3 has no room")
+    })
+    .unwrap();
+}

@@ -65,20 +65,49 @@ fn a_member_fetches_the_group_again_if_the_others_have_changed_the_value() {
 }
 
 #[test]
-fn a_damaged_stream_comes_with_the_whole_group() {
-    let cluster = start();
-    let client = &mut cluster.lines(3);
-    assert_eq!(
-        client.call(&format!("XADD a:s 1-1 field {}", value(1))),
-        "$3|1-1"
-    );
-    await_files(client, 1);
+fn a_member_that_lacks_a_value_keeps_its_data_and_its_vote_while_another_is_down() {
+    let mut cluster = start();
+    let client = &mut cluster.lines(1);
+    wait_until("the leader", || {
+        client.call("GROUP TRANSFER root 1") == "+OK"
+    })
+    .unwrap();
+    fill(client, 0..4);
+    await_files(&mut cluster.lines(3), 4);
+    cluster.kill(2).unwrap();
     damage(cluster.launch(3).data_path(), 1);
-    // The reply is IOERR, unless the restart comes first.
-    client.send("XLEN a:s");
-    cluster.wait_for_output(3, REFETCHED).unwrap();
+    assert_eq!(client.call("APPEND a:1 x"), ":2049");
+    cluster.wait_for_output(3, "is damaged").unwrap();
+    assert_eq!(client.call("APPEND a:1 x"), ":2050");
+    assert!(!cluster.output(3).contains("restarting"));
+    cluster.restart(2).unwrap();
     cluster.wait_for_agreement().unwrap();
-    assert!(cluster.lines(3).call("XRANGE a:s - +").ends_with(&value(1)));
+    assert_eq!(cluster.lines(3).call("STRLEN a:1"), ":2050");
+}
+
+#[test]
+fn each_member_gets_its_damaged_stream_from_the_others() {
+    let cluster = start();
+    let client = &mut cluster.lines(1);
+    for node in cluster.nodes() {
+        assert_eq!(
+            client.call(&format!("XADD a:{node} 1-1 field {}", value(node))),
+            "$3|1-1"
+        );
+    }
+    for node in cluster.nodes() {
+        await_files(&mut cluster.lines(node), 3);
+        damage(cluster.launch(node).data_path(), node);
+    }
+    for node in cluster.nodes() {
+        let client = &mut cluster.lines(node);
+        assert!(
+            client
+                .call(&format!("XRANGE a:{node} - +"))
+                .ends_with(&value(node))
+        );
+        assert_eq!(figure(client, "tier_repairs"), 1);
+    }
 }
 
 #[test]

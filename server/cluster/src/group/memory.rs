@@ -58,6 +58,8 @@ pub(super) struct GroupMemory {
     /// The smallest allowance on the nodes of other members, if this node leads.
     others_target_bytes: AtomicU64,
     others_ceiling_bytes: AtomicU64,
+    /// True while another member [is overfull](MemoryPressure::is_overfull).
+    pub(super) has_overfull_member: AtomicBool,
 }
 
 /// What else takes memory on a member's node.
@@ -71,6 +73,10 @@ pub(crate) struct MemoryPressure {
     pub(crate) is_coldest: bool,
     /// True if the others may make room for this group.
     pub(crate) others_can_evict: bool,
+    /// True if the node makes room by its disk tier. Then its sizes say nothing about the leader's.
+    pub(crate) can_spill: bool,
+    /// True if it is well above its limit, and cannot. A leader with cold values would not notice.
+    pub(crate) is_overfull: bool,
 }
 
 impl MemoryPressure {
@@ -85,7 +91,7 @@ impl MemoryPressure {
     }
 }
 
-/// The memory that a group may take. Invariant: `target_bytes <= ceiling_bytes`.
+/// The memory that a group may take. Invariant: `target_bytes <= ceiling_bytes`, unless that is 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Allowance {
     /// Above this, keys are evicted.
@@ -118,7 +124,7 @@ impl Allowance {
     /// Returns the allowance on a member's node under the leader's settings. The leader's limit
     /// applies, unless the member has a higher one.
     pub(super) fn under(tuning: &Tuning, pressure: MemoryPressure) -> Self {
-        if tuning.max_memory_bytes == 0 {
+        if tuning.max_memory_bytes == 0 || pressure.can_spill {
             return Self::UNLIMITED;
         }
         let limit = match pressure.limit_bytes {
@@ -166,6 +172,7 @@ impl NodeMemory {
             others_bytes: self.used_bytes().saturating_sub(bytes),
             is_coldest: false,
             others_can_evict: !self.is_stuck.load(Ordering::Relaxed),
+            ..MemoryPressure::default()
         };
         let ceiling_bytes = Allowance::under(tuning, pressure).ceiling_bytes;
         bytes >= ceiling_bytes
@@ -215,6 +222,7 @@ impl GroupMemory {
             is_only_hope: AtomicBool::new(false),
             others_target_bytes: AtomicU64::new(u64::MAX),
             others_ceiling_bytes: AtomicU64::new(u64::MAX),
+            has_overfull_member: AtomicBool::new(false),
         };
         memory.note(bytes);
         memory
@@ -239,6 +247,7 @@ impl GroupMemory {
             others_bytes: self.node.used_bytes().saturating_sub(own_bytes),
             is_coldest: self.is_coldest.load(Ordering::Relaxed),
             others_can_evict: !self.is_only_hope.load(Ordering::Relaxed),
+            ..MemoryPressure::default()
         }
     }
 
@@ -349,6 +358,7 @@ mod tests {
             others_bytes,
             is_coldest,
             others_can_evict: true,
+            ..MemoryPressure::default()
         }
     }
 

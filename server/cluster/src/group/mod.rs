@@ -83,6 +83,7 @@ pub use order::replica::inbox_quota::{Admitted, InboxQuota};
 pub use regions::{NodeRegions, Outsider};
 pub use script::monitor::{Kill, RunningScript};
 pub use shared::{ProposalForwarder, Shared, Standing};
+pub(crate) use tier::OtherMembers;
 pub use tier::{
     DiskWait, NodeTier, READ_TIME_BOUNDS_US, TierCounters, TierFigures, WholeContent,
     limit_value_files,

@@ -49,26 +49,22 @@ impl ColdReads {
         waiting.remove(&name).map(|it| it.0)
     }
 
-    /// Has them read, after which the batch is in the queue again. False if too many wait.
+    /// Has them read, after which the batch is in the queue again. If too many wait, its node
+    /// has to repeat it.
     pub(super) fn start(
         &self,
         (name, body): ((NodeId, RequestBatch), &Bytes),
         needed: BatchValues,
         (tier, queue): (&Arc<NodeTier>, &Arc<WorkQueue>),
-    ) -> bool {
+    ) {
         let mut waiting = self.0.lock();
-        if waiting.contains_key(&name) {
-            return true;
-        }
         let bytes: usize = waiting.values().map(|it| it.0.values.bytes()).sum();
-        let has_room = waiting.len() < MAX_BATCHES && bytes < MAX_BYTES;
-        if has_room {
+        if waiting.len() < MAX_BATCHES && bytes < MAX_BYTES && !waiting.contains_key(&name) {
             let waker = Arc::new(BatchWaker(queue.clone(), name, body.clone())).into();
             // All stubs, so that there is a job to wake it even if another request has just read them.
             let wait = tier.fetch(needed.values.stubs.iter(), &waker);
             waiting.insert(name, (needed, wait));
         }
-        has_room
     }
 }
 

@@ -154,13 +154,9 @@ impl ProxyServer {
         };
         let mut fetched = fetched.or_else(|| BatchValues::find(&group, &proposals));
         if let Some(needed) = fetched.take_if(|it| it.has_unread()) {
-            if !self
+            return self
                 .cold_reads
-                .start((name, &body), needed, (group.node_tier(), &self.queue))
-            {
-                self.put_off(from, request_batch, body);
-            }
-            return;
+                .start((name, &body), needed, (group.node_tier(), &self.queue));
         }
         if let Some(refusal) = fetched.as_ref().and_then(|it| it.cut(&mut proposals)) {
             return self.send(from, &self.done(&group, name, refusal));

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Instant;
 
-use bailiwick_keyspace::Unreadable;
+use bailiwick_keyspace::{Entry, Unreadable};
 use bailiwick_replication::{GroupId, LogIndex};
-use bailiwick_state_machine::state::tier::{CheckpointPin, Damage, Repair, ValueFiles, ValueName};
+use bailiwick_state_machine::state::tier::{CheckpointPin, Damage, ValueFiles};
 use bailiwick_value_store::ValueStore;
 use parking_lot::{Mutex, RwLock};
 
@@ -37,9 +37,9 @@ pub(in crate::group) struct TierFiles {
     /// The checkpoints that name values, the oldest first.
     pub(super) pins: Mutex<Vec<(LogIndex, Arc<CheckpointPin>)>>,
     /// By id, until the value is repaired or removed.
-    damage: Mutex<BTreeMap<u32, (Unreadable, Repair)>>,
-    /// True while the group can do without this member.
-    pub(in crate::group) can_refetch: AtomicBool,
+    damage: Mutex<BTreeMap<u32, Unreadable>>,
+    /// True while a decided entry waits for a value that cannot be had.
+    pub(in crate::group) holds_up_log: AtomicBool,
 }
 
 /// Whether the group with these checkpoints is to be fetched from its other members.
@@ -60,7 +60,7 @@ impl TierFiles {
             node,
             pins: Mutex::default(),
             damage: Mutex::default(),
-            can_refetch: AtomicBool::new(false),
+            holds_up_log: AtomicBool::new(false),
         })
     }
 
@@ -69,12 +69,12 @@ impl TierFiles {
     }
 
     /// The first damage among the values that pass a test.
-    pub(super) fn damage(&self, test: impl Fn(u32, Repair) -> bool) -> Option<Unreadable> {
-        let damage = self.damage.lock();
-        damage
+    pub(super) fn damage(&self, test: impl Fn(u32) -> bool) -> Option<Unreadable> {
+        self.damage
+            .lock()
             .iter()
-            .find(|(id, it)| test(**id, it.1))
-            .map(|(_, it)| it.0.clone())
+            .find(|it| test(*it.0))
+            .map(|it| it.1.clone())
     }
 
     pub(super) fn maintain(&self) -> io::Result<()> {
@@ -107,9 +107,17 @@ impl TierFiles {
         renamed
     }
 
-    /// Restarts the node to fetch the whole group again, if the others can do without this member.
-    pub(super) fn refetch(&self, error: &Unreadable) {
-        if self.can_refetch.load(Relaxed) && File::create(self.directory.join(REFETCH)).is_ok() {
+    /// Restarts the node to fetch the whole group again, if a value is damaged and the others can do
+    /// without this member. Blocks.
+    pub(super) fn refetch(&self) {
+        if let Some(error) = self.damage(|_| true)
+            && self
+                .node
+                .others
+                .get()
+                .is_some_and(|it| it.are_ahead(self.group))
+            && File::create(self.directory.join(REFETCH)).is_ok()
+        {
             tracing::error!(
                 %error,
                 "restarting, to fetch the group's data from its other members"
@@ -183,32 +191,27 @@ impl ValueFiles for TierFiles {
         self.with_store(ValueStore::sync)
     }
 
-    fn fetch_copy(&self, name: &ValueName) -> Option<Vec<u8>> {
-        self.node.copy_source.get()?(self.group, name)
+    fn fetch_copy(&self, stub: &Entry) -> Option<Vec<u8>> {
+        self.node.others.get()?.copy(self.group, stub)
     }
 
-    fn note_damage(
-        &self,
-        Damage {
+    fn note_damage(&self, damage: &Damage) {
+        let Damage {
             id,
             error,
             cause,
-            repair,
-        }: &Damage,
-    ) {
+            is_repaired,
+        } = damage;
         let (counters, mut known) = (&self.node.counters, self.damage.lock());
-        let (count, is_repaired) = (
-            counters.damaged.fetch_add(1, Relaxed) + 1,
-            *repair == Repair::Done,
-        );
-        if is_repaired {
+        let count = counters.damaged.fetch_add(1, Relaxed) + 1;
+        if *is_repaired {
             counters.repaired.fetch_add(1, Relaxed);
             known.remove(id);
         } else {
             if known.len() == DAMAGE_MAX {
                 known.pop_first();
             }
-            known.insert(*id, (error.clone(), *repair));
+            known.insert(*id, error.clone());
         }
         if count < DAMAGE_MAX as u64 || count.is_power_of_two() {
             tracing::error!(%error, %cause, is_repaired, "a value on disk is damaged; check the disk");
@@ -216,9 +219,7 @@ impl ValueFiles for TierFiles {
     }
 
     fn give_up(&self, error: &Unreadable) -> ! {
-        if self.damage(|_, _| true).is_some() {
-            self.refetch(error);
-        }
+        self.refetch();
         tracing::error!(
             %error,
             "stopping, because a command cannot go on without this value. Check the disk. If other \

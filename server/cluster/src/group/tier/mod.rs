@@ -14,10 +14,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 
-use bailiwick_keyspace::SegmentCursor;
+use bailiwick_keyspace::{Entry, SegmentCursor};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, checkpoint};
 use bailiwick_state_machine::state::State;
-use bailiwick_state_machine::state::tier::{CheckpointPin, Tier, ValueName};
+use bailiwick_state_machine::state::tier::{CheckpointPin, Tier};
 use parking_lot::Mutex;
 
 use super::{Group, RecoverError};
@@ -34,8 +34,16 @@ pub const READ_TIME_BOUNDS_US: [u64; 10] = [
     25, 50, 100, 250, 500, 1000, 2500, 10_000, 100_000, 1_000_000,
 ];
 
-/// Gets a value from the other members of a group. Blocks.
-type CopySource = dyn Fn(GroupId, &ValueName) -> Option<Vec<u8>> + Send + Sync;
+/// What a member with a damaged value asks the others of its group. The calls block, and may come from
+/// the member's own thread, or from one that holds the lock of the state.
+pub(crate) trait OtherMembers: Send + Sync {
+    /// Gets the value of a stub.
+    fn copy(&self, group: GroupId, stub: &Entry) -> Option<Vec<u8>>;
+
+    /// Whether they are at least two, and all have applied more than this member. That cannot hold for
+    /// two members at once, nor before one that has given up its data has caught up.
+    fn are_ahead(&self, group: GroupId) -> bool;
+}
 
 /// What the tiers of a node share.
 pub struct NodeTier {
@@ -50,7 +58,7 @@ pub struct NodeTier {
     reads: Mutex<ReadQueue>,
     threads: Arc<ThreadPool>,
     has_threads: bool,
-    copy_source: OnceLock<Box<CopySource>>,
+    others: OnceLock<Box<dyn OtherMembers>>,
     is_spilling: AtomicBool,
     is_tending: AtomicBool,
 }
@@ -107,7 +115,7 @@ impl Default for NodeTier {
             reads: Mutex::default(),
             threads: ThreadPool::new("tier"),
             has_threads: true,
-            copy_source: OnceLock::new(),
+            others: OnceLock::new(),
             is_spilling: AtomicBool::new(false),
             is_tending: AtomicBool::new(false),
         }
@@ -124,8 +132,8 @@ impl NodeTier {
         }
     }
 
-    pub(crate) fn repair_from(&self, source: Box<CopySource>) {
-        self.copy_source.get_or_init(|| source);
+    pub(crate) fn repair_from(&self, source: Box<dyn OtherMembers>) {
+        self.others.get_or_init(|| source);
     }
 
     /// Opens the values beside the checkpoints in a directory. Files are made with the first value.
@@ -225,11 +233,19 @@ impl GroupTier {
 }
 
 impl Group {
-    /// The other members that this node has a link to. Needs neither the state nor the member's thread.
-    pub(crate) fn linked_members(&self) -> Vec<NodeId> {
-        let (mut members, replica) = (self.shared.copies.members(), self.replica.get());
-        members.retain(|node| replica.is_some_and(|it| it.host().linked(*node).is_some()));
-        members
+    /// The other members, and whether there is a link to each. Needs neither the state nor the member's
+    /// thread.
+    pub(crate) fn other_members(&self) -> Vec<(NodeId, bool)> {
+        let Some(host) = self.replica.get().map(|it| it.host()) else {
+            return Vec::new();
+        };
+        let others = self
+            .shared
+            .copies
+            .members()
+            .into_iter()
+            .filter(|it| *it != host.me().node);
+        others.map(|it| (it, host.linked(it).is_some())).collect()
     }
 
     /// What the tiers of this node share.
@@ -278,7 +294,7 @@ impl Group {
             bytes: usage.bytes,
             file_bytes: files.disk_bytes(),
             damage: files
-                .damage(|id, _| tier.values.holds(id))
+                .damage(|id| tier.values.holds(id))
                 .map(|it| it.to_string()),
         })
     }

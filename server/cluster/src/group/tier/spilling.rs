@@ -18,7 +18,7 @@ use bailiwick_state_machine::state::tier::{SpillGoal, SpillWalk};
 
 use super::{DiskWait, GroupTier};
 use crate::group::clock::clock_ms;
-use crate::group::memory::Allowance;
+use crate::group::memory::{Allowance, MemoryPressure};
 use crate::group::{Group, GroupHooks, Shared, Tuning};
 
 /// The thread keeps one part in this many of the limit free, and works in batches of one in that many.
@@ -65,12 +65,28 @@ impl Shared {
     /// The memory that the group may take under these settings, if this node leads it.
     #[inline]
     pub(in crate::group) fn allowance(&self, tuning: &Tuning) -> Allowance {
-        let allowance = self.memory.allowance(tuning);
-        match tuning.max_memory_bytes > 0
-            && (self.can_spill() || self.hooks.memory.can_spill.load(Relaxed))
-        {
-            true => allowance.more(tuning.max_memory_bytes / SLACK + SLACK_BYTES),
-            false => allowance,
+        let mut allowance = self.memory.allowance(tuning);
+        if tuning.max_memory_bytes > 0 {
+            if self.can_spill() || self.hooks.memory.can_spill.load(Relaxed) {
+                allowance = allowance.more(slack_bytes(tuning));
+            }
+            if self.memory.has_overfull_member.load(Relaxed) {
+                allowance.ceiling_bytes = 0;
+            }
+        }
+        allowance
+    }
+
+    /// The pressure on this node, for the other members.
+    pub(in crate::group) fn pressure(&self, tuning: &Tuning) -> MemoryPressure {
+        let (node, limit) = (&self.hooks.memory, tuning.max_memory_bytes);
+        let can_spill = self.can_spill() || node.can_spill.load(Relaxed);
+        let is_overfull = node.used_bytes() > limit.saturating_add(slack_bytes(tuning))
+            && (!can_spill || self.hooks.tier.failure.lock().is_some());
+        MemoryPressure {
+            can_spill,
+            is_overfull,
+            ..self.memory.pressure(tuning)
         }
     }
 
@@ -256,6 +272,10 @@ fn step_any(groups: &[Arc<Group>]) -> Option<bool> {
         }
     }
     outcome
+}
+
+fn slack_bytes(tuning: &Tuning) -> u64 {
+    tuning.max_memory_bytes / SLACK + SLACK_BYTES
 }
 
 fn limit_of(tuning: &Tuning) -> u64 {

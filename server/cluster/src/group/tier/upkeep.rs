@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_replication::{LogIndex, checkpoint};
-use bailiwick_state_machine::state::tier::{CheckpointPin, Repair, TierUsage};
+use bailiwick_state_machine::state::tier::{CheckpointPin, TierUsage};
 
 use super::{GroupTier, TierFiles};
 use crate::group::clock::clock_ms;
@@ -61,10 +61,8 @@ impl Group {
         let Some((tier, files)) = self.used_tier() else {
             return;
         };
-        if let Some(error) =
-            files.damage(|id, it| it == Repair::Impossible && tier.values.holds(id))
-        {
-            files.refetch(&error);
+        if files.holds_up_log.load(Ordering::Relaxed) {
+            files.refetch();
         }
         let tended = self.sweep_values(tier, files, &mut tier.swept.lock());
         if let Err(error) = tended.and(files.maintain()) {
@@ -165,7 +163,7 @@ fn pins_too_much(tier: &GroupTier, files: &TierFiles, pinned: u64) -> bool {
     kept_bytes > KEPT_BYTES + usage.bytes / KEPT_SHARE
         || pinned > KEPT_VALUES + usage.values / KEPT_SHARE
         // One that names a damaged value is of no use to other members and backups.
-        || files.damage(|id, _| !tier.values.holds(id)).is_some()
+        || files.damage(|id| !tier.values.holds(id)).is_some()
 }
 
 /// Drops the pins of checkpoints that are gone, and returns whether any that is left has none. No

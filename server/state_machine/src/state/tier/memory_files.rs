@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use bailiwick_keyspace::Unreadable;
+use bailiwick_keyspace::{Entry, Unreadable};
 use parking_lot::Mutex;
 
-use super::{Damage, ValueFiles, ValueName};
+use super::{Damage, ValueFiles};
 
 /// Values in memory.
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl ValueFiles for MemoryFiles {
         Ok(())
     }
 
-    fn fetch_copy(&self, _: &ValueName) -> Option<Vec<u8>> {
+    fn fetch_copy(&self, _: &Entry) -> Option<Vec<u8>> {
         None
     }
 

@@ -33,7 +33,7 @@ use holders::Holders;
 pub use holders::{CheckpointPin, TierUsage};
 pub use memory_files::MemoryFiles;
 pub use needs::NeededValues;
-pub use repair::{Damage, Repair, ValueName};
+pub use repair::{Damage, ValueName};
 pub use spill::{SpillGoal, SpillStep, SpillWalk};
 
 /// The id under which the end of the ids is stored.
@@ -55,7 +55,7 @@ pub trait ValueFiles: std::any::Any + Send + Sync {
     fn sync(&self) -> io::Result<()>;
 
     /// Asks the other members for [their copy](super::State::copy_of) of a value. Blocks.
-    fn fetch_copy(&self, name: &ValueName) -> Option<Vec<u8>>;
+    fn fetch_copy(&self, stub: &Entry) -> Option<Vec<u8>>;
 
     /// Is told of each read that finds damage.
     fn note_damage(&self, damage: &Damage);
@@ -221,8 +221,9 @@ impl Tier {
     }
 
     fn decode(&self, stored: &[u8], key: &[u8], value: Locator) -> io::Result<Entry> {
-        let record =
-            unsealed(stored, key, value.id).filter(|_| stored.len() == value.bytes as usize);
+        let record = unsealed(stored, key, value.id)
+            .filter(|_| stored.len() == value.bytes as usize)
+            .or_else(|| unsealed(stored, key, repair::seed_of_copy(value)));
         let mut record = record.ok_or_else(|| damage("its checksum is wrong"))?;
         let record = take_record(&mut record, &Layout::of_anything(self.seed.load(Relaxed)));
         let record = record.map_err(|_| damage("it is malformed"))?;
@@ -277,16 +278,16 @@ fn damage(what: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, what)
 }
 
-fn checksum(content: &[u8], key: &[u8], id: u32) -> [u8; 8] {
-    xxh3_64_with_seed(content, xxh3_64_with_seed(key, id.into())).to_le_bytes()
+fn checksum(content: &[u8], key: &[u8], seed: impl Into<u64>) -> [u8; 8] {
+    xxh3_64_with_seed(content, xxh3_64_with_seed(key, seed.into())).to_le_bytes()
 }
 
-fn sealed<'a>(content: &'a mut Vec<u8>, key: &[u8], id: u32) -> &'a [u8] {
-    content.extend(checksum(content, key, id));
+fn sealed<'a>(content: &'a mut Vec<u8>, key: &[u8], seed: impl Into<u64>) -> &'a [u8] {
+    content.extend(checksum(content, key, seed));
     content
 }
 
-fn unsealed<'a>(stored: &'a [u8], key: &[u8], id: u32) -> Option<&'a [u8]> {
+fn unsealed<'a>(stored: &'a [u8], key: &[u8], seed: impl Into<u64>) -> Option<&'a [u8]> {
     let (content, sum) = stored.split_last_chunk()?;
-    (checksum(content, key, id) == *sum).then_some(content)
+    (checksum(content, key, seed) == *sum).then_some(content)
 }

@@ -2,7 +2,8 @@
 //!
 //! *Invariant: a copy is of the same write as the value that it replaces,* however far the other
 //! member is ahead or behind. Each write gives its key a version that no key of that name has, in any
-//! database. Only streams change without one, in their consumer groups, so they get no copies.
+//! database. Without one, only the encoding of a value changes, or the consumer groups of a stream. So
+//! the copy of a stream has to be of an entry at which this member had the damaged value.
 
 use std::io::{self, ErrorKind};
 
@@ -28,17 +29,7 @@ pub struct Damage {
     /// For clients: it names the key, and no file.
     pub error: Unreadable,
     pub cause: io::Error,
-    pub repair: Repair,
-}
-
-/// What has become of a damaged value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repair {
-    Done,
-    /// No member that was reached has it.
-    NoCopy,
-    /// No copy can take its place.
-    Impossible,
+    pub is_repaired: bool,
 }
 
 impl Tier {
@@ -56,49 +47,60 @@ impl Tier {
                 "the value of key {key} cannot be read from disk ({})",
                 cause.kind()
             );
-            return outcome.map_err(|_| Unreadable(text.into()));
+            return outcome.ok_or(Unreadable(text.into()));
         }
         let damage = Damage {
             id: value.id,
             error: Unreadable(format!("the value of key {key} is damaged on disk").into()),
             cause,
-            repair: *outcome.as_ref().err().unwrap_or(&Repair::Done),
+            is_repaired: outcome.is_some(),
         };
         self.files.note_damage(&damage);
-        outcome.map_err(|_| damage.error)
+        outcome.ok_or(damage.error)
     }
 
     /// The copy keeps the id, so the checkpoints that name it are mended, too.
-    fn replace_by_copy(&self, stub: &Entry, value: Locator) -> Result<Entry, Repair> {
-        if stub.type_name() == "stream" {
-            return Err(Repair::Impossible);
-        }
-        let name = ValueName {
-            key: stub.key().to_vec(),
-            version: stub.version(),
-        };
-        let mut copy = self.files.fetch_copy(&name).ok_or(Repair::NoCopy)?;
-        let stored = sealed(&mut copy, stub.key(), value.id);
-        let entry = self
-            .decode(stored, stub.key(), value)
-            .map_err(|_| Repair::Impossible)?;
+    fn replace_by_copy(&self, stub: &Entry, value: Locator) -> Option<Entry> {
+        let mut copy = self.files.fetch_copy(stub)?;
+        let stored = sealed(&mut copy, stub.key(), seed_of_copy(value));
+        let entry = self.decode(stored, stub.key(), value).ok()?;
         // If the disk does not take it, the next read asks again.
         let _ = self.files.put(value.id, stored);
-        Ok(entry)
+        Some(entry)
+    }
+}
+
+/// Members may cut a value into other pieces. So a copy has its own size, and is bound to the size in
+/// the checkpoints by its checksum.
+pub(super) fn seed_of_copy(value: Locator) -> u64 {
+    u64::from(value.bytes) << 32 | u64::from(value.id)
+}
+
+impl ValueName {
+    /// That of an entry.
+    #[must_use]
+    pub fn of(entry: &Entry) -> Self {
+        Self {
+            key: entry.key().to_vec(),
+            version: entry.version(),
+        }
     }
 }
 
 impl State {
-    /// Finds a value for another member. The result encodes it, for which it may read the disk but
-    /// needs no lock. It asks nobody in turn.
+    /// Finds a value in any database.
     #[must_use]
-    pub fn copy_of(&self, name: &ValueName) -> Option<impl FnOnce() -> Option<Vec<u8>> + use<>> {
+    pub fn entry_named(&self, name: &ValueName) -> Option<&Entry> {
         let mut entries =
             (0..self.keyspace.databases()).filter_map(|it| self.keyspace.entry(it, &name.key));
-        let (entry, tier) = (
-            entries.find(|it| it.version() == name.version)?.clone(),
-            self.tier.clone(),
-        );
+        entries.find(|it| it.version() == name.version)
+    }
+
+    /// Finds one for another member. The result encodes it, for which it may read the disk but needs no
+    /// lock. It asks nobody in turn.
+    #[must_use]
+    pub fn copy_of(&self, name: &ValueName) -> Option<impl FnOnce() -> Option<Vec<u8>> + use<>> {
+        let (entry, tier) = (self.entry_named(name)?.clone(), self.tier.clone());
         Some(move || {
             let mut copy = Vec::new();
             match entry.cold_value() {

@@ -119,7 +119,11 @@ impl Member {
         if !may_join || now < self.progress_told_at + PROGRESS_NS {
             return;
         }
-        let decided = self.replica.decided();
+        // It could not enter the next configuration before it has applied them.
+        let decided = match self.tier_waits.holds_entries() {
+            true => self.replica.applied(),
+            false => self.replica.decided(),
+        };
         // Most nodes of a large cluster were never invited, and would keep each other awake.
         if decided.0 == 0 && self.is_bystander() {
             return;

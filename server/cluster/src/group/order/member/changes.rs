@@ -312,7 +312,10 @@ impl Member {
                 if self.change.as_ref().is_some_and(|it| it.guard.is_none()) {
                     self.choose(node);
                 }
-                self.replica.transfer(node, now);
+                // One that catches up or is stalled cannot take over, and each attempt costs the lease.
+                if self.replica.status_of(node).is_none_or(|it| !it.0.is_idle) {
+                    self.replica.transfer(node, now);
+                }
                 return Ok(());
             }
             _ => check_members(&configuration, change, self.peers.contains_key(&node))?,

@@ -22,10 +22,11 @@ use crate::group::{DiskWait, NodeTier};
 
 /// Size of the values of forwarded proposals beyond which further ones wait to be looked at.
 const FORWARDED_BYTES: usize = 16 << 20;
-/// A member that lags by this much waits for its disk in each turn, but no longer than that. So a leader
-/// cannot outrun a majority.
+/// A member that lags by more than this waits for its disk in each turn: as long as the excess, and one
+/// election period at most. So a majority slows its leader down, and still answers heartbeats.
 const LAG_NS: u64 = 100_000_000;
-const LAG_PAUSE: Duration = Duration::from_millis(10);
+/// Pause before values are read again that could not be.
+const RETRY_NS: u64 = 1_000_000_000;
 
 /// The batch has requests of several clients, so this names no key.
 const DAMAGED: &str = "IOERR Nothing was done, because this request or one that was sent with it needs a \
@@ -38,9 +39,11 @@ pub(super) struct TierWaits {
     spilling: Option<DiskWait>,
     /// The values of so many entries from this one on.
     reading: Option<(LogIndex, usize, ValueFetch)>,
+    /// Time of the next attempt, if some could not be read.
+    retry_at: u64,
     /// Those of entries that this node has proposed.
     proposed: Vec<(LogIndex, NeededValues)>,
-    /// While entries are held up: one that is not applied, and a time at which it was decided.
+    /// While entries are held up: one that is not applied, and the time since which it could be.
     behind: Option<(LogIndex, u64)>,
     /// How long that took for the one before.
     last_lag_ns: u64,
@@ -53,7 +56,6 @@ pub(super) struct TierWaits {
 pub(super) struct ValueFetch {
     values: NeededValues,
     wait: DiskWait,
-    began_at: u64,
 }
 
 impl Default for TierWaits {
@@ -62,6 +64,7 @@ impl Default for TierWaits {
             waker: Waker::noop().clone(),
             spilling: None,
             reading: None,
+            retry_at: 0,
             proposed: Vec::new(),
             behind: None,
             last_lag_ns: 0,
@@ -72,7 +75,7 @@ impl Default for TierWaits {
 }
 
 impl TierWaits {
-    /// Whether the last turn has left decided entries.
+    /// Whether the last turn has left decided entries, or no memory for more.
     pub(super) fn holds_entries(&self) -> bool {
         self.behind.is_some()
     }
@@ -83,14 +86,14 @@ impl TierWaits {
     }
 
     /// Whether the work for the next entries is done.
-    fn is_over(&mut self, tier: &NodeTier, now: u64) -> bool {
-        let lags = self.lag_ns(now) > LAG_NS;
+    fn is_over(&mut self, tier: &NodeTier, longest_ns: u64, now: u64) -> bool {
+        let pause = Duration::from_nanos(self.lag_ns(now).saturating_sub(LAG_NS).min(longest_ns));
         let reading = self.reading.iter().map(|it| &it.2.wait);
         self.spilling.iter().chain(reading).all(|wait| {
-            if lags {
+            if !pause.is_zero() {
                 let until = self
                     .pauses_until
-                    .get_or_insert_with(|| Instant::now() + LAG_PAUSE);
+                    .get_or_insert_with(|| Instant::now() + pause);
                 tier.block_on(wait, until.saturating_duration_since(Instant::now()));
             }
             wait.is_over()
@@ -117,7 +120,18 @@ impl Member {
         // A checkpoint has taken their place.
         self.tier_waits.reading.take_if(|it| it.0 != first);
         let is_pending = first <= self.replica.decided();
-        while is_pending && self.tier_waits.is_over(&self.shared.hooks.tier, now) {
+        // A turn applies twice, and a leader is slowed by building nothing.
+        let pause_ns = if self.replica.is_leader() {
+            0
+        } else {
+            self.options.resend_after_ns / 8
+        };
+        while is_pending
+            && now >= self.tier_waits.retry_at
+            && self
+                .tier_waits
+                .is_over(&self.shared.hooks.tier, pause_ns, now)
+        {
             let (_, mut entries) = self.replica.peek_decided(max_bytes);
             if entries.is_empty() {
                 break;
@@ -129,18 +143,30 @@ impl Member {
                     values.add_entry(&state.keyspace, &entries[count]);
                     count += 1;
                 }
-                self.tier_waits.reading = Some((first, count, self.start_fetch(values, now)));
+                self.tier_waits.reading = Some((first, count, self.start_fetch(values)));
             }
             if let Some((_, count, fetch)) = &self.tier_waits.reading
                 && fetch.wait.is_over()
             {
                 entries.truncate(*count);
+                let lacks_values = fetch.values.first_missing().is_some();
+                if self.waits_for_repair(lacks_values, now) {
+                    break;
+                }
                 self.replica.take_peeked(entries.len());
                 return (first, entries);
             }
         }
-        self.note_lag(is_pending, now);
-        self.note_if_dispensable();
+        // A leader would refuse writes for memory that is about to be free.
+        self.tier_waits.spilling.take_if(|it| it.is_over());
+        self.note_lag(is_pending || self.tier_waits.spilling.is_some(), now);
+        if !is_pending {
+            self.note_missing_values(false);
+        }
+        if self.tier_waits.is_stalled {
+            let held = std::mem::take(&mut self.forwarded);
+            self.forwarded = self.refuse_overdue(held, now);
+        }
         (first, Vec::new())
     }
 
@@ -167,7 +193,7 @@ impl Member {
                 values.add_proposal(&self.shared.state.read().keyspace, &forwarded.proposal);
                 if bytes < FORWARDED_BYTES || values.unread().next().is_none() {
                     bytes += values.bytes();
-                    forwarded.fetch = Some(Box::new(self.start_fetch(values, now)));
+                    forwarded.fetch = Some(Box::new(self.start_fetch(values)));
                 }
             }
             match &forwarded.fetch {
@@ -175,13 +201,21 @@ impl Member {
                     Some(_) => self.refuse_forwarded(&forwarded.head, DAMAGED),
                     None => self.forwarded.push(forwarded),
                 },
-                Some(it) if now > it.began_at + self.disk_patience_ns() => {
-                    self.refuse_forwarded(&forwarded.head, NodeTier::TIMEOUT);
-                }
                 _ => unfetched.push(forwarded),
             }
         }
-        unfetched
+        self.refuse_overdue(unfetched, now)
+    }
+
+    /// Refuses those of some proposals that have waited too long for the disk, and returns the others.
+    fn refuse_overdue(&mut self, mut held: Vec<Forwarded>, now: u64) -> Vec<Forwarded> {
+        let patience_ns = self.disk_patience_ns();
+        for late in held.extract_if(.., |it| {
+            now > *it.held_since.get_or_insert(now) + patience_ns
+        }) {
+            self.refuse_forwarded(&late.head, NodeTier::TIMEOUT);
+        }
+        held
     }
 
     /// Removes the first forwarded proposals, which go into the next entry, and keeps their values.
@@ -193,17 +227,13 @@ impl Member {
         }
     }
 
-    fn start_fetch(&self, values: NeededValues, now: u64) -> ValueFetch {
+    fn start_fetch(&self, values: NeededValues) -> ValueFetch {
         let wait = self
             .shared
             .hooks
             .tier
             .fetch(values.unread(), &self.tier_waits.waker);
-        ValueFetch {
-            values,
-            wait,
-            began_at: now,
-        }
+        ValueFetch { values, wait }
     }
 
     /// Leaves the clients time to be served by another member.
@@ -219,7 +249,8 @@ impl Member {
             if let Some((_, at)) = waits.behind.take_if(|it| it.0 <= self.replica.applied()) {
                 waits.last_lag_ns = now.saturating_sub(at);
             }
-            waits.behind.get_or_insert((self.replica.decided(), now));
+            let awaited = self.replica.decided().max(self.replica.applied().next());
+            waits.behind.get_or_insert((awaited, now));
         } else if waits.behind.take().is_some() {
             waits.last_lag_ns = 0;
             // A leader has built no entry in this turn.
@@ -239,19 +270,21 @@ impl Member {
         }
     }
 
-    /// Tells the tier whether the group would keep a majority if this member gave up its data.
-    fn note_if_dispensable(&self) {
-        let Some(files) = self.shared.tier.as_ref().and_then(|it| it.files()) else {
-            return;
-        };
-        let members = self.replica.configuration().members;
-        let takes_part = |node| {
-            self.peers.contains_key(&node)
-                && self.replica.status_of(node).is_some_and(|it| !it.0.is_idle)
-        };
-        let others = members.iter().filter(|it| takes_part(it.node)).count();
-        let is_dispensable =
-            others >= 2 && others + 1 == members.len() && self.replica.leader().is_some();
-        files.can_refetch.store(is_dispensable, Relaxed);
+    /// Has entries wait whose values cannot be had, if the group can go on without this member: it still
+    /// votes, while applying them would stop the node. The tier fetches the group when that is safe.
+    fn waits_for_repair(&mut self, lacks_values: bool, now: u64) -> bool {
+        let waits = lacks_values && self.shared.copies.others() >= 2;
+        self.note_missing_values(waits);
+        if waits {
+            // The stubs keep their failures until nothing holds them.
+            (self.tier_waits.reading, self.tier_waits.retry_at) = (None, now + RETRY_NS);
+        }
+        waits
+    }
+
+    fn note_missing_values(&self, are_missing: bool) {
+        if let Some(files) = self.shared.tier.as_ref().and_then(|it| it.files()) {
+            files.holds_up_log.store(are_missing, Relaxed);
+        }
     }
 }

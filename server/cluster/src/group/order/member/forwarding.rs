@@ -43,6 +43,8 @@ pub(super) struct Forwarded {
     pub(super) is_fit: bool,
     /// Its values on disk, once they were looked for.
     pub(super) fetch: Option<Box<ValueFetch>>,
+    /// Time since which it waits for the disk.
+    pub(super) held_since: Option<u64>,
 }
 
 impl Member {
@@ -73,6 +75,7 @@ impl Member {
                 proposal,
                 is_fit: false,
                 fetch: None,
+                held_since: None,
             });
             // The sender's clients are answered when it learns that this is decided.
             self.replica.hurry(from);

@@ -5,6 +5,7 @@
 //! leader's decision is in the log. Members below level 7 are told nothing, and tell nothing.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::link::Class;
@@ -59,6 +60,20 @@ impl Member {
             .map(|(it, _)| Allowance::under(&tuning, *it));
         let smallest = allowances.fold(Allowance::UNLIMITED, Allowance::min);
         self.shared.memory.note_others(smallest);
+        // One whose log is full takes no more writes anyway, and no removals that would relieve it.
+        let is_overfull = reports.iter().any(|(node, (it, _))| {
+            it.is_overfull
+                && self.shared.has_cold_values()
+                && it.limit_bytes >= tuning.max_memory_bytes
+                && self
+                    .replica
+                    .status_of(*node)
+                    .is_some_and(|it| !it.0.is_full)
+        });
+        self.shared
+            .memory
+            .has_overfull_member
+            .store(is_overfull, Ordering::Relaxed);
     }
 
     /// Handles a member's report of pressure.
@@ -78,7 +93,7 @@ impl Member {
     }
 
     fn report_pressure(&mut self, tuning: &Tuning, now: u64) {
-        let pressure = self.shared.memory.pressure(tuning);
+        let pressure = self.shared.pressure(tuning);
         let is_known = self
             .memory
             .told

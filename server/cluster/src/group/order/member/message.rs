@@ -157,7 +157,10 @@ impl Message {
                 put_tagged(&mut out, REPORT, &fields);
             }
             Self::Pressure(it) => {
-                let flags = u64::from(it.is_coldest) | u64::from(it.others_can_evict) << 1;
+                let flags = u64::from(it.is_coldest)
+                    | u64::from(it.others_can_evict) << 1
+                    | u64::from(it.can_spill) << 2
+                    | u64::from(it.is_overfull) << 3;
                 put_tagged(
                     &mut out,
                     PRESSURE,
@@ -247,6 +250,8 @@ impl Message {
                     others_bytes,
                     is_coldest: flags & 1 != 0,
                     others_can_evict: flags & 2 != 0,
+                    can_spill: flags & 4 != 0,
+                    is_overfull: flags & 8 != 0,
                 })
             }
             READS => Self::Reads(rest(payload, &reader)),
@@ -351,6 +356,8 @@ mod tests {
                 others_bytes: 9,
                 is_coldest: false,
                 others_can_evict: true,
+                can_spill: false,
+                is_overfull: true,
             }),
             Message::Reads(Bytes::from_static(b"notes")),
             Message::Chosen,

@@ -27,8 +27,7 @@ pub struct Rest {
 impl Rest {
     /// Whether the member needs a turn now.
     pub(crate) fn is_over(&self, shared: &Shared, now: u64) -> bool {
-        let has_changed =
-            |told: MemoryPressure| !told.is_like(shared.memory.pressure(&shared.tuning()));
+        let has_changed = |told: MemoryPressure| !told.is_like(shared.pressure(&shared.tuning()));
         now >= self.until || self.pressure.is_some_and(has_changed)
     }
 }

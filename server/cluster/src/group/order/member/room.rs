@@ -56,6 +56,10 @@ impl Member {
         self.publish_stall();
     }
 
+    pub(crate) fn is_write_stalled(&self) -> bool {
+        self.disk_room.is_write_stalled
+    }
+
     pub(super) fn publish_stall(&mut self) {
         self.replica
             .set_stalled(self.disk_room.is_write_stalled || self.tier_waits.is_stalled);

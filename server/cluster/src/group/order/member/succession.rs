@@ -109,7 +109,8 @@ impl Member {
         };
         let durable = status.durable.0;
         Some(Fitness {
-            is_close: durable.saturating_add(CLOSE_ENTRIES) >= self.replica.decided().0,
+            is_close: durable.min(status.applied.0).saturating_add(CLOSE_ENTRIES)
+                >= self.replica.decided().0,
             has_settled: serves_ms >= SETTLED_MS,
             priority,
             durable,

@@ -201,7 +201,7 @@ impl Runtime {
         if !proposals.is_empty() {
             self.member.submit(proposals, now);
         }
-        if !self.member.replica().is_stalled() {
+        if !self.member.is_write_stalled() {
             self.use_disk(now);
         }
         self.member.advance(now, clock_ms);
