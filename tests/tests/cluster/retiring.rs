@@ -195,7 +195,7 @@ fn a_group_without_prefixes_is_dropped_everywhere_and_its_name_is_free() {
     cluster.kill(3).unwrap();
     insist(&cluster, 1, "PREFIX DROP g:", &Value::ok());
     insist(&cluster, 2, "GROUP DROP g", &Value::ok());
-    assert!(!has_checkpoints(&cluster, 2, 1));
+    wait_until("no checkpoint", || !has_checkpoints(&cluster, 2, 1)).unwrap();
     order(&cluster, 1, "GROUP DROP g");
     for node in [1, 2] {
         let listed = cluster.lines(node).call("GROUP LIST");

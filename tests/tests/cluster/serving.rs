@@ -146,10 +146,14 @@ fn huge_values_do_not_unseat_leaders_and_reach_a_member_that_was_down() {
     let mut cluster = Cluster::start(&options).unwrap();
     let leader = cluster.wait_for_lasting_leader().unwrap();
     let others: Vec<u32> = cluster.nodes().filter(|node| *node != leader).collect();
-    let ballot = |cluster: &Cluster| cluster.group_info::<u32>(leader, "ballot").unwrap();
+    // One election can take several ballots.
+    let elections = |cluster: &Cluster| {
+        let output = cluster.output(leader) + &cluster.output(others[0]);
+        output.matches("this node leads the group").count()
+    };
     let value = vec![7; 64 << 20];
     cluster.kill(others[1]).unwrap();
-    let before = ballot(&cluster);
+    let before = elections(&cluster);
     for node in [leader, others[0], leader] {
         let mut client = connect(&cluster, node);
         client.set_timeout(Duration::from_secs(90)).unwrap();
@@ -157,7 +161,7 @@ fn huge_values_do_not_unseat_leaders_and_reach_a_member_that_was_down() {
         assert_eq!(set, Value::ok(), "through node {node}");
     }
     // A busy machine may cause one election of its own.
-    assert!(ballot(&cluster) <= before + 1, "{}", cluster.states());
+    assert!(elections(&cluster) <= before + 1, "{}", cluster.states());
     cluster.restart(others[1]).unwrap();
     cluster.wait_for_agreement().unwrap();
     let output = cluster.output(leader) + &cluster.output(others[0]);

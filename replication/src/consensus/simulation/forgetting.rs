@@ -304,7 +304,7 @@ fn disks_that_forget_break_agreement_if_nobody_looks() {
         let fails = |(mode, seed): &(Mode, u64)| {
             catch_unwind(AssertUnwindSafe(|| check(*mode, *seed))).is_err()
         };
-        let mut cases = (1..=300).flat_map(|seed| ALL.map(|mode| (mode, seed)));
+        let mut cases = (1..=3000).flat_map(|seed| ALL.map(|mode| (mode, seed)));
         let found = cases.find(fails);
         inject(None);
         println!("{bug:?}: {:?}", found.expect("it goes unnoticed"));

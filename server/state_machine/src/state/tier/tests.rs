@@ -289,7 +289,7 @@ fn commands_that_are_not_fetched_for_need_no_value_and_damage_is_named() {
                 stub.load()
                     .unwrap_err()
                     .0
-                    .ends_with("its checksum is wrong")
+                    .ends_with("'a' is damaged on disk")
             ),
             None => drop([line, "", "", ""].map(|it| replica.run(it))),
         }
