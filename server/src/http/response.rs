@@ -77,7 +77,9 @@ pub(super) fn check_reply(reply: &[u8]) -> Result<(), HttpError> {
     let text = String::from_utf8_lossy(text).into_owned();
     let status = match text.split(' ').next().unwrap_or_default() {
         "NOPERM" => StatusCode::FORBIDDEN,
-        "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" => StatusCode::SERVICE_UNAVAILABLE,
+        "LOADING" | "CLUSTERDOWN" | "TRYAGAIN" | "BUSY" | "IOERR" => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         "THROTTLED" => StatusCode::TOO_MANY_REQUESTS,
         "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,
         // Not 502 to 504, after which proxies repeat a request.
