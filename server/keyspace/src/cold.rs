@@ -8,10 +8,24 @@ use std::fmt;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use bailiwick_sketch::{Bloom, CountMin, Cuckoo, Kind, TDigest, TopK};
+
 use crate::Entry;
 
 /// The names of the types, by their numbers in a [`Locator`].
-pub(crate) const TYPE_NAMES: [&str; 6] = ["string", "list", "set", "hash", "zset", "stream"];
+pub(crate) const TYPE_NAMES: [&str; 11] = [
+    "string",
+    "list",
+    "set",
+    "hash",
+    "zset",
+    "stream",
+    Bloom::NAME,
+    Cuckoo::NAME,
+    CountMin::NAME,
+    TopK::NAME,
+    TDigest::NAME,
+];
 
 /// The memory of a stub without its key and value.
 const STUB_BYTES: usize = 256;

@@ -9,6 +9,7 @@ use std::mem::size_of;
 use std::sync::Arc;
 
 use bailiwick_frame::Args;
+use bailiwick_sketch::Sketch;
 use bytes::Bytes;
 
 use super::defrag::Mover;
@@ -52,6 +53,8 @@ pub enum Object {
     SortedSet(SortedSet),
     /// A stream.
     Stream(Stream),
+    /// A filter or another probabilistic value.
+    Sketch(Sketch),
     /// A value on disk. Its entry shows what it is in its place.
     Cold(Arc<ColdValue>),
 }
@@ -79,6 +82,7 @@ impl Object {
             Self::Hash(hash) => ObjectRef::Hash(hash.view()),
             Self::SortedSet(set) => ObjectRef::SortedSet(set.view()),
             Self::Stream(stream) => ObjectRef::Stream(stream),
+            Self::Sketch(sketch) => ObjectRef::Sketch(sketch),
             Self::Cold(_) => unreachable!("a stub hands out the object that it has read"),
         }
     }
@@ -112,6 +116,7 @@ impl Object {
                 Self::Hash(hash) => hash.heap_bytes(),
                 Self::SortedSet(set) => set.heap_bytes(),
                 Self::Stream(stream) => stream.heap_bytes(),
+                Self::Sketch(sketch) => sketch.heap_bytes(),
                 Self::Cold(_) => 0,
             }
     }
@@ -128,6 +133,7 @@ impl Object {
             Self::Hash(hash) => return hash.defragment(piece, mover),
             Self::SortedSet(set) => return set.defragment(piece, mover),
             Self::Stream(stream) => return stream.defragment(piece, mover),
+            Self::Sketch(sketch) => return super::sketch::defragment(sketch, piece, mover),
         }
         false
     }
@@ -143,6 +149,7 @@ pub enum ObjectRef<'a> {
     Hash(HashRef<'a>),
     SortedSet(SortedSetRef<'a>),
     Stream(&'a Stream),
+    Sketch(&'a Sketch),
 }
 
 impl<'a> ObjectRef<'a> {
@@ -166,6 +173,7 @@ impl<'a> ObjectRef<'a> {
             Self::Hash(hash) => Some(hash),
             Self::SortedSet(set) => Some(set),
             Self::Stream(stream) => Some(*stream),
+            Self::Sketch(sketch) => Some(*sketch),
         }
     }
 }
@@ -218,7 +226,8 @@ aggregates!(
     Set: &'a Set,
     Hash: HashRef<'a>,
     SortedSet: SortedSetRef<'a>,
-    Stream: &'a Stream
+    Stream: &'a Stream,
+    Sketch: &'a Sketch
 );
 
 /// A borrowed view of an entry's value.
@@ -253,6 +262,7 @@ impl ValueRef<'_> {
             Self::Object(ObjectRef::Hash(_)) => "hash",
             Self::Object(ObjectRef::SortedSet(_)) => "zset",
             Self::Object(ObjectRef::Stream(_)) => "stream",
+            Self::Object(ObjectRef::Sketch(sketch)) => sketch.type_name(),
         }
     }
 

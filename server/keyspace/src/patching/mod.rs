@@ -16,6 +16,8 @@ mod tests;
 
 pub use receive::Patch;
 
+use bailiwick_sketch::Sketch;
+
 use crate::patch::{DiffProgress, END, PatchWriter, Patchable};
 use crate::{Elements, ValueRef};
 use crate::{Entry, Hash, List, NewValue, Object, ObjectRef, Set, SortedSet, Stamp, Stream};
@@ -30,16 +32,18 @@ enum PatchType {
     Hash = 3,
     SortedSet = 4,
     Stream = 5,
+    Sketch = 6,
 }
 
 impl PatchType {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::String,
         Self::List,
         Self::Set,
         Self::Hash,
         Self::SortedSet,
         Self::Stream,
+        Self::Sketch,
     ];
 
     /// `None` for the compact representations.
@@ -54,6 +58,7 @@ impl PatchType {
             Object::Hash(hash) => hash.is_large().then_some(Self::Hash),
             Object::SortedSet(set) => set.is_large().then_some(Self::SortedSet),
             Object::Stream(_) => Some(Self::Stream),
+            Object::Sketch(_) => Some(Self::Sketch),
             Object::Cold(_) => None,
         }
     }
@@ -66,6 +71,7 @@ impl PatchType {
             Self::Hash => Object::Hash(Hash::empty_large(seed)),
             Self::SortedSet => Object::SortedSet(SortedSet::empty_large(seed)),
             Self::Stream => Object::Stream(Stream::empty_large(seed)),
+            Self::Sketch => Object::Sketch(Sketch::empty_large(seed)),
         };
         Entry::new(key, NewValue::Object(object), None, Stamp::default())
     }
@@ -169,6 +175,7 @@ fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut Patch
         (Object::Hash(old), Object::Hash(new)) => new.diff(old, progress, out),
         (Object::SortedSet(old), Object::SortedSet(new)) => new.diff(old, progress, out),
         (Object::Stream(old), Object::Stream(new)) => new.diff(old, progress, out),
+        (Object::Sketch(old), Object::Sketch(new)) => new.diff(old, progress, out),
         _ => unreachable!("a sender keeps its type"),
     }
 }

@@ -1,5 +1,7 @@
 //! Checking a patch, and applying it to a key.
 
+use bailiwick_sketch::Sketch;
+
 use super::{PatchType, size_of_value, string};
 use crate::codec::Reader;
 use crate::patch::{END, PatchStep, Patchable};
@@ -69,6 +71,7 @@ fn is_valid(patch_type: PatchType, step: PatchStep<'_>) -> bool {
         PatchType::Hash => Hash::is_valid(step),
         PatchType::SortedSet => SortedSet::is_valid(step),
         PatchType::Stream => Stream::is_valid(step),
+        PatchType::Sketch => Sketch::is_valid(step),
     }
 }
 
@@ -84,5 +87,6 @@ fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
         Object::Hash(hash) => hash.apply(step),
         Object::SortedSet(set) => set.apply(step),
         Object::Stream(stream) => stream.apply(step),
+        Object::Sketch(sketch) => sketch.apply(step),
     }
 }

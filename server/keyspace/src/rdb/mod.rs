@@ -18,7 +18,7 @@
 //! values without decoding more than their length; importing such a value is a `RESTORE`, so data
 //! pass the same checks either way.
 //!
-//! Not supported: compressing strings when writing, and reading values of modules.
+//! Not supported: compressing strings when writing, and reading values of unknown modules.
 
 mod crc;
 mod expiring_hash;
@@ -32,6 +32,7 @@ mod old;
 mod output;
 mod read;
 mod sink;
+mod sketch;
 mod skip;
 pub mod stream;
 pub mod stream_value;

@@ -1,5 +1,5 @@
-//! Data stored by Redis modules. They consist of parts of known types but unknown meaning, so that
-//! they can be skipped.
+//! Data stored by Redis modules. They consist of parts of known types, so that they can be skipped
+//! if their meaning is unknown.
 //!
 //! ```text
 //! value = id length | part* | 0
@@ -7,7 +7,15 @@
 //! id    = nine letters of six bits | version of ten bits
 //! ```
 
+use std::borrow::Cow;
+
+use bailiwick_sketch::Sketch;
+
 use super::input::{Input, Stop};
+use super::output::put_length;
+use super::sink::Sink;
+use super::{kind, sketch};
+use crate::Object;
 
 const END: u64 = 0;
 const SIGNED: u64 = 1;
@@ -44,4 +52,96 @@ pub(super) fn name_of(id: u64) -> String {
         char::from(LETTERS[(bits & 63) as usize])
     };
     (0..NAME_LETTERS).map(letter).collect()
+}
+
+/// Whether values of the type with this name can be restored.
+pub(super) fn is_known(name: &str) -> bool {
+    Sketch::NAMES.contains(&name)
+}
+
+/// Parses a value of a known type.
+pub(super) fn take_value(input: &mut Input<'_>) -> Result<Object, Stop> {
+    let id = input.length()?;
+    let version = (id % (1 << VERSION_BITS)) as u16;
+    let mut parts = PartReader(input);
+    let object = match name_of(id).as_str() {
+        name if Sketch::NAMES.contains(&name) => {
+            Object::Sketch(sketch::take(name, version, &mut parts)?)
+        }
+        _ => return Err(Stop::Malformed),
+    };
+    parts.begin(END)?;
+    Ok(object)
+}
+
+/// Writes a type and a value, whose parts come from `put_parts`.
+pub(super) fn put_value<S: Sink>(
+    name: &str,
+    version: u16,
+    out: &mut S,
+    put_parts: impl FnOnce(&mut PartWriter<'_, S>),
+) {
+    let letters = name.bytes().fold(0, |id, letter| {
+        let number = LETTERS.iter().position(|&known| known == letter);
+        id << 6 | number.expect("the names of our types are valid") as u64
+    });
+    out.kind(kind::MODULE_2);
+    put_length(letters << VERSION_BITS | u64::from(version), out.buffer());
+    put_parts(&mut PartWriter(out));
+    put_length(END, out.buffer());
+}
+
+/// Reads the parts of a value, each of which must have the type that is asked for.
+pub(super) struct PartReader<'i, 'a>(&'i mut Input<'a>);
+
+impl<'a> PartReader<'_, 'a> {
+    /// Redis writes signed integers in this way, too.
+    pub(super) fn take_unsigned(&mut self) -> Result<u64, Stop> {
+        self.begin(UNSIGNED)?;
+        self.0.length()
+    }
+
+    pub(super) fn take_double(&mut self) -> Result<f64, Stop> {
+        self.begin(DOUBLE)?;
+        self.0.take().map(f64::from_le_bytes)
+    }
+
+    pub(super) fn take_string(&mut self) -> Result<Cow<'a, [u8]>, Stop> {
+        self.begin(STRING)?;
+        self.0.string()
+    }
+
+    fn begin(&mut self, code: u64) -> Result<(), Stop> {
+        match self.0.length()? == code {
+            true => Ok(()),
+            false => Err(Stop::Malformed),
+        }
+    }
+}
+
+/// Writes the parts of a value.
+pub(super) struct PartWriter<'a, S>(&'a mut S);
+
+impl<S: Sink> PartWriter<'_, S> {
+    pub(super) fn put_unsigned(&mut self, number: u64) {
+        put_length(UNSIGNED, self.0.buffer());
+        put_length(number, self.0.buffer());
+    }
+
+    pub(super) fn put_double(&mut self, number: f64) {
+        put_length(DOUBLE, self.0.buffer());
+        self.0.buffer().extend(number.to_le_bytes());
+    }
+
+    pub(super) fn put_string(&mut self, bytes: &[u8]) {
+        put_length(STRING, self.0.buffer());
+        self.0.string(bytes);
+    }
+
+    /// Writes one string from short pieces that have `len` bytes in all.
+    pub(super) fn put_pieces<'p>(&mut self, len: usize, pieces: impl Iterator<Item = &'p [u8]>) {
+        put_length(STRING, self.0.buffer());
+        put_length(len as u64, self.0.buffer());
+        pieces.for_each(|piece| self.0.buffer().extend_from_slice(piece));
+    }
 }

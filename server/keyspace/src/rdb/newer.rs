@@ -1,6 +1,6 @@
 //! Sorts the values of a file into those that can be restored and those that are left out.
 //!
-//! Values of modules can only be understood by the module. The arrays of Redis 8.8 do not exist
+//! Values of unknown modules cannot be understood. The arrays of Redis 8.8 do not exist
 //! here either, and are reported in the same way.
 
 use std::borrow::Cow;
@@ -27,9 +27,10 @@ pub enum Converted<'a> {
 pub fn keep(kind: u8, value: &[u8], now_ms: i64) -> Result<Converted<'_>, Malformed> {
     let (mut input, whole) = (Input::new(value), Converted::Whole(kind, value.into()));
     let kept = match kind {
-        kind::MODULE_2 => input
-            .length()
-            .map(|id| Converted::OfModule(module::name_of(id))),
+        kind::MODULE_2 => input.length().map(|id| match module::name_of(id) {
+            name if module::is_known(&name) => whole,
+            name => Converted::OfModule(name),
+        }),
         kind::ARRAY => Ok(Converted::OfModule("array".to_owned())),
         kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING | kind::HASH_OF_VALKEY => {
             let hash = expiring_hash::take(kind, &mut input, &Layout::new(0));

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::input::{Input, Stop};
 use super::listpack::{self, elements};
 use super::old::{intset, ziplist, zipmap};
-use super::{Value, expiring_hash, kind, stream};
+use super::{Value, expiring_hash, kind, module, stream};
 use crate::list::{Element, End, PackLimit};
 use crate::{Aggregate, Hash, Layout, List, Member, Set, SortedSet};
 
@@ -46,6 +46,7 @@ pub(super) fn take_value(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Re
         kind::ZSET_2 => whole(take_sorted_set(input, layout, 9, Input::binary_double)?),
         kind::ZSET_ZIPLIST => whole(packed_sorted_set(&ziplist(&input.string()?)?, layout)?),
         kind::ZSET_LISTPACK => whole(packed_sorted_set(&elements(&input.string()?)?, layout)?),
+        kind::MODULE_2 => module::take_value(input).map(Value::Object),
         kind::STREAM => stream::take(input, 1).map(Value::Stream),
         kind::STREAM_2 => stream::take(input, 2).map(Value::Stream),
         kind::STREAM_3 => stream::take(input, 3).map(Value::Stream),

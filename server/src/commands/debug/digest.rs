@@ -24,6 +24,7 @@ const TYPE_LIST: u32 = 1;
 const TYPE_SET: u32 = 2;
 const TYPE_SORTED_SET: u32 = 3;
 const TYPE_HASH: u32 = 4;
+const TYPE_MODULE: u32 = 5;
 const TYPE_STREAM: u32 = 6;
 /// Mark that is added for a key that expires.
 const EXPIRES: &[u8] = b"!!expire!!";
@@ -94,6 +95,7 @@ impl Digest {
             ValueRef::Object(ObjectRef::Hash(_)) => TYPE_HASH,
             ValueRef::Object(ObjectRef::SortedSet(_)) => TYPE_SORTED_SET,
             ValueRef::Object(ObjectRef::Stream(_)) => TYPE_STREAM,
+            ValueRef::Object(ObjectRef::Sketch(_)) => TYPE_MODULE,
         };
         self.mix(&type_number.to_be_bytes());
         match value {
@@ -117,6 +119,8 @@ impl Digest {
                 }
             }
             ValueRef::Object(ObjectRef::Stream(stream)) => self.mix_entries(stream),
+            // Redis's module adds nothing of their content.
+            ValueRef::Object(ObjectRef::Sketch(_)) => {}
         }
         if entry.expires_at_ms().is_some() {
             self.add(EXPIRES);

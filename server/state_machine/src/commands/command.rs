@@ -82,6 +82,12 @@ pub enum Category {
     Scripting = 1 << 14,
     /// For commands in this category that lack the flag of the same name.
     Admin = 1 << 15,
+    Bloom = 1 << 16,
+    Cuckoo = 1 << 17,
+    CountMin = 1 << 18,
+    TopK = 1 << 19,
+    TDigest = 1 << 20,
+    Json = 1 << 21,
 }
 
 /// Documentation group of a command.
@@ -103,6 +109,12 @@ pub enum Group {
     Cluster,
     Scripting,
     Pubsub,
+    Bloom,
+    Cuckoo,
+    CountMin,
+    TopK,
+    TDigest,
+    Json,
 }
 
 /// Treatment of a command on the keyspace that concerns several groups: either its keys belong to

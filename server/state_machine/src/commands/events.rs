@@ -171,6 +171,12 @@ fn class_of(command: &Command) -> u32 {
         (Category::String, class::STRING),
         (Category::Bitmap, class::STRING),
         (Category::Hyperloglog, class::STRING),
+        (Category::Bloom, class::MODULE),
+        (Category::Cuckoo, class::MODULE),
+        (Category::CountMin, class::MODULE),
+        (Category::TopK, class::MODULE),
+        (Category::TDigest, class::MODULE),
+        (Category::Json, class::MODULE),
     ];
     let is_of = |category: Category| command.categories & category as u32 != 0;
     let found = classes.iter().find(|(category, _)| is_of(*category));

@@ -43,7 +43,7 @@ pub mod class {
     pub const MISSED: u32 = 1 << 11;
     /// `n`
     pub const NEW: u32 = 1 << 12;
-    /// `d`: events of modules, which do not exist here.
+    /// `d`: events of the types that Redis has in modules.
     pub const MODULE: u32 = 1 << 13;
     /// `o`
     pub const OVERWRITTEN: u32 = 1 << 14;

@@ -58,6 +58,7 @@ pub(super) fn estimate(entry: &Entry, samples: usize) -> usize {
         ValueRef::Object(ObjectRef::Hash(hash)) => elements(&hash, samples),
         ValueRef::Object(ObjectRef::SortedSet(set)) => elements(&set, samples),
         ValueRef::Object(ObjectRef::Stream(stream)) => elements(stream, samples),
+        ValueRef::Object(ObjectRef::Sketch(sketch)) => VALUE_BYTES + sketch.array_bytes(),
     };
     KEY_BYTES + entry.key().len() + value
 }

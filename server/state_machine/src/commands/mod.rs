@@ -95,6 +95,7 @@ mod set_algebra;
 mod set_options;
 mod set_random;
 mod share;
+mod sketch;
 mod snapshot;
 mod sort;
 mod sorted_set;

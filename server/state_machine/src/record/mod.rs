@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{
     Aggregate, Elements, Entry, Expiry, Fenced, Hash, Layout, List, NewValue, Object, ObjectRef,
-    Parts, Set, SortedSet, Stamp, Stream, ValueRef,
+    Parts, Set, Sketch, SortedSet, Stamp, Stream, ValueRef,
 };
 
 pub use import::MovedKey;
@@ -39,6 +39,7 @@ const KIND_SORTED_SET: u8 = 6;
 /// A string with a fencing token.
 const KIND_FENCED: u8 = 16;
 const KIND_STREAM: u8 = 7;
+const KIND_SKETCH: u8 = 8;
 const KIND_MASK: u8 = 0x7f;
 const EXPIRES: u8 = 0x80;
 /// First byte of an item that stands in place of a record and says that a key is deleted.
@@ -142,6 +143,7 @@ pub(crate) fn put_head(entry: &Entry, database: usize, stamp: Stamp, out: &mut V
         ValueRef::Object(ObjectRef::Hash(_)) => KIND_HASH,
         ValueRef::Object(ObjectRef::SortedSet(_)) => KIND_SORTED_SET,
         ValueRef::Object(ObjectRef::Stream(_)) => KIND_STREAM,
+        ValueRef::Object(ObjectRef::Sketch(_)) => KIND_SKETCH,
     };
     let expires_at_ms = entry.expires_at_ms();
     out.push(kind | if expires_at_ms.is_some() { EXPIRES } else { 0 });
@@ -236,6 +238,7 @@ pub(crate) fn take_record<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Re
         KIND_HASH => take_elements::<Hash>(rest, layout)?,
         KIND_SORTED_SET => take_elements::<SortedSet>(rest, layout)?,
         KIND_STREAM => take_elements::<Stream>(rest, layout)?,
+        KIND_SKETCH => take_elements::<Sketch>(rest, layout)?,
         _ => return Err(Stop::Malformed),
     };
     Ok(Record {

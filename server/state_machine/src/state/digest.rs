@@ -27,7 +27,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_keyspace::{Elements, Entry, ObjectRef, Table, Thresholds, ValueRef};
+use bailiwick_keyspace::{Elements, Entry, ObjectRef, Sketch, Table, Thresholds, ValueRef};
 use bailiwick_replication::LogIndex;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -239,6 +239,7 @@ fn value_digest(entry: &Entry, round: u64) -> (u8, u64) {
         ValueRef::Object(ObjectRef::Hash(hash)) => (5, elements(&hash, round)),
         ValueRef::Object(ObjectRef::SortedSet(set)) => (6, elements(&set, round)),
         ValueRef::Object(ObjectRef::Stream(stream)) => (7, elements(stream, round)),
+        ValueRef::Object(ObjectRef::Sketch(value)) => (8, sketch(value, round)),
     }
 }
 
@@ -253,6 +254,15 @@ fn elements(value: &dyn Elements, round: u64) -> u64 {
     let start = stretch_of(value.len(), STRETCH_ELEMENTS, round);
     value.visit(start, STRETCH_ELEMENTS, &mut |part| {
         sum = xxh3_64_with_seed(&string(part, round).to_le_bytes(), sum);
+    });
+    sum
+}
+
+/// Digests the header and one element, since these are whole pages.
+fn sketch(value: &Sketch, round: u64) -> u64 {
+    let mut sum = xxh3_64_with_seed(&value.header(), value.representation().into());
+    value.visit(stretch_of(value.len(), 1, round), 1, &mut |page| {
+        sum = xxh3_64_with_seed(page, sum);
     });
     sum
 }

@@ -15,6 +15,7 @@
 mod hash;
 mod recording;
 mod rules;
+mod sketch;
 mod stream;
 #[cfg(test)]
 mod tests;

@@ -6,6 +6,7 @@
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::rdb;
 
+use crate::commands::sketch::is_sketch_command;
 use crate::commands::{Command, Flag, Group, StringRef, WriteContext, dump_libraries, parse};
 
 /// A writing command that has just run.
@@ -36,6 +37,7 @@ impl<'a> Executed<'a> {
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
             ("", "_arrivals") => {}
             ("xgroup", _) if is_ok => self.group(),
+            _ if is_ok && is_sketch_command(command) => self.sketch(),
             ("", name) if is_ok => self.by_name(name),
             _ => self.all_values(),
         }

@@ -1,0 +1,173 @@
+//! A scalable Bloom filter: layers of bits, of which only the last takes new items.
+//!
+//! Each layer has half the error rate of the one before, so their sum stays below twice the first.
+
+mod layer;
+mod stored;
+
+pub use layer::Layer;
+
+use crate::format::Stored;
+use crate::murmur::{FACTOR_64, hash32, hash64};
+use crate::pages::Pages;
+use crate::room::{Refusal, Room, require};
+
+/// Sizes are not rounded up to powers of two. Only old dumps lack this flag and the next.
+const EXACT_SIZES: u32 = 1;
+const WIDE_HASHES: u32 = 4;
+const FIXED: u32 = 8;
+
+const NARROW_SEED: u32 = 0x9747_b28c;
+
+/// Halving an error rate more often gives zero.
+const MAX_LAYERS: usize = 1075;
+
+/// The parameters of a new [`Bloom`].
+#[derive(Clone, Copy, Debug)]
+pub struct BloomOptions {
+    pub capacity: u64,
+    pub error_rate: f64,
+    /// Ratio of the capacities of two successive layers.
+    pub expansion: u32,
+    /// False if the filter never gets a second layer.
+    pub scales: bool,
+}
+
+impl Default for BloomOptions {
+    fn default() -> Self {
+        Self {
+            capacity: 100,
+            error_rate: 0.01,
+            expansion: 2,
+            scales: true,
+        }
+    }
+}
+
+/// A set that may hold items which were never added.
+///
+/// Invariant: `1 <= layers.len() == arrays.len() <= MAX_LAYERS`.
+#[derive(Clone, Debug)]
+pub struct Bloom {
+    flags: u32,
+    expansion: u32,
+    layers: Vec<Layer>,
+    arrays: Vec<Pages>,
+}
+
+impl Bloom {
+    /// Creates an empty filter.
+    pub fn new(options: BloomOptions, room: &mut Room) -> Result<Self, Refusal> {
+        let (fixed, error_rate) = match options.scales && options.expansion > 0 {
+            true => (0, options.error_rate / 2.0),
+            false => (FIXED, options.error_rate),
+        };
+        let mut bloom = Self::without_layers(EXACT_SIZES | WIDE_HASHES | fixed, options.expansion)?;
+        bloom.grow(options.capacity, error_rate, room)?;
+        Ok(bloom)
+    }
+
+    /// Whether the item may have been added.
+    #[must_use]
+    pub fn contains(&self, item: &[u8]) -> bool {
+        self.has_bits(self.hashes(item))
+    }
+
+    /// Adds an item. Nothing has changed unless the result is true.
+    pub fn add(&mut self, item: &[u8], room: &mut Room) -> Result<bool, Refusal> {
+        let hashes = self.hashes(item);
+        if self.has_bits(hashes) {
+            return Ok(false);
+        }
+        let newest = self.layers[self.layers.len() - 1];
+        if newest.items >= newest.capacity {
+            let expansion = self.expansion().ok_or(Refusal::Full)?;
+            let capacity = newest.capacity.saturating_mul(expansion.into());
+            self.grow(capacity, newest.error_rate / 2.0, room)?;
+        }
+        let last = self.layers.len() - 1;
+        for (at, mask) in self.layers[last].positions(hashes) {
+            let [byte] = self.arrays[last].cell(at);
+            if byte & mask == 0 {
+                self.arrays[last].set_cell(at, [byte | mask]);
+            }
+        }
+        self.layers[last].items += 1;
+        Ok(true)
+    }
+
+    /// Returns the layers, the oldest first.
+    #[must_use]
+    pub fn layers(&self) -> &[Layer] {
+        &self.layers
+    }
+
+    /// Returns the number of additions that have set a bit.
+    #[must_use]
+    pub fn items(&self) -> u64 {
+        self.layers.iter().map(|layer| layer.items).sum()
+    }
+
+    /// Returns the number of items that fit without a further layer.
+    #[must_use]
+    pub fn capacity(&self) -> u64 {
+        self.layers.iter().map(|layer| layer.capacity).sum()
+    }
+
+    /// Returns [`BloomOptions::expansion`] if the filter scales.
+    #[must_use]
+    pub fn expansion(&self) -> Option<u32> {
+        (self.flags & FIXED == 0).then_some(self.expansion)
+    }
+
+    /// Returns the width of the hash function.
+    #[must_use]
+    pub fn hash_bits(&self) -> u32 {
+        if self.flags & WIDE_HASHES == 0 {
+            32
+        } else {
+            64
+        }
+    }
+
+    fn without_layers(flags: u32, expansion: u32) -> Result<Self, Refusal> {
+        require(flags & !(EXACT_SIZES | WIDE_HASHES | FIXED) == 0)?;
+        Ok(Self {
+            flags,
+            expansion,
+            layers: Vec::with_capacity(1),
+            arrays: Vec::with_capacity(1),
+        })
+    }
+
+    fn grow(&mut self, capacity: u64, error_rate: f64, room: &mut Room) -> Result<(), Refusal> {
+        let layer = Layer::new(capacity, error_rate, self.flags & EXACT_SIZES != 0)?;
+        self.push(layer, room)
+    }
+
+    fn push(&mut self, layer: Layer, room: &mut Room) -> Result<(), Refusal> {
+        require(layer.is_valid() && self.layers.len() < MAX_LAYERS)?;
+        let bytes = room.take(self.array_bytes(), layer.bits / 8)?;
+        self.layers.push(layer);
+        self.arrays.push(Pages::zeroed(bytes));
+        Ok(())
+    }
+
+    fn hashes(&self, item: &[u8]) -> [u64; 2] {
+        if self.flags & WIDE_HASHES == 0 {
+            let first = hash32(item, NARROW_SEED);
+            return [first, hash32(item, first)].map(u64::from);
+        }
+        let first = hash64(item, FACTOR_64);
+        [first, hash64(item, first)]
+    }
+
+    fn has_bits(&self, hashes: [u64; 2]) -> bool {
+        // The newest layer is the largest.
+        let mut layers = self.layers.iter().zip(&self.arrays).rev();
+        layers.any(|(layer, array)| {
+            let mut positions = layer.positions(hashes);
+            positions.all(|(at, mask)| array.cell::<1>(at)[0] & mask != 0)
+        })
+    }
+}

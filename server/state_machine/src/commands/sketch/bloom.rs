@@ -1,0 +1,3 @@
+//! The table of one type.
+
+pub(in crate::commands) static COMMANDS: &[super::Command] = &[];
