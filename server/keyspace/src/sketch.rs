@@ -160,3 +160,6 @@ fn locate(sketch: &Sketch, mut page: usize) -> Option<(usize, usize)> {
     }
     None
 }
+
+#[cfg(test)]
+mod tests;

@@ -25,6 +25,8 @@ mod pages;
 mod room;
 mod sketch;
 mod t_digest;
+#[cfg(test)]
+mod tests;
 mod top_k;
 
 pub use bloom::{Bloom, BloomOptions, Layer};

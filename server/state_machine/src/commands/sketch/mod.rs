@@ -1,12 +1,41 @@
 //! The commands of the probabilistic types, whose algorithms are in `bailiwick_sketch`.
+//!
+//! Errors have the texts of Redis's module, many of which lack a code, and come in its order.
+//!
+//! Invariant: a request that meets a limit which Redis does not have fails as a whole reply, even
+//! if it has added some items. Redis replicas then get the value instead of the request.
 
+mod access;
+mod arguments;
 pub(super) mod bloom;
+mod bloom_options;
+mod chunks;
 pub(super) mod count_min;
 pub(super) mod cuckoo;
+mod cuckoo_options;
+mod estimates;
+mod info;
 pub(super) mod t_digest;
+#[cfg(test)]
+mod tests;
 pub(super) mod top_k;
 
-use super::{Command, Group};
+use super::{Command, CommandError, DEFAULT, Group, Keys};
+
+const ROW: Command = Command {
+    keys: Keys::FIRST,
+    since: "8.0.0",
+    ..DEFAULT
+};
+const MERGED_KEYS: Keys = Keys::Counted {
+    target: 1,
+    count: 2,
+};
+
+/// Errors that Bloom and cuckoo filters have in common.
+const NO_FILTER: CommandError = CommandError::text("ERR not found");
+const FILTER_EXISTS: CommandError = CommandError::text("ERR item exists");
+const UNKNOWN_OPTION: CommandError = CommandError::text("Unknown argument received");
 
 /// Whether the command belongs to one of the five types.
 pub(super) fn is_sketch_command(command: &Command) -> bool {

@@ -1,0 +1,72 @@
+//! The options of BF.RESERVE and BF.INSERT.
+
+use bailiwick_frame::Args;
+use bailiwick_sketch::BloomOptions;
+
+use super::UNKNOWN_OPTION;
+use super::arguments::{
+    MAX_CAPACITY, MAX_EXPANSION, ensure, ensure_arity, find_option, float, integer, integer_within,
+    probability, within, wrong_arity,
+};
+use crate::commands::CommandError;
+
+/// Higher rates are lowered to this one.
+const MAX_ERROR_RATE: f64 = 0.25;
+
+const RATE_RANGE: &str = "ERR error rate must be in the range (0.000000, 1.000000)";
+const CAPACITY_RANGE: &str = "ERR capacity must be in the range [1, 1073741824]";
+const EXPANSION_RANGE: &str = "ERR expansion must be in the range [0, 32768]";
+
+pub(super) fn of_reserve(args: Args<'_>) -> Result<BloomOptions, CommandError> {
+    ensure_arity(args, args.len() <= 7)?;
+    let error_rate = float(args.arg(2), "ERR bad error rate")?;
+    ensure(error_rate > 0.0 && error_rate < 1.0, RATE_RANGE)?;
+    let capacity = integer(args.arg(3), "ERR bad capacity")?;
+    let mut options = BloomOptions {
+        capacity: within(capacity, 1..=MAX_CAPACITY, CAPACITY_RANGE)?.into(),
+        error_rate: error_rate.min(MAX_ERROR_RATE),
+        scales: find_option(args, 4, "nonscaling").is_none(),
+        ..BloomOptions::default()
+    };
+    if let Some(at) = find_option(args, 4, "expansion") {
+        ensure(at + 1 < args.len(), "ERR no expansion")?;
+        let expansion = integer(args.arg(at + 1), "ERR bad expansion")?;
+        ensure(
+            options.scales || expansion == 0,
+            "Nonscaling filters cannot expand",
+        )?;
+        options.expansion = within(expansion, ..=MAX_EXPANSION, EXPANSION_RANGE)?.into();
+    }
+    Ok(options)
+}
+
+/// Returns the options of a new filter, unless none may be created, and the items.
+pub(super) fn of_insert(args: Args<'_>) -> Result<(Option<BloomOptions>, Args<'_>), CommandError> {
+    let (mut options, mut creates) = (BloomOptions::default(), true);
+    let mut words = args.iter().skip(2);
+    let mut next = || words.next().ok_or_else(|| wrong_arity(args));
+    loop {
+        // Redis reads only as many letters as tell the options apart.
+        match next()?.to_ascii_lowercase()[..] {
+            [b'i', ..] => break,
+            [b'e', b'r', ..] => {
+                options.error_rate = probability(next()?, "Bad error rate")?.min(MAX_ERROR_RATE)
+            }
+            [b'e', ..] => {
+                options.expansion =
+                    integer_within(next()?, ..=MAX_EXPANSION, "Bad expansion")?.into()
+            }
+            [b'c', ..] => {
+                options.capacity = integer_within(next()?, 1..=MAX_CAPACITY, "Bad capacity")?.into()
+            }
+            [b'n', _, b'c', ..] => creates = false,
+            [b'n', ..] => options.scales = false,
+            _ => return Err(UNKNOWN_OPTION),
+        }
+    }
+    ensure_arity(args, words.len() > 0)?;
+    Ok((
+        creates.then_some(options),
+        args.from(args.len() - words.len()),
+    ))
+}
