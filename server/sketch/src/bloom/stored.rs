@@ -6,9 +6,9 @@ use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
 
 /// The first encodings with these fields.
-const BITS_VERSION: u16 = 1;
-const FLAGS_VERSION: u16 = 2;
-const EXPANSION_VERSION: u16 = 4;
+const BITS_SINCE: u16 = 1;
+const FLAGS_SINCE: u16 = 2;
+const EXPANSION_SINCE: u16 = 4;
 
 impl Stored for Bloom {
     fn header(&self) -> Vec<u8> {
@@ -78,11 +78,11 @@ impl Stored for Bloom {
     fn load(version: u16, parts: &mut dyn PartSource) -> Result<Self, Refusal> {
         let (items, layers) = (parts.unsigned()?, narrow::<usize>(parts.unsigned()?)?);
         let flags = match version {
-            FLAGS_VERSION.. => narrow(parts.unsigned()?)?,
+            FLAGS_SINCE.. => narrow(parts.unsigned()?)?,
             _ => 0,
         };
         let expansion = match version {
-            EXPANSION_VERSION.. => narrow(parts.unsigned()?)?,
+            EXPANSION_SINCE.. => narrow(parts.unsigned()?)?,
             _ => BloomOptions::default().expansion,
         };
         let mut bloom = Self::without_layers(flags, expansion)?;
@@ -102,7 +102,7 @@ fn load_layer(version: u16, parts: &mut dyn PartSource) -> Result<Layer, Refusal
     let (capacity, error_rate) = (parts.unsigned()?, parts.double()?);
     let (hashes, bits_per_item) = (narrow(parts.unsigned()?)?, parts.double()?);
     let (bits, exponent) = match version {
-        BITS_VERSION.. => (parts.unsigned()?, narrow(parts.unsigned()?)?),
+        BITS_SINCE.. => (parts.unsigned()?, narrow(parts.unsigned()?)?),
         _ => ((capacity as f64 * bits_per_item) as u64, 0),
     };
     Ok(Layer {

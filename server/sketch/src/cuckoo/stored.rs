@@ -6,7 +6,7 @@ use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
 
 /// The first encoding with options, and with the size of each table.
-const OPTIONS_VERSION: u16 = 4;
+const OPTIONS_SINCE: u16 = 4;
 
 impl Cuckoo {
     /// Length of every header.
@@ -65,7 +65,7 @@ impl Stored for Cuckoo {
     fn load(version: u16, parts: &mut dyn PartSource) -> Result<Self, Refusal> {
         let (tables, buckets, items) = (parts.unsigned()?, parts.unsigned()?, parts.unsigned()?);
         let (mut removals, mut options) = (0, CuckooOptions::default());
-        if version >= OPTIONS_VERSION {
+        if version >= OPTIONS_SINCE {
             removals = parts.unsigned()?;
             options.bucket_slots = narrow(parts.unsigned()?)?;
             options.max_iterations = narrow(parts.unsigned()?)?;
@@ -73,7 +73,7 @@ impl Stored for Cuckoo {
         }
         let mut filter = Self::with_tables(tables, buckets, options, &mut Room::unlimited())?;
         for table in &mut filter.tables {
-            require(version < OPTIONS_VERSION || parts.unsigned()? == buckets_of(table, options))?;
+            require(version < OPTIONS_SINCE || parts.unsigned()? == buckets_of(table, options))?;
             load_array(table, parts)?;
         }
         Ok(Self {
