@@ -5,12 +5,12 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use bailiwick_cluster::group::{NodeTier, ROOT_GROUP};
+use bailiwick_cluster::group::{Group, NodeTier, ROOT_GROUP};
 use bailiwick_cluster::proposal::Target;
 use bailiwick_cluster::routing::Route;
 use bailiwick_frame::Args;
 use bailiwick_keyspace::parse_canonical_int;
-use bailiwick_state_machine::commands::{CommandError, lookup};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Handler, lookup};
 use bailiwick_state_machine::state::tier::NeededValues;
 use tokio::time::{sleep, timeout};
 
@@ -63,8 +63,11 @@ impl Connection {
             }
             let args = request.args(at);
             let Ok(command) = lookup(args) else { continue };
-            // The next requests may be of another user.
-            is_last |= matches!(command.name, "auth" | "hello" | "reset");
+            // The next requests may be of another user, or run on another node.
+            is_last |= matches!(
+                command.name,
+                "auth" | "hello" | "reset" | "readonly" | "readwrite"
+            );
             if is_last || self.session.user.denies(command, args).is_some() {
                 continue;
             }
@@ -73,13 +76,13 @@ impl Connection {
             }
             let mut look_in = |id| {
                 locked.take_if(|(group, _)| *group != id);
-                let lock = || {
-                    let group = groups
-                        .get(&id)
-                        .filter(|it| it.has_cold_values() && it.standing().serves());
-                    (id, group.and_then(|it| it.state_unless_held()))
+                let Some(group) = groups.get(&id).filter(|it| it.has_cold_values()) else {
+                    return;
                 };
-                if let (_, Some(state)) = locked.get_or_insert_with(lock) {
+                if (group.standing().serves() || self.reads_copy(group, command))
+                    && let (_, Some(state)) =
+                        locked.get_or_insert_with(|| (id, group.state_unless_held()))
+                {
                     fetched
                         .values
                         .add(&state.keyspace, database, &command, args);
@@ -102,6 +105,13 @@ impl Connection {
         core.group_replicas.tier().count_request(&fetched.values);
         let has_to_wait = fetched.may_grow && core.group_replicas.lags_in_spilling();
         (has_to_wait || !fetched.requests.is_empty()).then(|| Box::new(fetched))
+    }
+
+    /// Whether a command runs on this node even while other members serve its clients.
+    fn reads_copy(&self, group: &Group, command: CommandRef) -> bool {
+        matches!(command.handler, Handler::Read(_))
+            && group.standing().shows_copies()
+            && self.accepts_copy(group.id().into())
     }
 
     /// Reads what [`Connection::find_cold_values`] has found, once there is memory for it.
