@@ -277,6 +277,14 @@ pub(crate) fn load_checkpoint(
         return Ok((State::with_tier(tier), 0, Vec::new()));
     }
     checkpoint::remove_leftovers(&directory)?;
+    // Loading checks each block too, so the files are verified only to tell what is wrong.
+    if let Some(last) = checkpoint::list(&directory)?.first()
+        && let Ok((header, state)) =
+            read_checkpoint(&last.path, tier.clone(), progress, &AtomicBool::new(false))
+        && header.index == last.index
+    {
+        return Ok((state, header.created_at_ms as i64, Vec::new()));
+    }
     let newest = checkpoint::newest(&directory)?;
     let refused: Vec<String> = newest
         .refused
