@@ -1,7 +1,7 @@
 //! Carries copies of damaged values between the members of a group.
 //!
 //! ```text
-//! answer = the last applied entry u64 | the value at that entry, if the member has it
+//! answer = the last applied entry u64, or 0 while it heals | the value, if the member has it
 //! ```
 
 use std::sync::{Arc, Weak};
@@ -42,6 +42,12 @@ pub fn answer(group: &Group, name: &ValueName) -> Option<Vec<u8>> {
     let (applied, encode) = group
         .state_unless_held()
         .map(|it| (it.applied.0, it.copy_of(name)))?;
+    // It has no vote yet, so no other member may count on it.
+    let applied = if group.standing().is_healing() {
+        0
+    } else {
+        applied
+    };
     let copy = encode.and_then(|it| it()).unwrap_or_default();
     Some([&applied.to_le_bytes()[..], &copy].concat())
 }
@@ -83,9 +89,13 @@ impl OtherMembers for RemoteMembers {
             key: Vec::new(),
             version: 0,
         };
-        let is_ahead =
-            |&(member, is_linked)| is_linked && self.ask(member, id, &nothing, own + 1).is_some();
-        others.len() >= 2 && others.iter().all(is_ahead) && group.last_applied() == own
+        let position = |(member, is_linked): (NodeId, bool)| {
+            let ask = |least| is_linked.then(|| self.ask(member, id, &nothing, least))?;
+            Some((ask(own + 1).or_else(|| ask(own))?.0, member))
+        };
+        let others: Option<Vec<_>> = others.into_iter().map(position).collect();
+        (others.zip(group.own_node())).is_some_and(|(others, me)| is_last((own, me), &others))
+            && group.last_applied() == own
     }
 }
 
@@ -115,6 +125,12 @@ impl RemoteMembers {
     }
 }
 
+/// Whether a member may give up its data, by the last applied entry of each. One must have got past the
+/// entry at which it is stuck, or there would be nothing better to fetch.
+fn is_last(own: (u64, NodeId), others: &[(u64, NodeId)]) -> bool {
+    others.len() >= 2 && others.iter().all(|it| *it > own) && others.iter().any(|it| it.0 > own.0)
+}
+
 fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     let until = Instant::now() + PATIENCE;
     loop {
@@ -122,5 +138,27 @@ fn patiently<T>(mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
             None if Instant::now() < until => thread::sleep(LOOK_AGAIN),
             outcome => return outcome,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn giving_up(applied: &[u64]) -> Vec<usize> {
+        let all = Vec::from_iter(applied.iter().copied().zip((1..).map(NodeId)));
+        Vec::from_iter((0..all.len()).filter(|at| {
+            let mut others = all.clone();
+            is_last(others.remove(*at), &others)
+        }))
+    }
+
+    #[test]
+    fn one_member_at_most_gives_up_its_data() {
+        assert_eq!(giving_up(&[8, 8, 7]), [2]);
+        assert_eq!(giving_up(&[8, 7, 7]), [1]);
+        assert_eq!(giving_up(&[8, 7, 0]), [2]);
+        assert!(giving_up(&[7, 7, 7]).is_empty());
+        assert!(giving_up(&[8, 7]).is_empty());
     }
 }

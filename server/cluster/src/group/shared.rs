@@ -325,6 +325,7 @@ pub struct Standing {
     is_stranger: AtomicBool,
     shows_copies: AtomicBool,
     is_cut_off: AtomicBool,
+    is_healing: AtomicBool,
 }
 
 impl Standing {
@@ -405,6 +406,15 @@ impl Standing {
     #[must_use]
     pub fn shows_copies(&self) -> bool {
         self.shows_copies.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_healing(&self, is_healing: bool) {
+        self.is_healing.store(is_healing, Ordering::Release);
+    }
+
+    /// Whether this member has lost writes, and does not vote again yet.
+    pub(crate) fn is_healing(&self) -> bool {
+        self.is_healing.load(Ordering::Acquire)
     }
 
     pub(super) fn set_cut_off(&self, is_cut_off: bool) {

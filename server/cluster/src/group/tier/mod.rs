@@ -40,8 +40,8 @@ pub(crate) trait OtherMembers: Send + Sync {
     /// Gets the value of a stub.
     fn copy(&self, group: GroupId, stub: &Entry) -> Option<Vec<u8>>;
 
-    /// Whether they are at least two, and all have applied more than this member. That cannot hold for
-    /// two members at once, nor before one that has given up its data has caught up.
+    /// Whether they are at least two, and this member is the last by its applied entries and then by its
+    /// number. That cannot hold for two at once, nor before one that has given up its data votes again.
     fn are_ahead(&self, group: GroupId) -> bool;
 }
 
@@ -233,6 +233,11 @@ impl GroupTier {
 }
 
 impl Group {
+    /// `None` on a node that runs alone.
+    pub(crate) fn own_node(&self) -> Option<NodeId> {
+        Some(self.replica.get()?.host().me().node)
+    }
+
     /// The other members, and whether there is a link to each. Needs neither the state nor the member's
     /// thread.
     pub(crate) fn other_members(&self) -> Vec<(NodeId, bool)> {

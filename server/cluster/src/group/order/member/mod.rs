@@ -498,6 +498,7 @@ impl Member {
         let configuration = || replica.configuration();
         (self.shared.copies).note_members(replica.configuration_id(), configuration);
         standing.set_configuration(replica.configuration_id());
+        standing.set_healing(replica.is_healing());
         standing.set_leader(replica.leader(), replica.leadership(), replica.is_member());
     }
 
