@@ -34,7 +34,7 @@ mod memory;
 mod network;
 mod planner;
 mod quiet;
-mod reach;
+pub(crate) mod reach;
 mod reference;
 mod refusals;
 mod replies;

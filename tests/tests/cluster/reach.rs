@@ -13,7 +13,7 @@ use super::{NEVER_MS, connect, expect, expect_error, leader_and_others};
 
 /// Cuts the link between the leader and another member. Returns the one of the two that then misses
 /// its leader, and the member that still reaches both.
-fn cut_a_follower_off(cluster: &Cluster) -> (u32, u32) {
+pub(crate) fn cut_a_follower_off(cluster: &Cluster) -> (u32, u32) {
     let is_cut_off = |node: &u32| {
         let output = cluster.output(*node);
         output.contains("clients are served through them")

@@ -1,9 +1,10 @@
 //! A node that runs alone.
 
-use std::fs;
+use std::fs::{self, File};
+use std::process::Command;
 
 use bailiwick_harness::disk::Disk;
-use bailiwick_harness::server::{ALL_COLD, Launch, directory, wait_until};
+use bailiwick_harness::server::{ALL_COLD, Launch, bailiwick_program, directory, wait_until};
 use bailiwick_tests::kill::{Ending, KillPlan, run};
 
 use super::{KEYS, MAXMEMORY, accepts, check, damage, each, figure, files_under, fill, value};
@@ -242,4 +243,69 @@ fn kills_lose_nothing_that_is_on_disk() {
         is_tiered: true,
     })
     .unwrap();
+}
+
+#[test]
+fn many_values_on_disk_bring_a_checkpoint_although_the_log_is_short() {
+    let node = small().args(["--storage", "tiered"]).start().unwrap();
+    let (client, has_checkpoint) = (&mut node.lines(), || {
+        node.output().contains("checkpoint written")
+    });
+    for key in 0..150 {
+        assert!(key > 120 || !has_checkpoint(), "after {key} MB");
+        let line = format!("SETRANGE a:{key} 999999 x");
+        assert_eq!(client.call(&line), ":1000000");
+    }
+    wait_until("the checkpoint", has_checkpoint).unwrap();
+}
+
+#[test]
+fn a_checkpoint_without_its_end_leaves_the_values_to_the_one_before() {
+    let launch = small().args(["--storage", "tiered"]);
+    let mut node = launch.start().unwrap();
+    for keys in [0..KEYS / 2, KEYS / 2..KEYS] {
+        fill(&mut node.lines(), keys);
+        accepts(&mut node.lines(), &["SAVE"]);
+    }
+    node.kill().unwrap();
+    let mut files = files_under(&launch.data_path().join("checkpoint"));
+    files.retain(|it| it.to_str().unwrap().contains("checkpoint-"));
+    let newest = File::options()
+        .write(true)
+        .open(files.iter().max().unwrap())
+        .unwrap();
+    newest
+        .set_len(newest.metadata().unwrap().len() - 1)
+        .unwrap();
+    let node = launch.start().unwrap();
+    assert!(node.output().contains("trying an older one"));
+    check(&mut node.lines(), 0..KEYS);
+}
+
+#[test]
+fn a_restore_removes_the_values_that_killed_runs_have_left_and_no_others() {
+    let [target, temporary] = [(); 2].map(|()| directory().unwrap());
+    let target = target.path().to_str().unwrap();
+    let mut node = small().args(["--backup-to", target]).start().unwrap();
+    accepts(&mut node.lines(), &["SET a 1"]);
+    await_moment(&[target], &moment(&mut node.lines()));
+    node.kill().unwrap();
+    let folders = [
+        "bailiwick-restore-killed/values/0",
+        "bailiwick-restore-live/values/0",
+        "bailiwick-restore-new/values",
+        "other/values/0",
+    ]
+    .map(|it| temporary.path().join(it));
+    folders.iter().try_for_each(fs::create_dir_all).unwrap();
+    let live = File::open(folders[1].parent().unwrap()).unwrap();
+    live.lock().unwrap();
+    let output = Command::new(bailiwick_program().unwrap())
+        .env("TMPDIR", temporary.path())
+        .args(["restore", target, "--data"])
+        .arg(temporary.path().join("restored"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(folders.map(|it| it.exists()), [false, true, true, true]);
 }

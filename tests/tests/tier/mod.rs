@@ -76,6 +76,19 @@ fn await_files(client: &mut Lines, values: u64) {
     .unwrap();
 }
 
+/// Node 1 leads afterwards.
+fn fill_root(cluster: &Cluster) {
+    let client = &mut cluster.lines(1);
+    wait_until("the leader", || {
+        client.call("GROUP TRANSFER root 1") == "+OK"
+    })
+    .unwrap();
+    fill(client, 0..10);
+    cluster
+        .nodes()
+        .for_each(|it| await_files(&mut cluster.lines(it), 10));
+}
+
 /// Moves `a:` to a new group of node 3.
 fn order_move(client: &mut Lines) {
     accepts(client, &["GROUP CREATE other NODES 3"]);

@@ -4,8 +4,11 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 
 use super::{
-    accepts, all_cold, await_files, await_move, check, damage, figure, fill, order_move, value,
+    accepts, all_cold, await_files, await_move, check, damage, figure, fill, fill_root, order_move,
+    value,
 };
+use crate::cluster::reach::cut_a_follower_off;
+use crate::http::client::Http;
 
 const REFETCHED: &str = "previous data of the group was kept";
 
@@ -146,4 +149,74 @@ fn a_value_without_a_copy_fails_only_the_requests_and_moves_that_need_it() {
         !client.call("CLUSTER STATUS").contains("is damaged")
     })
     .unwrap();
+}
+
+#[test]
+fn two_members_that_lack_a_value_fetch_the_group_one_after_the_other() {
+    let (cluster, disk) = super::stalled::start(2, "30000");
+    fill_root(&cluster);
+    for node in [2, 3] {
+        damage(cluster.launch(node).data_path(), 1);
+    }
+    // The followers ask for a copy when the leader has changed the value.
+    let client = &mut cluster.lines(1);
+    disk.while_reads_stall(|| {
+        assert_eq!(client.call("APPEND a:1 x"), ":2049");
+        wait_until("both followers", || disk.stalled_reads() == 2).unwrap();
+    });
+    let [second, third] = [2, 3].map(|node| {
+        ["restarting", "takes part again"].map(|text| {
+            cluster.wait_for_output(node, text).unwrap();
+            let output = cluster.output(node);
+            output
+                .lines()
+                .find(|it| it.contains(text))
+                .unwrap()
+                .to_owned()
+        })
+    });
+    // The lines begin with their time.
+    assert!(
+        second[1] < third[0] || third[1] < second[0],
+        "{second:?} {third:?}"
+    );
+    cluster.wait_for_agreement().unwrap();
+    for node in cluster.nodes() {
+        assert_eq!(cluster.lines(node).call("STRLEN a:1"), ":2049");
+    }
+}
+
+#[test]
+fn a_member_that_is_cut_off_refuses_a_readonly_read_of_a_damaged_value() {
+    let cluster = all_cold(Options::relayed(3).with("--request-timeout", "30000"));
+    fill_root(&cluster);
+    for node in cluster.nodes() {
+        damage(cluster.launch(node).data_path(), 1);
+    }
+    let client = &mut cluster.lines(cut_a_follower_off(&cluster).0);
+    client.send("READONLY\nSTRLEN a:0\nSTRLEN a:1\nSTRLEN a:2");
+    for start in ["+OK", ":2048", "-IOERR", ":2048"] {
+        let reply = client.read();
+        assert!(reply.starts_with(start), "{reply}");
+    }
+    assert_eq!(figure(client, "tier_misses"), 3);
+    // What other members run needs no value here.
+    client.send("APPEND a:3 x\nREADWRITE\nSTRLEN a:4");
+    assert_eq!([(); 3].map(|()| client.read()), [":2049", "+OK", ":2048"]);
+    assert_eq!(figure(client, "tier_misses"), 3);
+}
+
+#[test]
+fn a_damaged_value_is_a_503_over_http() {
+    let cluster = all_cold(Options {
+        http: true,
+        ..Options::direct(1)
+    });
+    fill(&mut cluster.lines(1), 0..2);
+    await_files(&mut cluster.lines(1), 2);
+    damage(cluster.launch(1).data_path(), 1);
+    let mut http = Http::connect(cluster.http_address(1));
+    http.call("GET /v1/keys/a:1", &[], "").assert(503, "IOERR");
+    http.call("GET /v1/keys/a:0", &[], "")
+        .assert(200, &value(0));
 }

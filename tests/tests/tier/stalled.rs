@@ -4,10 +4,10 @@ use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
 use bailiwick_harness::slow_disk::SlowDisk;
 
-use super::{accepts, all_cold, await_files, await_move, check, fill, order_move};
+use super::{accepts, all_cold, await_files, await_move, check, fill, fill_root, order_move};
 
 /// Three nodes with some cold keys. Those from `first` on have the disk.
-fn start(first: u32, timeout_ms: &str) -> (Cluster, SlowDisk) {
+pub(super) fn start(first: u32, timeout_ms: &str) -> (Cluster, SlowDisk) {
     let disk = SlowDisk::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let through = (first..=3).map(|it| (it, disk.through())).collect();
     let options = Options {
@@ -18,19 +18,6 @@ fn start(first: u32, timeout_ms: &str) -> (Cluster, SlowDisk) {
         all_cold(options.with("--request-timeout", timeout_ms)),
         disk,
     )
-}
-
-/// Node 1 leads afterwards.
-fn fill_root(cluster: &Cluster) {
-    let client = &mut cluster.lines(1);
-    wait_until("the leader", || {
-        client.call("GROUP TRANSFER root 1") == "+OK"
-    })
-    .unwrap();
-    fill(client, 0..10);
-    cluster
-        .nodes()
-        .for_each(|it| await_files(&mut cluster.lines(it), 10));
 }
 
 #[test]
