@@ -189,6 +189,15 @@ impl<'a> Encoder<'a> {
         self.out.extend_from_slice(b"\r\n");
     }
 
+    /// A bulk string whose `len` bytes `write` adds with [`Encoder::raw`].
+    #[inline]
+    pub fn bulk_of_len<R>(&mut self, len: usize, write: impl FnOnce(&mut Self) -> R) -> R {
+        self.header(b'$', len as u64);
+        let result = write(self);
+        self.raw(b"\r\n");
+        result
+    }
+
     /// A bulk string that need not be copied. Not for a [deferred](Encoder::deferred_array) array.
     pub fn bulk_shared(&mut self, bytes: &Bytes) {
         let len = self.out.len();

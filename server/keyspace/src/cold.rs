@@ -11,9 +11,10 @@ use std::sync::{Arc, OnceLock};
 use bailiwick_sketch::{Bloom, CountMin, Cuckoo, Kind, TDigest, TopK};
 
 use crate::Entry;
+use crate::json::JSON_TYPE;
 
 /// The names of the types, by their numbers in a [`Locator`].
-pub(crate) const TYPE_NAMES: [&str; 11] = [
+pub(crate) const TYPE_NAMES: [&str; 12] = [
     "string",
     "list",
     "set",
@@ -25,6 +26,7 @@ pub(crate) const TYPE_NAMES: [&str; 11] = [
     CountMin::NAME,
     TopK::NAME,
     TDigest::NAME,
+    JSON_TYPE,
 ];
 
 /// The memory of a stub without its key and value.

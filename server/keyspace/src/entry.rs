@@ -20,9 +20,10 @@ mod stub;
 
 use std::sync::atomic::Ordering;
 
+use bailiwick_json::DocumentRef;
 use block::Block;
 use bytes::Bytes;
-use shape::{KIND_HASH, KIND_INT, KIND_SORTED_SET, KIND_STRING};
+use shape::{KIND_HASH, KIND_INT, KIND_JSON, KIND_SORTED_SET, KIND_STRING};
 
 use crate::cache::{LINE_BYTES, prefetch_line};
 use crate::{HashRef, INLINE_MAX_BYTES, Object, ObjectRef, SortedSetRef, ValueRef};
@@ -137,6 +138,7 @@ impl Entry {
         match self.0.kind() {
             KIND_HASH => ObjectRef::Hash(HashRef::from_packed(self.0.bytes())),
             KIND_SORTED_SET => ObjectRef::SortedSet(SortedSetRef::from_packed(self.0.bytes())),
+            KIND_JSON => ObjectRef::Json(DocumentRef::Small(self.0.bytes())),
             _ => self.0.object().expect("no other kind is left").view(),
         }
     }

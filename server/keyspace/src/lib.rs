@@ -38,6 +38,7 @@ pub mod hash_slot;
 mod hash_tree;
 pub mod injected_bug;
 mod int_set;
+mod json;
 mod key_hash;
 mod layout;
 mod ledger;

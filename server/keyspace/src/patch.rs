@@ -20,6 +20,8 @@ pub(crate) const REMOVE: u8 = 1;
 pub(crate) const END: u8 = 2;
 /// The actions from here on belong to single types.
 pub(crate) const OWN_ACTIONS: u8 = 3;
+/// For [`diff_pieces`]: adds a piece before the one at a position.
+pub(crate) const INSERT_PIECE: u8 = OWN_ACTIONS;
 
 /// A step counts as at least this many bytes, because small ones take as long to apply.
 const STEP_MIN_BYTES: usize = 48;
@@ -133,8 +135,8 @@ pub(crate) struct DiffProgress {
     pub(crate) new: DiffPlace,
     /// For values that are walked several times: the number of the walk.
     pub(crate) walk: u8,
-    /// For lists: the addresses of the old and the new packs.
-    pub(crate) packs: [HashSet<usize>; 2],
+    /// For [`diff_pieces`]: the addresses of the old and the new pieces.
+    pieces: [HashSet<usize>; 2],
     /// For streams: the group that is being compared, and the last consumer that was.
     pub(crate) group: Option<Box<[u8]>>,
     pub(crate) consumer: Option<Box<[u8]>>,
@@ -195,6 +197,59 @@ pub(crate) fn merge<C: DiffCursor>(
         if after.is_some() {
             new.advance();
         }
+    }
+    false
+}
+
+/// Writes further steps between two rows of shared pieces, none of which is empty. Returns true at
+/// the end. A step's number is a position, and its value the piece.
+///
+/// Pieces have no names, and their positions shift. So the addresses of both versions' pieces are
+/// collected first; those that both have are in the same order, and stay.
+pub(crate) fn diff_pieces<T>(
+    [old, new]: [&T; 2],
+    piece_of: fn(&T, usize) -> Option<&[u8]>,
+    progress: &mut DiffProgress,
+    out: &mut PatchWriter,
+) -> bool {
+    let address = |piece: &[u8]| piece.as_ptr().addr();
+    for (version, addresses) in [old, new].into_iter().zip(&mut progress.pieces) {
+        while let Some(piece) = piece_of(version, addresses.len()) {
+            if out.is_full() {
+                return false;
+            }
+            out.charge(COMPARISON_BYTES);
+            let is_new = addresses.insert(address(piece));
+            assert!(is_new, "a value holds a piece only once");
+        }
+    }
+    let [olds, news] = &progress.pieces;
+    // The receiver has the new pieces before `at`, and then the old ones from `from` on.
+    let (from, at) = (&mut progress.old.leaf, &mut progress.new.leaf);
+    while !out.is_full() {
+        out.charge(COMPARISON_BYTES);
+        let (before, after) = (piece_of(old, *from), piece_of(new, *at));
+        let stays = |piece: &[u8]| news.contains(&address(piece));
+        let is_old = |piece: &[u8]| olds.contains(&address(piece));
+        let position = *at as u64;
+        match (before, after) {
+            (None, None) => return true,
+            (Some(before), Some(after)) if std::ptr::eq(before, after) => {}
+            (Some(before), Some(after)) if stays(before) == is_old(after) => {
+                out.step(PUT, position, b"", after);
+            }
+            (_, Some(after)) if before.is_none_or(stays) => {
+                out.step(INSERT_PIECE, position, b"", after);
+                *at += 1;
+                continue;
+            }
+            _ => {
+                out.step(REMOVE, position, b"", b"");
+                *from += 1;
+                continue;
+            }
+        }
+        (*from, *at) = (*from + 1, *at + 1);
     }
     false
 }

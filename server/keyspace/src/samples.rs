@@ -1,12 +1,14 @@
 //! Values for tests.
 
+use bailiwick_json::{Document, Text};
+
 use crate::list::{End, PackLimit};
 use crate::{
     Aggregate, Hash, Layout, List, Member, Object, Set, SortedSet, Stream, StreamId, Thresholds,
 };
 
 /// Returns a value of each type with this number of elements.
-pub(crate) fn objects(elements: u64) -> [Object; 5] {
+pub(crate) fn objects(elements: u64) -> [Object; 6] {
     let (layout, limit) = (Layout::new(7), PackLimit::of(&Thresholds::DEFAULT));
     let (mut list, mut set, mut hash) = (List::new(), Set::default(), Hash::default());
     let (mut sorted_set, mut stream) = (SortedSet::default(), Stream::default());
@@ -20,11 +22,16 @@ pub(crate) fn objects(elements: u64) -> [Object; 5] {
         let id = StreamId { ms: number, seq: 0 };
         stream.append(id, &[(b"name", &text)], &Thresholds::DEFAULT);
     }
+    let json = format!(
+        "{:?}",
+        Vec::from_iter((0..elements).map(|it| format!("{it:040}")))
+    );
     [
         list.into_object(),
         set.into_object(),
         hash.into_object(),
         sorted_set.into_object(),
         stream.into_object(),
+        Document::from(Text::parse(json.as_bytes()).unwrap()).into_object(),
     ]
 }

@@ -1,7 +1,7 @@
 //! The values that a key can hold.
 //!
-//! Integers and small strings, hashes and sorted sets are stored inside the [`Entry`](super::Entry)
-//! itself; everything else is an [`Object`] behind an `Arc`, so that a checkpoint that shares an
+//! Integers and small strings, hashes, sorted sets and documents are stored inside the
+//! [`Entry`](super::Entry) itself; everything else is an [`Object`] behind an `Arc`, so that a checkpoint that shares an
 //! entry does not copy a large value. This module knows no commands: it only defines the
 //! representations, their names in Redis, and their memory use.
 
@@ -9,6 +9,7 @@ use std::mem::size_of;
 use std::sync::Arc;
 
 use bailiwick_frame::Args;
+use bailiwick_json::{Document, DocumentRef};
 use bailiwick_sketch::Sketch;
 use bytes::Bytes;
 
@@ -55,6 +56,8 @@ pub enum Object {
     Stream(Stream),
     /// A filter or another probabilistic value.
     Sketch(Sketch),
+    /// A JSON document.
+    Json(Document),
     /// A value on disk. Its entry shows what it is in its place.
     Cold(Arc<ColdValue>),
 }
@@ -83,6 +86,7 @@ impl Object {
             Self::SortedSet(set) => ObjectRef::SortedSet(set.view()),
             Self::Stream(stream) => ObjectRef::Stream(stream),
             Self::Sketch(sketch) => ObjectRef::Sketch(sketch),
+            Self::Json(document) => ObjectRef::Json(document.view()),
             Self::Cold(_) => unreachable!("a stub hands out the object that it has read"),
         }
     }
@@ -117,6 +121,7 @@ impl Object {
                 Self::SortedSet(set) => set.heap_bytes(),
                 Self::Stream(stream) => stream.heap_bytes(),
                 Self::Sketch(sketch) => sketch.heap_bytes(),
+                Self::Json(document) => document.heap_bytes(),
                 Self::Cold(_) => 0,
             }
     }
@@ -134,6 +139,7 @@ impl Object {
             Self::SortedSet(set) => return set.defragment(piece, mover),
             Self::Stream(stream) => return stream.defragment(piece, mover),
             Self::Sketch(sketch) => return super::sketch::defragment(sketch, piece, mover),
+            Self::Json(document) => return super::json::defragment(document, piece, mover),
         }
         false
     }
@@ -150,6 +156,7 @@ pub enum ObjectRef<'a> {
     SortedSet(SortedSetRef<'a>),
     Stream(&'a Stream),
     Sketch(&'a Sketch),
+    Json(DocumentRef<'a>),
 }
 
 impl<'a> ObjectRef<'a> {
@@ -174,6 +181,7 @@ impl<'a> ObjectRef<'a> {
             Self::SortedSet(set) => Some(set),
             Self::Stream(stream) => Some(*stream),
             Self::Sketch(sketch) => Some(*sketch),
+            Self::Json(document) => Some(document),
         }
     }
 }
@@ -193,10 +201,10 @@ pub trait Aggregate: Elements + Restore + Clone + Default {
     fn into_object(self) -> Object;
 }
 
-/// Implements [`Aggregate`] for types that are also the names of their variants of [`Object`].
+/// Implements [`Aggregate`] for the types in these variants of [`Object`].
 macro_rules! aggregates {
-    ($($variant:ident: $view:ty),*) => {$(
-        impl Aggregate for $variant {
+    ($($variant:ident($owned:ty): $view:ty),*) => {$(
+        impl Aggregate for $owned {
             type Ref<'a> = $view;
 
             #[inline]
@@ -222,12 +230,13 @@ macro_rules! aggregates {
     )*};
 }
 aggregates!(
-    List: &'a List,
-    Set: &'a Set,
-    Hash: HashRef<'a>,
-    SortedSet: SortedSetRef<'a>,
-    Stream: &'a Stream,
-    Sketch: &'a Sketch
+    List(List): &'a List,
+    Set(Set): &'a Set,
+    Hash(Hash): HashRef<'a>,
+    SortedSet(SortedSet): SortedSetRef<'a>,
+    Stream(Stream): &'a Stream,
+    Sketch(Sketch): &'a Sketch,
+    Json(Document): DocumentRef<'a>
 );
 
 /// A borrowed view of an entry's value.
@@ -263,6 +272,7 @@ impl ValueRef<'_> {
             Self::Object(ObjectRef::SortedSet(_)) => "zset",
             Self::Object(ObjectRef::Stream(_)) => "stream",
             Self::Object(ObjectRef::Sketch(sketch)) => sketch.type_name(),
+            Self::Object(ObjectRef::Json(_)) => super::json::JSON_TYPE,
         }
     }
 

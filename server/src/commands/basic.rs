@@ -4,7 +4,9 @@
 use bailiwick_cluster::cluster_file::Port;
 use bailiwick_frame::{Args, Protocol};
 use bailiwick_state_machine::acl::DEFAULT_USER;
-use bailiwick_state_machine::commands::{CommandError, NodeCommand, int32, is_option};
+use bailiwick_state_machine::commands::{
+    CommandError, NodeCommand, int32, is_option, write_modules,
+};
 
 use super::acl::note_failed_login;
 use super::client::tracking;
@@ -124,7 +126,7 @@ fn write_hello(context: &mut NodeContext<'_>) {
         encoder.bulk(value.as_bytes());
     }
     encoder.bulk(b"modules");
-    encoder.array(0);
+    write_modules(&mut encoder);
 }
 
 /// Returns the server's mode, in the words of HELLO and INFO.

@@ -35,7 +35,7 @@ use bailiwick_cluster::group::Group;
 use bailiwick_cluster::proposal::{Item, Target};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_state_machine::commands::{
-    CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches,
+    CommandError, CommandRef, NodeCommand, Outcome, WantedCopies, self_test_sketches, write_modules,
 };
 
 use crate::node::Node;
@@ -280,7 +280,7 @@ pub fn run(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
         C::ConfigRewrite => config::rewrite(context),
         C::Time => server::time(context),
         C::ModuleList => {
-            context.encoder().array(0);
+            write_modules(&mut context.encoder());
             Ok(Flow::Continue)
         }
         C::Lastsave => server::last_save(context),

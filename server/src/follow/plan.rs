@@ -110,6 +110,7 @@ fn placement(routes: Option<&Routes>, args: Args<'_>) -> Placement {
         (_, "del" | "unlink") => Placement::Split(b"DEL", 1),
         // A master only sends an MSETNX that has succeeded.
         (_, "mset" | "msetnx") => Placement::Split(b"SET", 2),
+        (_, "json.mset") => Placement::Split(b"JSON.MSET", 3),
         _ => Placement::Computed,
     }
 }

@@ -157,7 +157,10 @@ impl SnapshotLoader {
     fn skip(&mut self, what: &str, kind: &str) {
         self.summary.skipped += 1;
         if self.summary.skipped <= NAMED_MAX {
-            tracing::warn!(kind, "{what} is left out: its type does not exist here");
+            tracing::warn!(
+                kind,
+                "{what} is left out: its type or format does not exist here, or it exceeds a limit"
+            );
         }
     }
 }

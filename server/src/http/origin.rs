@@ -91,7 +91,10 @@ pub(super) fn allow_listed(node: &Node, request: &HttpRequest, response: &mut Ht
     if request.method() == Method::OPTIONS {
         let wanted = header(request, "access-control-request-headers");
         set("access-control-allow-headers", wanted.unwrap_or_default());
-        set("access-control-allow-methods", "GET, POST, PUT, DELETE");
+        set(
+            "access-control-allow-methods",
+            "GET, POST, PUT, PATCH, DELETE",
+        );
         set("access-control-max-age", "600");
     }
 }

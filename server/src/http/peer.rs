@@ -125,7 +125,17 @@ impl HttpPeer {
         user: &Arc<User>,
         batch: &CommandBatch,
     ) -> Result<Bytes, HttpError> {
-        let (mut bridge, max_bytes) = (self.take_bridge(user)?, self.max_response_bytes());
+        self.run_after_multi_on(self.take_bridge(user)?, batch)
+            .await
+    }
+
+    /// The same on a bridge that may be watching keys.
+    pub(super) async fn run_after_multi_on(
+        &self,
+        mut bridge: Bridge,
+        batch: &CommandBatch,
+    ) -> Result<Bytes, HttpError> {
+        let max_bytes = self.max_response_bytes();
         // MULTI is sent alone: if it is refused, the commands must not run one by one.
         let multi = CommandBatch::of(&[b"MULTI"]);
         check_reply(&bridge.exchange(&multi, max_bytes).await?[0])?;

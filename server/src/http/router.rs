@@ -5,7 +5,7 @@ use hyper::{Method, StatusCode};
 use super::peer::HttpPeer;
 use super::request::HttpRequest;
 use super::response::{self, HttpError, HttpResponse, HttpResult, set_header};
-use super::{auth, cluster, console, health, keys, metrics, origin, upstash};
+use super::{auth, cluster, console, documents, health, keys, metrics, origin, upstash};
 
 /// Pages load nothing but this node's files, and no other page may show them in a frame.
 const CONTENT_POLICY: &str =
@@ -13,7 +13,7 @@ const CONTENT_POLICY: &str =
 
 const NOT_FOUND: HttpError = HttpError::fixed(
     StatusCode::NOT_FOUND,
-    "ERR there is no such path; keys are at /v1/keys/KEY",
+    "ERR there is no such path; keys are at /v1/keys/KEY, and documents at /v1/json/KEY",
 );
 
 const NO_ROOM: HttpError = HttpError::fixed(
@@ -74,6 +74,9 @@ async fn route(peer: &HttpPeer, request: &mut HttpRequest) -> HttpResult {
         "/multi-exec" => upstash::transaction(peer, &login.user, request).await,
         "/v1/cluster" => cluster::respond(peer, &login.user, request).await,
         path if path.starts_with(keys::PATH) => keys::respond(peer, &login.user, request).await,
+        path if path.starts_with(documents::PATH) => {
+            documents::respond(peer, &login.user, request).await
+        }
         path if path.starts_with("/v1/") => Err(NOT_FOUND),
         _ => upstash::command(peer, &login, request).await,
     }

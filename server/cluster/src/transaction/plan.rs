@@ -149,6 +149,7 @@ impl<'a> PlannedStep<'a> {
         let width = 1 + usize::from(is_mset(step));
         words.push(step.args.arg(0));
         words.extend((keys.iter().flat_map(|at| *at..at + width)).map(|at| step.args.arg(at)));
+        (step.command.keys.trailing(step.args).iter()).for_each(|word| words.push(word));
     }
 }
 

@@ -130,7 +130,7 @@ fn write_step(
     let written = match (parts.iter().find_map(|it| error_of(it.reply)), parts) {
         (Some(error), [_, _, ..]) => Err(error),
         (_, [_, _, ..]) if matches!(how, FanOut::Sum | FanOut::Each | FanOut::Count) => {
-            merge(how, step.args.len() - 1, parts, out)
+            merge(how, step.keys().count(), parts, out)
         }
         (_, [_, _, ..]) if how == FanOut::Keys => concatenate(parts, out),
         (_, [_, _, ..]) if matches!(step.command.keys, Keys::Streams { .. }) => {

@@ -1,16 +1,17 @@
 //! Storing and editing the value of an entry.
 //!
-//! A small hash or sorted set is *embedded*: its bytes are in the entry's block. To be edited, it
-//! is copied into an [`Object`], and back afterwards. Whether a value is embedded depends only on
+//! A small hash, sorted set or document is *embedded*: its bytes are in the entry's block. To be
+//! edited, it is copied into an [`Object`], and back afterwards. Whether a value is embedded depends only on
 //! its present representation and size, and shows only in the memory that it takes.
 
 use std::sync::Arc;
 
 use bailiwick_frame::{LARGE_BYTES, copy_large};
+use bailiwick_json::Document;
 use smallvec::SmallVec;
 
 use super::block::{Block, Stored};
-use super::shape::{KIND_HASH, KIND_INT, KIND_SORTED_SET, KIND_STRING};
+use super::shape::{KIND_HASH, KIND_INT, KIND_JSON, KIND_SORTED_SET, KIND_STRING};
 use super::{Entry, Stamp};
 use crate::embedded::{self, EMBEDDED_MAX_BYTES};
 use crate::{Hash, NewValue, Object, SortedSet};
@@ -97,6 +98,7 @@ impl Entry {
         match self.0.kind() {
             KIND_HASH => Object::Hash(Hash::from_packed(bytes)),
             KIND_SORTED_SET => Object::SortedSet(SortedSet::from_packed(bytes)),
+            KIND_JSON => Object::Json(Document::Small(bytes)),
             kind => panic!("a value of kind {kind} is no object"),
         }
     }
@@ -133,6 +135,7 @@ fn as_embedded(object: &mut Object) -> Option<(u8, &mut Vec<u8>)> {
     let (kind, bytes) = match object {
         Object::Hash(hash) => (KIND_HASH, hash.packed_mut()?),
         Object::SortedSet(set) => (KIND_SORTED_SET, set.packed_mut()?),
+        Object::Json(Document::Small(text)) => return Some((KIND_JSON, text)),
         _ => return None,
     };
     (bytes.len() <= EMBEDDED_MAX_BYTES).then_some((kind, bytes))

@@ -22,8 +22,10 @@ pub(super) const KIND_STRING: u8 = 1;
 pub(super) const KIND_HASH: u8 = 2;
 /// The value is the bytes of a small sorted set.
 pub(super) const KIND_SORTED_SET: u8 = 3;
+/// The value is the text of a small JSON document.
+pub(super) const KIND_JSON: u8 = 4;
 /// The value is a pointer from `Arc::into_raw`, of which the block owns one count.
-pub(super) const KIND_OBJECT: u8 = 4;
+pub(super) const KIND_OBJECT: u8 = 5;
 
 /// The bit beside the kind that is set if the block has an expiry. It is also the expiry's size.
 pub(super) const EXPIRES: u8 = size_of::<i64>() as u8;

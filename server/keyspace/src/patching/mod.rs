@@ -16,6 +16,7 @@ mod tests;
 
 pub use receive::Patch;
 
+use bailiwick_json::Document;
 use bailiwick_sketch::Sketch;
 
 use crate::patch::{DiffProgress, END, PatchWriter, Patchable};
@@ -33,10 +34,11 @@ enum PatchType {
     SortedSet = 4,
     Stream = 5,
     Sketch = 6,
+    Json = 7,
 }
 
 impl PatchType {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::String,
         Self::List,
         Self::Set,
@@ -44,6 +46,7 @@ impl PatchType {
         Self::SortedSet,
         Self::Stream,
         Self::Sketch,
+        Self::Json,
     ];
 
     /// `None` for the compact representations.
@@ -59,6 +62,7 @@ impl PatchType {
             Object::SortedSet(set) => set.is_large().then_some(Self::SortedSet),
             Object::Stream(_) => Some(Self::Stream),
             Object::Sketch(_) => Some(Self::Sketch),
+            Object::Json(it) => matches!(it, Document::Large(_)).then_some(Self::Json),
             Object::Cold(_) => None,
         }
     }
@@ -72,6 +76,7 @@ impl PatchType {
             Self::SortedSet => Object::SortedSet(SortedSet::empty_large(seed)),
             Self::Stream => Object::Stream(Stream::empty_large(seed)),
             Self::Sketch => Object::Sketch(Sketch::empty_large(seed)),
+            Self::Json => Object::Json(Document::empty_large(seed)),
         };
         Entry::new(key, NewValue::Object(object), None, Stamp::default())
     }
@@ -176,6 +181,7 @@ fn diff(old: &Object, new: &Object, progress: &mut DiffProgress, out: &mut Patch
         (Object::SortedSet(old), Object::SortedSet(new)) => new.diff(old, progress, out),
         (Object::Stream(old), Object::Stream(new)) => new.diff(old, progress, out),
         (Object::Sketch(old), Object::Sketch(new)) => new.diff(old, progress, out),
+        (Object::Json(old), Object::Json(new)) => new.diff(old, progress, out),
         _ => unreachable!("a sender keeps its type"),
     }
 }

@@ -1,5 +1,6 @@
 //! Checking a patch, and applying it to a key.
 
+use bailiwick_json::Document;
 use bailiwick_sketch::Sketch;
 
 use super::{PatchType, size_of_value, string};
@@ -72,6 +73,7 @@ fn is_valid(patch_type: PatchType, step: PatchStep<'_>) -> bool {
         PatchType::SortedSet => SortedSet::is_valid(step),
         PatchType::Stream => Stream::is_valid(step),
         PatchType::Sketch => Sketch::is_valid(step),
+        PatchType::Json => Document::is_valid(step),
     }
 }
 
@@ -88,5 +90,6 @@ fn apply(object: &mut Object, step: PatchStep<'_>) -> bool {
         Object::SortedSet(set) => set.apply(step),
         Object::Stream(stream) => stream.apply(step),
         Object::Sketch(sketch) => sketch.apply(step),
+        Object::Json(document) => document.apply(step),
     }
 }

@@ -24,6 +24,7 @@ mod crc;
 mod expiring_hash;
 pub mod file;
 mod input;
+mod json;
 mod listpack;
 mod lzf;
 mod module;
@@ -231,6 +232,17 @@ pub fn without_footer(dump: &[u8]) -> Result<&[u8], RestoreError> {
     Ok(value)
 }
 
+/// Like [`restore`], but refuses the types that Redis has in modules.
+///
+/// # Errors
+/// Also fails for these.
+pub fn restore_without_modules(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
+    match dump.first() {
+        Some(&kind::MODULE_2) => without_footer(dump).and(Err(RestoreError::Value)),
+        _ => restore(dump, layout),
+    }
+}
+
 /// Like [`restore`], but refuses all that Redis 7.2 does not know.
 ///
 /// # Errors
@@ -243,7 +255,7 @@ pub fn restore_as_7_2(dump: &[u8], layout: &Layout) -> Result<Value, RestoreErro
     if value.first() > Some(&kind::STREAM_3) {
         return Err(RestoreError::Value);
     }
-    restore(dump, layout)
+    restore_without_modules(dump, layout)
 }
 
 /// Deserializes a dump. `layout` is that of the keyspace that receives the value.

@@ -14,8 +14,9 @@ use bailiwick_sketch::Sketch;
 use super::input::{Input, Stop};
 use super::output::put_length;
 use super::sink::Sink;
-use super::{kind, sketch};
+use super::{json, kind, sketch};
 use crate::Object;
+use crate::json::JSON_TYPE;
 
 const END: u64 = 0;
 const SIGNED: u64 = 1;
@@ -54,17 +55,13 @@ pub(super) fn name_of(id: u64) -> String {
     (0..NAME_LETTERS).map(letter).collect()
 }
 
-/// Whether values of the type with this name can be restored.
-pub(super) fn is_known(name: &str) -> bool {
-    Sketch::NAMES.contains(&name)
-}
-
 /// Parses a value of a known type.
 pub(super) fn take_value(input: &mut Input<'_>) -> Result<Object, Stop> {
     let id = input.length()?;
     let version = (id % (1 << VERSION_BITS)) as u16;
     let mut parts = PartReader(input);
     let object = match name_of(id).as_str() {
+        JSON_TYPE => Object::Json(json::take(version, &mut parts)?),
         name if Sketch::NAMES.contains(&name) => {
             Object::Sketch(sketch::take(name, version, &mut parts)?)
         }

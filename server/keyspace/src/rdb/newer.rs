@@ -16,7 +16,7 @@ pub enum Converted<'a> {
     Whole(u8, Cow<'a, [u8]>),
     /// Nothing, because all fields of the hash have expired.
     Expired,
-    /// Nothing, because the value has this type of a module, or is an `array`.
+    /// Nothing, because the value is of this type of a module and cannot be read, or is an `array`.
     OfModule(String),
 }
 
@@ -27,10 +27,11 @@ pub enum Converted<'a> {
 pub fn keep(kind: u8, value: &[u8], now_ms: i64) -> Result<Converted<'_>, Malformed> {
     let (mut input, whole) = (Input::new(value), Converted::Whole(kind, value.into()));
     let kept = match kind {
-        kind::MODULE_2 => input.length().map(|id| match module::name_of(id) {
-            name if module::is_known(&name) => whole,
-            name => Converted::OfModule(name),
-        }),
+        // One of a known type may be in a later format, or beyond the limits here.
+        kind::MODULE_2 if module::take_value(&mut Input::new(value)).is_ok() => Ok(whole),
+        kind::MODULE_2 => input
+            .length()
+            .map(|id| Converted::OfModule(module::name_of(id))),
         kind::ARRAY => Ok(Converted::OfModule("array".to_owned())),
         kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING | kind::HASH_OF_VALKEY => {
             let hash = expiring_hash::take(kind, &mut input, &Layout::new(0));
@@ -64,14 +65,14 @@ mod tests {
 
     #[test]
     fn a_value_of_a_module_is_known_by_its_type() {
-        // Name of RedisJSON's values, in version 3.
+        // Name of RedisJSON's values, in a version that is not read.
         let id = b"ReJSON-RL".iter().fold(0u64, |id, letter| {
             let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
             let number = letters.iter().position(|known| known == letter).unwrap();
             id << 6 | number as u64
         });
         let mut value = Vec::new();
-        put_length(id << 10 | 3, &mut value);
+        put_length(id << 10 | 4, &mut value);
         let kept = keep(kind::MODULE_2, &value, NOW_MS);
         assert_eq!(kept, Ok(Converted::OfModule("ReJSON-RL".to_owned())));
     }

@@ -3,7 +3,7 @@
 use super::listpack::{self, Writer};
 use super::output::{put_bytes, put_length};
 use super::sink::Sink;
-use super::{FIELD_EXPIRY_VERSION, expiring_hash, kind, old, sketch, stream_value};
+use super::{FIELD_EXPIRY_VERSION, expiring_hash, json, kind, old, sketch, stream_value};
 use crate::{Elements, HashRef, List, Member, ObjectRef, Set, SortedSetRef, ValueRef};
 
 /// Format of a list node that is a listpack.
@@ -37,6 +37,7 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
         ValueRef::Object(ObjectRef::Hash(hash)) => put_hash(hash, out),
         ValueRef::Object(ObjectRef::SortedSet(set)) => put_sorted_set(set, out),
         ValueRef::Object(ObjectRef::Sketch(value)) => sketch::put(value, out),
+        ValueRef::Object(ObjectRef::Json(value)) => json::put(value, out),
         ValueRef::Object(ObjectRef::Stream(value)) => {
             out.kind(kind::STREAM_2);
             stream_value::put(value, false, out);

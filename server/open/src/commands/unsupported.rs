@@ -19,6 +19,10 @@ fn reason(name: &str) -> &'static str {
     let has = |parts: &[&str]| parts.iter().any(|it| name.contains(it));
     if begins(&["EVAL", "FCALL", "WATCH", "MULTI", "EXEC"]) {
         "scripts and transactions need one order of all writes"
+    } else if begins(&["JSON."]) {
+        "changes to parts of a document do not merge"
+    } else if begins(&["BF.", "CF.", "CMS.", "TOPK.", "TDIGEST."]) {
+        "filters and sketches that were written apart do not merge"
     } else if name == "RESTORE" {
         "it works only outside MULTI"
     } else if name.ends_with("NX") || has(&["IFEQ", "FENCE", "LOCK", "DELEX"]) {

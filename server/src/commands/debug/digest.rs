@@ -95,7 +95,7 @@ impl Digest {
             ValueRef::Object(ObjectRef::Hash(_)) => TYPE_HASH,
             ValueRef::Object(ObjectRef::SortedSet(_)) => TYPE_SORTED_SET,
             ValueRef::Object(ObjectRef::Stream(_)) => TYPE_STREAM,
-            ValueRef::Object(ObjectRef::Sketch(_)) => TYPE_MODULE,
+            ValueRef::Object(ObjectRef::Sketch(_) | ObjectRef::Json(_)) => TYPE_MODULE,
         };
         self.mix(&type_number.to_be_bytes());
         match value {
@@ -119,8 +119,8 @@ impl Digest {
                 }
             }
             ValueRef::Object(ObjectRef::Stream(stream)) => self.mix_entries(stream),
-            // Redis's module adds nothing of their content.
-            ValueRef::Object(ObjectRef::Sketch(_)) => {}
+            // Redis's modules add nothing of their content.
+            ValueRef::Object(ObjectRef::Sketch(_) | ObjectRef::Json(_)) => {}
         }
         if entry.expires_at_ms().is_some() {
             self.add(EXPIRES);

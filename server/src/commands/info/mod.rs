@@ -9,6 +9,7 @@ mod backup;
 pub(super) mod keyspace;
 mod limits;
 mod master;
+mod modules;
 mod newer;
 mod readers;
 mod redis;
@@ -131,11 +132,10 @@ static SECTIONS: &[InfoSection] = &[
         by_default: true,
         content: Content::Node(newer::hotkeys),
     },
-    // There are no modules.
     InfoSection {
         title: "Modules",
         by_default: true,
-        content: Content::Node(|_, _| {}),
+        content: Content::Node(modules::section),
     },
     InfoSection {
         title: "Commandstats",

@@ -10,6 +10,7 @@
 
 mod command_line;
 mod include;
+mod modules;
 mod reader;
 mod renames;
 mod rewrite;

@@ -12,7 +12,7 @@ use bailiwick_cluster::text_file;
 use bailiwick_state_machine::acl::Rules;
 use bailiwick_state_machine::commands;
 
-use super::{Ignored, include, syntax};
+use super::{Ignored, include, modules, syntax};
 use crate::config::value::Value as _;
 use crate::config::{ConfigError, Invalid, Kind, Parameter, Section, Settings, file, find};
 
@@ -111,10 +111,9 @@ impl DirectiveReader {
             ("user", _) => refuse("expected a name and rules"),
             ("rename-command", [old, new]) => self.rename(old, new),
             ("rename-command", _) => refuse("expected a command, and its new name or \"\""),
-            ("loadmodule", _) => refuse(
-                "there are no modules, so its commands and keys would be missing; remove the \
-                 directive if you do not use them",
-            ),
+            ("loadmodule", [path, arguments @ ..]) => modules::judge(path, arguments)
+                .map(|it| self.settings.directives.ignored.extend([it])),
+            ("loadmodule", _) => refuse("expected a path"),
             ("sentinel", _) => refuse(
                 "a node cannot watch other servers, and groups replace their leaders themselves; \
                  start it with the file of a server, and give it a sentinel-port",
@@ -186,6 +185,10 @@ impl DirectiveReader {
 
     fn set(&mut self, name: &str, words: &[Vec<u8>]) -> Result<(), String> {
         let Some((row, _)) = find(name) else {
+            if let Some(ignored) = modules::judge_setting(name) {
+                self.settings.directives.ignored.extend([ignored]);
+                return Ok(());
+            }
             let unlisted = UNLISTED.split(' ').find(|known| *known == name);
             let name = unlisted.ok_or_else(|| format!("unknown directive{}", file::hint(name)))?;
             self.ignore(name, "Obsolete, or about the internals of Redis", false);

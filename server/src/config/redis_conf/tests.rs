@@ -159,7 +159,7 @@ fn a_refusal_names_the_line_and_the_reason() {
         ("*3", "*3: unknown directive"),
         ("include $/redis.conf", "include: 16 levels deep"),
         ("include $/none", "include: cannot read $/none"),
-        ("loadmodule a.so", "loadmodule: there are no modules"),
+        ("loadmodule a.so", "loadmodule: modules cannot be loaded"),
         ("cluster-enabled yes", "cluster-enabled: only \"no\""),
         ("user a +nonsense", "user: Error in ACL SETUSER"),
         ("rename-command flushal ''", "rename-command: there is no"),

@@ -299,7 +299,12 @@ impl FanOutRequest {
             .into_iter()
             .map(|part| self.ask_part(command, args, part));
         let pieces: Vec<PartReply> = all(asked).await.into_iter().flatten().collect();
-        fan_out::merge(command.fan_out, args.len() - 1, &pieces, out)
+        fan_out::merge(
+            command.fan_out,
+            command.keys.indexes(args).count(),
+            &pieces,
+            out,
+        )
     }
 
     /// Executes a part of a request. If it is not served, it is divided further, key by key, since
@@ -346,7 +351,11 @@ impl FanOutRequest {
 
     fn part(&self, command: CommandRef, args: Args<'_>, part: &Part) -> (Ticket, Box<Proposal>) {
         let keys = part.keys.iter().map(|key| args.arg(*key));
-        let words = RequestBuf::of(std::iter::once(args.arg(0)).chain(keys));
+        let words = RequestBuf::of(
+            std::iter::once(args.arg(0))
+                .chain(keys)
+                .chain(command.keys.trailing(args).iter()),
+        );
         self.proposal(part.target, command, &words, self.protocol)
     }
 }

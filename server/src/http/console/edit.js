@@ -11,6 +11,10 @@ redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
 if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end
 return 1`;
 
+/** A document is only replaced if it is still the one shown. */
+const DOCUMENT_SCRIPT = `if redis.call('JSON.GET', KEYS[1]) ~= ARGV[1] then return false end
+return redis.pcall('JSON.SET', KEYS[1], '$', ARGV[2])`;
+
 /**
  * For each type: the fields of a new element and how to add it; how to change the second column of
  * a row, and how to remove a row. A reply of nil means that the row is out of date.
@@ -45,6 +49,7 @@ const TYPES = {
     add: (key, field, value) => call("XADD", key, "*", field, value),
     remove: (key, [id]) => call("XDEL", key, id),
   },
+  json: { fields: ["Value"], add: (key, value) => call("JSON.SET", key, "$", value, "NX").then(checkFresh) },
 };
 
 export const canChange = (type) => TYPES[type].change !== undefined;
@@ -117,7 +122,7 @@ export function createKey(done) {
   choice.onchange();
   ask({
     title: "New key",
-    text: "A key other than a string begins with one element.",
+    text: "A collection begins with one element.",
     fields: [h("label.field", {}, "Type", choice), slot],
     verb: "Create",
     async submit() {
@@ -137,6 +142,29 @@ export function editString({ key, isOpen }, old, done) {
     verb: "Save",
     // An open prefix cannot compare values.
     submit: (value) => call("SET", key, value, "KEEPTTL", ...(isOpen ? ["XX"] : ["IFEQ", old])).then(checkFresh).then(done),
+  });
+}
+
+export function editDocument({ key }, old, readable, done) {
+  askForBytes({
+    title: `Edit ${printable(key)}`,
+    text: "The key keeps its expiry.",
+    initial: { Value: readable },
+    verb: "Save",
+    submit: (value) => call("EVAL", DOCUMENT_SCRIPT, 1, key, old, value).then(checkFresh).then(done),
+  });
+}
+
+export function editPath({ key }, done) {
+  askForBytes({
+    title: `Set a path of ${printable(key)}`,
+    text: "The value is JSON, so a string needs its quotes.",
+    initial: { Path: "$.", Value: "" },
+    verb: "Save",
+    async submit(path, value) {
+      if ((await call("JSON.SET", key, path, value)) === null) throw new Error("The path leads to no value and to no object.");
+      done();
+    },
   });
 }
 

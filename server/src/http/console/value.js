@@ -3,13 +3,14 @@
 import { call } from "./api.js";
 import { toast } from "./dialog.js";
 import { h } from "./dom.js";
-import { addElement, canChange, deleteKey, editElement, editExpiry, editString, removeElement } from "./edit.js";
+import { addElement, canChange, deleteKey, editDocument, editElement, editExpiry, editPath, editString, removeElement } from "./edit.js";
 import { count, duration, plural, printable, size, toText } from "./format.js";
 
 /** Number of elements to fetch at a time. */
 const PAGE = 100;
 const STRING_BYTES_MAX = 65_536;
 const EDITED_BYTES_MAX = 2 ** 20;
+const INDENTED_LEVELS_MAX = 20;
 
 const pairs = (flat) => flat.flatMap((item, at) => (at % 2 === 0 ? [[item, flat[at + 1]]] : []));
 const firstPage = async (command, key, most) => (await call(command, key, 0, "COUNT", most))[1];
@@ -24,6 +25,8 @@ const COLLECTIONS = {
   stream: ["XLEN", ["ID", "Fields"], async (key, most) => (await call("XREVRANGE", key, "+", "-", "COUNT", most)).map(entry)],
 };
 
+const SKETCH_INFO = { "MBbloom--": "BF.INFO", MBbloomCF: "CF.INFO", "CMSk-TYPE": "CMS.INFO", "TopK-TYPE": "TOPK.INFO", "TDIS-TYPE": "TDIGEST.INFO" };
+
 const button = (label, onclick, name) => h("button", { onclick, "aria-label": name }, label);
 
 /** Returns the buttons and the content for a key; undefined if it is gone. `show` has it described again. */
@@ -33,8 +36,9 @@ export async function describe(key, show, most = PAGE) {
   if (type === "none") return undefined;
   const { group, kind } = Object.fromEntries(pairs(owner));
   const [subject, reload] = [{ key, type, ttl, isOpen: kind === "open" }, () => show(most)];
-  const { length, shown, unit, view, action } = await (type === "string" ? readString(subject, reload) : readCollection(subject, reload, most));
-  const facts = { Type: type, Length: plural(length, unit), Expires: ttl < 0 ? "never" : `in ${duration(ttl)}`, Group: subject.isOpen ? "none, its prefix is open" : (group ?? "–") };
+  const read = { string: readString, "ReJSON-RL": readDocument }[type] ?? (type in SKETCH_INFO ? readSketch : readCollection);
+  const { length, shown, unit, view, action } = await read(subject, reload, most);
+  const facts = { Type: type, ...(unit && { Length: plural(length, unit) }), Expires: ttl < 0 ? "never" : `in ${duration(ttl)}`, Group: subject.isOpen ? "none, its prefix is open" : (group ?? "–") };
   return {
     actions: [action, button("Expiry", () => editExpiry(subject, reload)), button("Reload", reload), button("Delete key", () => deleteKey(subject, reload))],
     content: [
@@ -56,17 +60,48 @@ async function readString(subject, reload) {
     return value === null ? reload() : editString(subject, value, reload);
   }
   const action = button("Edit", () => edit().catch((error) => toast(error.message)));
-  return { length, shown: whole.length, unit: "byte", view: h("pre", {}, indented(toText(whole)) ?? printable(whole)), action };
+  return { length, shown: whole.length, unit: "byte", view: h("pre", {}, isCompactJson(toText(whole)) ? indented(toText(whole)) : printable(whole)), action };
 }
 
-/** Indents JSON, unless parsing would change it, as it does large numbers. */
+/** Indents JSON without rewriting its tokens, since a parser would change `1.0` and large numbers. */
 function indented(text) {
+  let depth = 0;
+  const line = () => `\n${"  ".repeat(Math.min(depth, INDENTED_LEVELS_MAX))}`;
+  return text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|\[\]|\{\}|[[\]{},:]/g, (token) => {
+    if (token.length > 1) return token;
+    if (token === ":") return ": ";
+    const isClosing = "]}".includes(token);
+    if (token !== ",") depth += isClosing ? -1 : 1;
+    return isClosing ? line() + token : token + line();
+  });
+}
+
+function isCompactJson(text) {
   try {
-    const value = JSON.parse(text);
-    return JSON.stringify(value) === text ? JSON.stringify(value, null, 2) : undefined;
+    return JSON.stringify(JSON.parse(text)) === text;
   } catch {
-    return undefined;
+    return false;
   }
+}
+
+async function readDocument(subject, reload) {
+  const memory = await call("JSON.DEBUG", "MEMORY", subject.key);
+  const setField = button("Set a path", () => editPath(subject, reload));
+  if (memory > EDITED_BYTES_MAX) {
+    const view = h("p.note", {}, `Documents above ${size(EDITED_BYTES_MAX)} are not shown. JSON.GET with a path reads a part.`);
+    return { length: memory, unit: "byte", view, action: setField };
+  }
+  const bytes = (await call("JSON.GET", subject.key)) ?? "";
+  const readable = indented(bytes);
+  const edit = button("Edit", () => editDocument(subject, bytes, readable, reload));
+  return { length: bytes.length, unit: "byte", view: h("pre", {}, printable(readable)), action: [edit, setField] };
+}
+
+/** A filter or a sketch does not keep its items, so it is only described. */
+async function readSketch({ key, type }) {
+  const rows = pairs(await call(SKETCH_INFO[type], key));
+  const line = ([name, value]) => h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, String(value ?? "–")));
+  return { view: h("table.elements", {}, h("tbody", {}, rows.map(line))) };
 }
 
 async function readCollection(subject, reload, most) {

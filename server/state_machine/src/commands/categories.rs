@@ -67,6 +67,17 @@ pub fn categories_of(command: &Command) -> impl Iterator<Item = &'static str> {
         .map(|(name, _)| *name)
 }
 
+/// Whether Redis has a category only with a module.
+pub(super) fn is_module_category(name: &[u8]) -> bool {
+    use Category::{Bloom, CountMin, Cuckoo, Json, TDigest, TopK};
+    CATEGORIES.iter().any(|(held, source)| {
+        matches!(
+            source,
+            CategoryRule::Row(Bloom | Cuckoo | CountMin | TopK | TDigest | Json)
+        ) && name.eq_ignore_ascii_case(held.as_bytes())
+    })
+}
+
 /// Whether a category consists of the command of the same name.
 pub(crate) fn is_container_category(name: &str) -> bool {
     CATEGORIES

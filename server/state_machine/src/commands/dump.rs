@@ -116,11 +116,13 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     if ctx.is_growth_limited() {
         ctx.claim(rdb::decompressed_bytes(args.arg(3)))?;
     }
-    // By the rules of the released level, dumps of Redis versions after 7.2 are refused.
-    let restored = match ctx.level >= Level::V6 {
-        true => rdb::restore(args.arg(3), &ctx.layout()),
-        false => rdb::restore_as_7_2(args.arg(3), &ctx.layout()),
+    // Members of an earlier level must be able to do the same.
+    let restore = match ctx.level {
+        level if level >= Level::V7 => rdb::restore,
+        Level::V6 => rdb::restore_without_modules,
+        _ => rdb::restore_as_7_2,
     };
+    let restored = restore(args.arg(3), &ctx.layout());
     let value = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
     let base_ms = if options.is_absolute { 0 } else { ctx.now_ms };
     // A time beyond the range never comes.

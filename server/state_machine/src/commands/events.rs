@@ -130,6 +130,7 @@ fn changed(
         "rename" | "renamenx" => Some("rename_to"),
         "move" => Some("move_to"),
         "copy" => Some("copy_to"),
+        "json.forget" => Some("json.del"),
         "sort" => Some("sortstore"),
         _ => None,
     };

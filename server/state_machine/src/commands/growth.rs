@@ -10,10 +10,10 @@
 
 use super::CommandRef;
 use super::cross_group::handles_locks;
-use super::{CommandError, Outcome, WriteContext, find, sketch};
+use super::{CommandError, Group, Outcome, WriteContext, find, sketch};
 
-/// The commands that claim, beside those of scripts and sketches. A leader lets only one entry with
-/// any of them be in flight, since each entry's budget is all the memory that is free.
+/// The commands that claim, beside those of scripts, sketches and JSON. A leader lets only one entry
+/// with any of them be in flight, since each entry's budget is all the memory that is free.
 const CLAIMING: [&str; 19] = [
     "bitfield",
     "bitop",
@@ -62,7 +62,12 @@ impl MemoryBudget {
 /// Whether the command of this name may take memory from its entry's budget.
 #[must_use]
 pub fn may_claim(name: &str) -> bool {
-    let claims = |it: CommandRef| it.runs_script() || handles_locks(&it) || sketch::may_claim(&it);
+    let claims = |it: CommandRef| {
+        it.runs_script()
+            || handles_locks(&it)
+            || sketch::may_claim(&it)
+            || it.group == Group::Json && it.is_write()
+    };
     CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(claims)
 }
 

@@ -94,6 +94,12 @@ impl Keys {
         apart.into_iter().chain(range.step_by(step))
     }
 
+    /// Returns the arguments behind the keys, which each part of a divided request gets.
+    #[must_use]
+    pub fn trailing(self, args: Args<'_>) -> Args<'_> {
+        args.from(self.find(args).1.end)
+    }
+
     /// Returns the index of a separate key, the range of the other keys, and their distance.
     fn find(self, args: Args<'_>) -> (Option<usize>, Range<usize>, usize) {
         match self {

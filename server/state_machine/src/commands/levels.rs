@@ -3,6 +3,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
+use super::categories::is_module_category;
 use super::registry::find;
 use super::{Command, DEFAULT, Flag, Handler, Outcome, WriteContext};
 
@@ -38,7 +39,7 @@ pub(super) fn is_newer(name: &[u8], subcommand: Option<&[u8]>, level: Level) -> 
         })
 }
 
-/// Whether these rules of a user name a command that builds of this level cannot parse.
+/// Whether these rules of a user name a command or category that builds of this level cannot parse.
 #[must_use]
 pub fn names_new_command(rules: &[u8], level: Level) -> bool {
     let mut names = rules
@@ -46,6 +47,9 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
         .filter_map(|rule| rule.strip_prefix(b"+").or(rule.strip_prefix(b"-")));
     level < Level::CURRENT
         && names.any(|name| {
+            if let Some(category) = name.strip_prefix(b"@") {
+                return level < Level::V7 && is_module_category(category);
+            }
             let mut words = name.split(|byte| *byte == b'|');
             is_newer(words.next().unwrap_or_default(), words.next(), level)
         })
@@ -60,6 +64,7 @@ mod tests {
         for (rules, first) in [
             ("on ~* +@all -cluster +cluster|info", Level::V5),
             ("+get (~a* +delex)", Level::V6),
+            ("+@read (~a* -@JSON)", Level::V7),
             ("+@all -CLUSTER|Upgrade", Level::V7),
         ] {
             for level in [Level::V5, Level::V6, Level::V7] {

@@ -59,6 +59,7 @@ pub(super) fn estimate(entry: &Entry, samples: usize) -> usize {
         ValueRef::Object(ObjectRef::SortedSet(set)) => elements(&set, samples),
         ValueRef::Object(ObjectRef::Stream(stream)) => elements(stream, samples),
         ValueRef::Object(ObjectRef::Sketch(sketch)) => VALUE_BYTES + sketch.array_bytes(),
+        ValueRef::Object(ObjectRef::Json(document)) => VALUE_BYTES + document.memory_bytes(),
     };
     KEY_BYTES + entry.key().len() + value
 }

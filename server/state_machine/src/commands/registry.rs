@@ -52,6 +52,11 @@ static TABLES: &[&[Command]] = &[
     super::stream::pending::COMMANDS,
     super::stream::claim::COMMANDS,
     super::stream::info::COMMANDS,
+    super::json::set::COMMANDS,
+    super::json::get::COMMANDS,
+    super::json::inspect::COMMANDS,
+    super::json::scalar::COMMANDS,
+    super::json::array::COMMANDS,
     super::sketch::bloom::COMMANDS,
     super::sketch::cuckoo::COMMANDS,
     super::sketch::count_min::COMMANDS,
@@ -347,6 +352,9 @@ fn unknown_command(args: Args<'_>) -> CommandError {
         shown += &format!("'{}' ", shorten(arg, UNKNOWN_ARGS_MAX_BYTES - shown.len()));
     }
     let name = shorten(args.arg(0), UNKNOWN_ARGS_MAX_BYTES);
+    if let Some(feature) = super::modules::missing_feature(&name) {
+        shown += &format!("({feature} not available in Bailiwick)");
+    }
     CommandError::composed(format!(
         "ERR unknown command '{name}', with args beginning with: {shown}"
     ))

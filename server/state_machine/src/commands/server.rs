@@ -42,7 +42,7 @@ pub(super) static COMMANDS: &[Command] = &[
         group: Group::Server,
         since: "4.0.0",
         complexity: "Depends on subcommand.",
-        summary: "Says that there are no modules.",
+        summary: "Tells of Redis's modules, which cannot be loaded.",
         subcommands: &[
             Command {
                 name: "help",
@@ -61,7 +61,7 @@ pub(super) static COMMANDS: &[Command] = &[
                 flags: Flag::Admin as u32 | Flag::Noscript as u32,
                 group: Group::Server,
                 since: "4.0.0",
-                summary: "Lists no modules.",
+                summary: "Lists the modules of Redis whose commands are built in.",
                 parent: "module",
                 handler: Handler::Node(NodeCommand::ModuleList),
                 ..DEFAULT

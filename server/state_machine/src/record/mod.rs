@@ -19,6 +19,7 @@ mod import;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use bailiwick_json::Document;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_keyspace::{
     Aggregate, Elements, Entry, Expiry, Fenced, Hash, Layout, List, NewValue, Object, ObjectRef,
@@ -40,6 +41,7 @@ const KIND_SORTED_SET: u8 = 6;
 const KIND_FENCED: u8 = 16;
 const KIND_STREAM: u8 = 7;
 const KIND_SKETCH: u8 = 8;
+const KIND_JSON: u8 = 9;
 const KIND_MASK: u8 = 0x7f;
 const EXPIRES: u8 = 0x80;
 /// First byte of an item that stands in place of a record and says that a key is deleted.
@@ -144,6 +146,7 @@ pub(crate) fn put_head(entry: &Entry, database: usize, stamp: Stamp, out: &mut V
         ValueRef::Object(ObjectRef::SortedSet(_)) => KIND_SORTED_SET,
         ValueRef::Object(ObjectRef::Stream(_)) => KIND_STREAM,
         ValueRef::Object(ObjectRef::Sketch(_)) => KIND_SKETCH,
+        ValueRef::Object(ObjectRef::Json(_)) => KIND_JSON,
     };
     let expires_at_ms = entry.expires_at_ms();
     out.push(kind | if expires_at_ms.is_some() { EXPIRES } else { 0 });
@@ -239,6 +242,7 @@ pub(crate) fn take_record<'a>(rest: &mut &'a [u8], layout: &Layout) -> Result<Re
         KIND_SORTED_SET => take_elements::<SortedSet>(rest, layout)?,
         KIND_STREAM => take_elements::<Stream>(rest, layout)?,
         KIND_SKETCH => take_elements::<Sketch>(rest, layout)?,
+        KIND_JSON => take_elements::<Document>(rest, layout)?,
         _ => return Err(Stop::Malformed),
     };
     Ok(Record {

@@ -240,6 +240,7 @@ fn value_digest(entry: &Entry, round: u64) -> (u8, u64) {
         ValueRef::Object(ObjectRef::SortedSet(set)) => (6, elements(&set, round)),
         ValueRef::Object(ObjectRef::Stream(stream)) => (7, elements(stream, round)),
         ValueRef::Object(ObjectRef::Sketch(value)) => (8, sketch(value, round)),
+        ValueRef::Object(ObjectRef::Json(value)) => (9, elements(&value, round)),
     }
 }
 

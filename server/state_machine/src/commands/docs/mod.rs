@@ -152,8 +152,7 @@ fn subcommand(command: &Command, name: &[u8]) -> Option<&'static Command> {
 /// Filter of `COMMAND LIST`.
 enum Filter {
     All,
-    /// Commands of a module; there are no modules.
-    Nothing,
+    Module(Vec<u8>),
     Category(Vec<u8>),
     /// A pattern in lower case, like all names.
     Pattern(Vec<u8>),
@@ -163,7 +162,7 @@ impl Filter {
     fn parse(args: Args<'_>) -> Result<Self, CommandError> {
         let value = args.arg(4).to_ascii_lowercase();
         match () {
-            () if is_option(args, 3, "module") => Ok(Self::Nothing),
+            () if is_option(args, 3, "module") => Ok(Self::Module(value)),
             () if is_option(args, 3, "aclcat") => Ok(Self::Category(value)),
             () if is_option(args, 3, "pattern") => Ok(Self::Pattern(value)),
             () => Err(CommandError::Syntax),
@@ -173,7 +172,8 @@ impl Filter {
     fn wants(&self, command: &Command, full_name: &str) -> bool {
         match self {
             Self::All => true,
-            Self::Nothing => false,
+            Self::Module(wanted) => super::modules::module_of(command)
+                .is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(wanted)),
             Self::Category(wanted) => {
                 categories_of(command).any(|category| category.as_bytes() == wanted)
             }

@@ -6,6 +6,7 @@
 use bailiwick_frame::{Args, ReplyRef};
 use bailiwick_keyspace::rdb;
 
+use crate::commands::json::has_same_effect_in_redis;
 use crate::commands::sketch::is_sketch_command;
 use crate::commands::{Command, Flag, Group, StringRef, WriteContext, dump_libraries, parse};
 
@@ -38,6 +39,12 @@ impl<'a> Executed<'a> {
             ("", "_arrivals") => {}
             ("xgroup", _) if is_ok => self.group(),
             _ if is_ok && is_sketch_command(command) => self.sketch(),
+            _ if is_ok
+                && command.group == Group::Json
+                && has_same_effect_in_redis(command, self.args) =>
+            {
+                self.unchanged()
+            }
             ("", name) if is_ok => self.by_name(name),
             _ => self.all_values(),
         }

@@ -1,0 +1,169 @@
+//! [`Chunk`]: whole tokens of a long text, with a summary that follows from them alone.
+//!
+//! The summary is about the *crossing* containers: the arrays and objects that do not both begin and
+//! end in the chunk. All others are small enough to be scanned.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::token;
+
+/// A chunk that becomes shorter is joined to a neighbour.
+pub(crate) const CHUNK_MIN_BYTES: usize = 1024;
+/// A little below a size of the allocator's blocks, so that edits rarely need the next one.
+const CHUNK_BYTES: usize = 2000;
+/// Only a chunk that is one token is longer.
+pub(crate) const CHUNK_MAX_BYTES: usize = 4096;
+
+const NAMES_PER_WORD: usize = 4;
+/// Keeps the filter within a tenth of the text. It counts the names' bytes and not the chunk's, so
+/// that a new value leaves the summary right.
+const NAME_BYTES_PER_WORD: usize = 80;
+/// The least that a member takes beside its name.
+const MEMBER_MIN_BYTES: usize = r#""":0,"#.len();
+
+/// A chunk, and what is needed to pass it without following the pointer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) chunk: Arc<Chunk>,
+    /// Number of crossing containers that end here.
+    pub(crate) closes: u16,
+    /// Number of crossing containers that begin here.
+    pub(crate) opens: u16,
+    /// The commas of the innermost container that surrounds the whole chunk.
+    pub(crate) commas: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Chunk {
+    pub(crate) text: Box<[u8]>,
+    /// The outermost comes first.
+    pub(crate) openings: Box<[Opening]>,
+    /// A Bloom filter of the names in crossing objects; all bits of a name are in one word.
+    names: Box<[u64]>,
+}
+
+/// A crossing container that begins in a chunk, and its commas there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Opening {
+    pub(crate) offset: u16,
+    pub(crate) commas: u16,
+}
+
+/// The place of a name in the filters.
+#[derive(Clone, Copy)]
+pub(crate) struct NameHash {
+    fraction: u64,
+    bits: u64,
+}
+
+impl NameHash {
+    pub(crate) fn of(name: &[u8]) -> Self {
+        let hash = xxh3_64(name);
+        Self {
+            fraction: hash >> 32,
+            bits: (0..5).fold(0, |bits, nth| bits | 1 << (hash >> (6 * nth) & 63)),
+        }
+    }
+
+    #[inline]
+    fn word(self, words: usize) -> usize {
+        ((self.fraction * words as u64) >> 32) as usize
+    }
+}
+
+impl Link {
+    /// Copies and summarises a text for which [`is_valid`] holds.
+    pub(crate) fn new(text: &[u8]) -> Self {
+        let (mut closes, mut commas) = (0, 0);
+        let mut names = Vec::with_capacity(64);
+        // With the number of names before each.
+        let mut open: Vec<(Opening, usize)> = Vec::new();
+        for (offset, token) in token::all(text) {
+            match token[0] {
+                b'[' | b'{' => {
+                    let offset = offset as u16;
+                    open.push((Opening { offset, commas: 0 }, names.len()));
+                }
+                b']' | b'}' => match open.pop() {
+                    Some((_, before)) => names.truncate(before),
+                    None => (closes, commas) = (closes + 1, 0),
+                },
+                b',' => *open.last_mut().map_or(&mut commas, |it| &mut it.0.commas) += 1,
+                _ => names.extend(token::as_name(token)),
+            }
+        }
+        let name_bytes: usize = names.iter().map(|it| it.len() + MEMBER_MIN_BYTES).sum();
+        let most_words = name_bytes.div_ceil(NAME_BYTES_PER_WORD);
+        let words = names.len().div_ceil(NAMES_PER_WORD).min(most_words);
+        let mut filter = vec![0; words];
+        for hash in names.into_iter().map(NameHash::of) {
+            filter[hash.word(words)] |= hash.bits;
+        }
+        Self {
+            chunk: Arc::new(Chunk {
+                text: text.into(),
+                openings: open.iter().map(|it| it.0).collect(),
+                names: filter.into(),
+            }),
+            closes,
+            opens: open.len() as u16,
+            commas,
+        }
+    }
+
+    /// Its memory apart from the text.
+    pub(crate) fn summary_bytes(&self) -> usize {
+        let fixed = size_of::<Self>() + 2 * size_of::<usize>() + size_of::<Chunk>();
+        fixed + size_of_val(&*self.chunk.openings) + size_of_val(&*self.chunk.names)
+    }
+}
+
+impl Chunk {
+    #[inline]
+    pub(crate) fn may_have(&self, name: NameHash) -> bool {
+        let word = self.names.get(name.word(self.names.len()));
+        word.is_some_and(|word| word & name.bits == name.bits)
+    }
+
+    /// Changes a value that lies in this chunk, which changes no count and no name of the summary.
+    pub(crate) fn splice(&mut self, range: Range<usize>, text: &[u8]) {
+        if range.len() == text.len() {
+            return self.text[range].copy_from_slice(text);
+        }
+        self.text = [&self.text[..range.start], text, &self.text[range.end..]]
+            .concat()
+            .into();
+        for opening in &mut self.openings {
+            let offset = usize::from(opening.offset);
+            if offset >= range.end {
+                opening.offset = (offset - range.len() + text.len()) as u16;
+            }
+        }
+    }
+}
+
+/// Whether a chunk can have a text of this length.
+pub(crate) fn is_valid(text: &[u8]) -> bool {
+    !text.is_empty() && (text.len() <= CHUNK_MAX_BYTES || token::first_len(text) == text.len())
+}
+
+/// Divides whole tokens into chunks.
+pub(crate) fn cut(mut text: &[u8]) -> Vec<Link> {
+    let mut links = Vec::with_capacity(text.len() / CHUNK_BYTES + 1);
+    while !text.is_empty() {
+        let is_beyond = |(start, token): &(usize, &[u8])| match *start {
+            0 => false,
+            1..CHUNK_MIN_BYTES => start + token.len() > CHUNK_MAX_BYTES,
+            _ => start + token.len() > CHUNK_BYTES,
+        };
+        let has_enough_for_two = text.len() > CHUNK_BYTES + CHUNK_MIN_BYTES;
+        let next = has_enough_for_two.then(|| token::all(text).find(is_beyond));
+        let (first, rest) = text.split_at(next.flatten().map_or(text.len(), |it| it.0));
+        links.push(Link::new(first));
+        text = rest;
+    }
+    links
+}

@@ -1,0 +1,163 @@
+//! [`Stretch`]: the part of an array or an object that is in one chunk.
+
+use memchr::memmem;
+
+use super::Node;
+use crate::chunk::{Chunk, NameHash};
+use crate::document::{DocumentRef, is_one_token};
+use crate::rope::Rope;
+use crate::token;
+use crate::work::Work;
+
+/// A search for bytes is this many times as fast as a scan of tokens.
+const SEARCH_SPEED: usize = 16;
+
+#[derive(Clone, Copy)]
+pub(super) struct Stretch<'a> {
+    document: DocumentRef<'a>,
+    work: &'a Work,
+    start: usize,
+    /// Number of containers within the container that are open at the start.
+    depth: usize,
+    /// The container's own commas; `None` in its last stretch.
+    pub(super) commas: Option<usize>,
+    /// `None` if the container has no other stretch, so that the summary does not know it.
+    chunk: Option<&'a Chunk>,
+}
+
+/// The chunks behind the one in which a container begins.
+struct LaterChunks<'a> {
+    rope: &'a Rope,
+    number: usize,
+    depth: usize,
+}
+
+impl<'a> Node<'a> {
+    /// The stretches of a container, without the chunks that lie wholly in one of its children.
+    #[inline]
+    pub(super) fn stretches(self) -> impl Iterator<Item = Stretch<'a>> {
+        let mut first = Stretch {
+            document: self.document,
+            work: self.work,
+            start: self.offset() + 1,
+            depth: 0,
+            commas: None,
+            chunk: None,
+        };
+        let mut later = None;
+        if let DocumentRef::Large(rope) = self.document {
+            let number = rope.number_at(self.offset());
+            let (chunk, offset) = (
+                &*rope.links()[number].chunk,
+                self.offset() - rope.start_of(number),
+            );
+            let mut openings = chunk.openings.iter();
+            if let Some(own) = openings.find(|it| usize::from(it.offset) == offset) {
+                (first.commas, first.chunk) = (Some(own.commas.into()), Some(chunk));
+                later = Some(LaterChunks {
+                    rope,
+                    number,
+                    depth: openings.len(),
+                });
+            }
+        }
+        let others = std::iter::from_fn(move || {
+            let stretch = later.as_mut()?.next(first)?;
+            later.take_if(|_| stretch.commas.is_none());
+            Some(stretch)
+        });
+        // The bracket may be the last byte of its chunk.
+        (self.rest.len() > 1)
+            .then_some(first)
+            .into_iter()
+            .chain(others)
+    }
+}
+
+impl<'a> LaterChunks<'a> {
+    #[inline]
+    fn next(&mut self, first: Stretch<'a>) -> Option<Stretch<'a>> {
+        loop {
+            self.number += 1;
+            first.work.count(2);
+            let link = self.rope.links().get(self.number)?;
+            let (depth, closes) = (self.depth, usize::from(link.closes));
+            self.depth = depth.saturating_sub(closes) + usize::from(link.opens);
+            if closes >= depth {
+                return Some(Stretch {
+                    start: self.rope.start_of(self.number),
+                    depth,
+                    commas: (closes == depth).then_some(link.commas.into()),
+                    chunk: Some(&link.chunk),
+                    ..first
+                });
+            }
+        }
+    }
+}
+
+impl Stretch<'_> {
+    /// The offset behind the container, of which this is the last stretch.
+    pub(super) fn end(self) -> usize {
+        let bracket = self.find(|token| matches!(token[0], b']' | b'}'));
+        bracket.map_or(self.document.text_len(), |at| at + 1)
+    }
+
+    pub(super) fn count_commas(self) -> usize {
+        self.commas.unwrap_or_else(|| {
+            let mut commas = 0;
+            self.find(|token| {
+                commas += usize::from(token[0] == b',');
+                false
+            });
+            commas
+        })
+    }
+
+    pub(super) fn nth_comma(self, nth: usize) -> Option<usize> {
+        let mut seen = 0;
+        self.find(|token| {
+            seen += usize::from(token[0] == b',');
+            seen > nth
+        })
+    }
+
+    #[inline]
+    pub(super) fn may_have(&self, name: NameHash) -> bool {
+        self.chunk.is_none_or(|chunk| chunk.may_have(name))
+    }
+
+    pub(super) fn find_name(self, name: &[u8]) -> Option<usize> {
+        if let Some(chunk) = self.chunk {
+            // This makes the errors of the filter cheap.
+            self.work.count(chunk.text.len() / SEARCH_SPEED);
+            memmem::find(&chunk.text, name)?;
+        }
+        // Neighbouring names tend to differ at their ends.
+        let is_it = |own: &[u8]| own.last() == name.last() && own == name;
+        self.find(|token| token::as_name(token).is_some_and(is_it))
+    }
+
+    /// Looks at the container's own tokens, up to its closing bracket.
+    #[inline]
+    fn find(self, mut is_wanted: impl FnMut(&[u8]) -> bool) -> Option<usize> {
+        let text = self.document.rest(self.start);
+        if is_one_token(text) {
+            return is_wanted(text).then_some(self.start);
+        }
+        let mut depth = self.depth;
+        for (offset, token) in token::all(text) {
+            let is_closing = matches!(token[0], b']' | b'}');
+            if depth == 0 {
+                let is_found = is_wanted(token);
+                if is_found || is_closing {
+                    self.work.count(offset);
+                    return is_found.then_some(self.start + offset);
+                }
+            }
+            depth = depth + usize::from(matches!(token[0], b'[' | b'{')) - usize::from(is_closing);
+        }
+        self.work.count(text.len());
+        None
+    }
+}

@@ -1,0 +1,85 @@
+//! The conditions in `[?...]`.
+
+use std::cmp::Ordering;
+
+use super::pattern::PatternCache;
+use super::select::select;
+use super::{Matches, Segment};
+use crate::document::Document;
+use crate::error::Result;
+use crate::node::{Kind, Node};
+use crate::work::STEP;
+
+#[derive(Debug)]
+pub(super) enum Filter<'a> {
+    Any(Vec<Self>),
+    All(Vec<Self>),
+    Not(Box<Self>),
+    Exists(Operand<'a>),
+    /// Holds if it does for any pair of the operands' values.
+    Compare(Operand<'a>, Comparison, Operand<'a>),
+}
+
+#[derive(Debug)]
+pub(super) enum Operand<'a> {
+    Current(Vec<Segment<'a>>),
+    Root(Vec<Segment<'a>>),
+    Literal(Document),
+}
+
+#[derive(Debug)]
+pub(super) enum Comparison {
+    Equal,
+    Ordered(fn(Ordering) -> bool),
+    Matches(PatternCache),
+}
+
+impl Filter<'_> {
+    pub(super) fn holds(&self, current: Node<'_>, root: Node<'_>) -> Result<bool> {
+        root.work().spend(STEP)?;
+        match self {
+            Self::Any(filters) => any(filters, |it| it.holds(current, root)),
+            Self::All(filters) => Ok(!any(filters, |it| Ok(!it.holds(current, root)?))?),
+            Self::Not(filter) => Ok(!filter.holds(current, root)?),
+            Self::Exists(operand) => Ok(!operand.values(current, root)?.1.is_empty()),
+            Self::Compare(left, comparison, right) => {
+                let (left, lefts) = left.values(current, root)?;
+                let (right, rights) = right.values(current, root)?;
+                any(&lefts, |one| {
+                    any(&rights, |other| {
+                        comparison.holds(left.at(*one), right.at(*other))
+                    })
+                })
+            }
+        }
+    }
+}
+
+impl Operand<'_> {
+    /// Returns a node of the document that has the values, and their places.
+    fn values<'n>(&'n self, current: Node<'n>, root: Node<'n>) -> Result<(Node<'n>, Matches)> {
+        let (start, segments) = match self {
+            Self::Current(segments) => (current, &segments[..]),
+            Self::Root(segments) => (root, &segments[..]),
+            Self::Literal(value) => (Node::root(value.view(), root.work()), &[][..]),
+        };
+        Ok((start, select(segments, start)?))
+    }
+}
+
+impl Comparison {
+    fn holds(&self, left: Node<'_>, right: Node<'_>) -> Result<bool> {
+        left.work().spend(STEP)?;
+        match self {
+            Self::Equal => left.equals(right),
+            Self::Ordered(is_wanted) => Ok(left.order(right).is_some_and(is_wanted)),
+            _ if (left.kind(), right.kind()) != (Kind::String, Kind::String) => Ok(false),
+            Self::Matches(cache) => cache.is_match(&right.string(), &left.string(), left.work()),
+        }
+    }
+}
+
+fn any<T>(items: &[T], holds: impl FnMut(&T) -> Result<bool>) -> Result<bool> {
+    let decisive = items.iter().map(holds).find(|it| !matches!(it, Ok(false)));
+    decisive.unwrap_or(Ok(false))
+}

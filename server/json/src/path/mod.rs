@@ -1,0 +1,101 @@
+//! [`Path`]: JSONPath in Redis's dialect, and the legacy paths that came before it.
+//!
+//! The crates for JSONPath follow RFC 9535, which Redis does not: it has other names, `=~`, and
+//! comparisons of several values. They also need a tree of values, and cannot count their work.
+
+mod filter;
+mod parse;
+mod pattern;
+mod select;
+
+use std::borrow::Cow;
+
+use smallvec::SmallVec;
+
+use crate::error::Result;
+use crate::node::{Node, Place};
+use filter::Filter;
+
+/// The values that a path selects, in the order of replies.
+pub type Matches = SmallVec<[Place; 2]>;
+
+/// A parsed path.
+#[derive(Debug)]
+pub struct Path<'a> {
+    segments: Vec<Segment<'a>>,
+    is_plain: bool,
+}
+
+#[derive(Debug)]
+struct Segment<'a> {
+    /// Whether the selector also applies to all descendants.
+    is_recursive: bool,
+    selector: Selector<'a>,
+}
+
+#[derive(Debug)]
+enum Selector<'a> {
+    /// As it is spelled in documents.
+    Name(Cow<'a, [u8]>),
+    Index(i64),
+    Union(Vec<Self>),
+    Slice {
+        start: i64,
+        end: i64,
+        step: usize,
+    },
+    Wildcard,
+    Filter(Box<Filter<'a>>),
+}
+
+impl Path<'_> {
+    /// Whether commands answer for one value, and not with an array.
+    #[must_use]
+    pub fn is_legacy(text: &[u8]) -> bool {
+        !matches!(text, [b'$'] | [b'$', b'.' | b'[', ..])
+    }
+
+    /// Whether the path is that of the whole document.
+    #[must_use]
+    pub fn is_root(text: &[u8]) -> bool {
+        matches!(text, b"$" | b".")
+    }
+
+    /// Whether no two matches can overlap, and Redis reads all strings in it as they are meant.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.is_plain
+    }
+
+    /// Finds the values.
+    ///
+    /// # Errors
+    /// The budget is used up.
+    pub fn select(&self, root: Node<'_>) -> Result<Matches> {
+        select::select(&self.segments, root)
+    }
+
+    /// Whether it has only single names and indexes.
+    pub(crate) fn is_singular(&self) -> bool {
+        let is_single = |it: &Selector<'_>| matches!(it, Selector::Name(_) | Selector::Index(_));
+        self.segments
+            .iter()
+            .all(|it| !it.is_recursive && is_single(&it.selector))
+    }
+
+    /// The name with which it ends.
+    pub(crate) fn last_name(&self) -> Option<&[u8]> {
+        match &self.segments.last()?.selector {
+            Selector::Name(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Finds the values of the path without its last segment.
+    pub(crate) fn select_parents(&self, root: Node<'_>) -> Result<Matches> {
+        select::select(
+            &self.segments[..self.segments.len().saturating_sub(1)],
+            root,
+        )
+    }
+}

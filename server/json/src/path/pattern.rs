@@ -1,0 +1,114 @@
+//! The regular expressions of `=~`. Their work is paid before it is done, by an estimate from the
+//! expression alone.
+
+use std::cell::RefCell;
+
+use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
+use regex_automata::nfa::thompson::{NFA, WhichCaptures};
+use regex_syntax::hir::{Class, Hir, HirKind};
+
+use crate::error::Result;
+use crate::work::Work;
+
+/// Bounds the depth of calls while an expression is compiled.
+const NESTING_MAX: u32 = 32;
+
+const COMPILE_BASE: usize = 4000;
+/// For each byte of an expression; two bytes can stand for a class of hundreds of ranges.
+const PARSE_BYTE: usize = 1000;
+/// For finding the other case of the characters in a class that may span most of Unicode.
+const FOLD_CLASS: usize = 2_000_000;
+const COMPILE_RANGE: usize = 200;
+const MATCH_BYTE: usize = 16;
+
+/// The expression that a comparison has used last. It may come from the document.
+#[derive(Debug, Default)]
+pub(super) struct PatternCache(RefCell<Option<Box<Pattern>>>);
+
+#[derive(Debug)]
+struct Pattern {
+    source: Vec<u8>,
+    /// `None` if the expression is invalid. As in Redis, it then matches nothing.
+    machine: Option<(PikeVM, Cache)>,
+    /// Number of places in it that a match can have reached at once.
+    width: usize,
+}
+
+impl PatternCache {
+    pub(super) fn is_match(&self, source: &[u8], text: &[u8], work: &Work) -> Result<bool> {
+        let mut last = self.0.borrow_mut();
+        let pattern = match last.take().filter(|it| it.source == source) {
+            Some(known) => last.insert(known),
+            None => last.insert(Box::new(Pattern::compile(source, work)?)),
+        };
+        work.spend((text.len() + 1).saturating_mul(MATCH_BYTE + 2 * pattern.width))?;
+        let machine = pattern.machine.as_mut();
+        Ok(machine.is_some_and(|(machine, cache)| machine.is_match(cache, text)))
+    }
+}
+
+impl Pattern {
+    fn compile(source: &[u8], work: &Work) -> Result<Self> {
+        work.spend(COMPILE_BASE + source.len().saturating_mul(PARSE_BYTE))?;
+        let text = String::from_utf8_lossy(source);
+        if text.split("(?").skip(1).any(|it| !it.starts_with(':')) {
+            let is_wide = |pair: &&[u8]| match pair {
+                [b'\\', letter] => b"DPSUWpux".contains(letter),
+                _ => matches!(pair, [b'-', 0xe0..=0xff] | [b':', b'^']),
+            };
+            work.spend(
+                source
+                    .windows(2)
+                    .filter(is_wide)
+                    .count()
+                    .saturating_mul(FOLD_CLASS),
+            )?;
+        }
+        let mut pattern = Self {
+            source: source.to_vec(),
+            machine: None,
+            width: 0,
+        };
+        let mut parser = regex_syntax::ParserBuilder::new()
+            .nest_limit(NESTING_MAX)
+            .build();
+        if let Ok(tree) = parser.parse(&text) {
+            work.spend(size(&tree, range_count).saturating_mul(COMPILE_RANGE))?;
+            pattern.width = size(&tree, |_| 1);
+            pattern.machine = build(&tree);
+        }
+        Ok(pattern)
+    }
+}
+
+fn build(tree: &Hir) -> Option<(PikeVM, Cache)> {
+    let config = NFA::config().which_captures(WhichCaptures::Implicit);
+    let automaton = NFA::compiler()
+        .configure(config)
+        .build_from_hir(tree)
+        .ok()?;
+    let machine = PikeVM::new_from_nfa(automaton).ok()?;
+    let cache = machine.create_cache();
+    Some((machine, cache))
+}
+
+/// The size of an expression with its counted repetitions written out.
+fn size(tree: &Hir, of_class: fn(&Class) -> usize) -> usize {
+    let parts = tree.kind().subs().iter().map(|it| size(it, of_class));
+    let with_parts = parts.fold(1, usize::saturating_add);
+    match tree.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(class) => of_class(class).max(1),
+        HirKind::Repetition(it) => {
+            with_parts.saturating_mul(it.max.unwrap_or(it.min).max(1) as usize)
+        }
+        _ => with_parts,
+    }
+}
+
+fn range_count(class: &Class) -> usize {
+    match class {
+        Class::Unicode(class) => class.ranges().len(),
+        Class::Bytes(class) => class.ranges().len(),
+    }
+}

@@ -1,0 +1,223 @@
+//! Tests of the crate as a whole. The replies of commands are tested with the commands.
+
+mod model;
+
+use crate::*;
+
+fn text(json: &str) -> Text {
+    Text::parse(json.as_bytes()).unwrap()
+}
+
+fn path(text: &str) -> Path<'_> {
+    Path::parse(text.as_bytes()).unwrap()
+}
+
+fn shown(document: &Document) -> String {
+    String::from_utf8(document.view().to_vec()).unwrap()
+}
+
+fn get(document: &Document, path: &str) -> Result<String> {
+    let (work, mut out) = (Work::for_bytes(document.view().text_len()), Vec::new());
+    let root = Node::root(document.view(), &work);
+    let matches = Path::parse(path.as_bytes())?.select(root)?;
+    Printer::new(Style::default(), &work, &mut |it| out.extend_from_slice(it))
+        .array(matches.iter().map(|it| root.at(*it)))?;
+    Ok(String::from_utf8(out).unwrap())
+}
+
+fn edit<R>(
+    document: &mut Document,
+    change: impl FnOnce(&mut Editor<'_>) -> Result<R>,
+) -> Result<R> {
+    let work = Work::for_bytes(document.view().text_len());
+    Editor::run(document, &work, 1 << 20, change).map(|it| it.0)
+}
+
+/// Documents of about this length in several shapes, each with the path of a value near its end.
+fn shapes(bytes: usize) -> [(Document, String); 4] {
+    let joined = |count, item: fn(usize) -> String| Vec::from_iter((0..count).map(item)).join(",");
+    let (members, numbers, records) = (bytes / 10, bytes / 2, bytes / 40);
+    let record = |n| format!(r#"{{"id":{n},"name":"item {n}","tags":["a"]}}"#);
+    [
+        (
+            format!("{{{}}}", joined(members, |n| format!(r#""{n:05x}":1"#))),
+            format!("$.{:05x}", members - 2),
+        ),
+        (
+            format!("[{}]", joined(numbers, |_| "7".into())),
+            format!("$[{}]", numbers - 2),
+        ),
+        (
+            format!(r#"{{"items":[{}]}}"#, joined(records, record)),
+            format!("$.items[{}].id", records - 2),
+        ),
+        (
+            format!(r#"{{"body":"{}","seen":1}}"#, "x".repeat(bytes)),
+            "$.seen".into(),
+        ),
+    ]
+    .map(|(json, path)| (text(&json).into(), path))
+}
+
+#[test]
+fn text_becomes_compact_and_keeps_order_and_the_kinds_of_numbers() {
+    for (json, compact) in [
+        ("\r\n{ \"b\" : 1 ,\t\"a\" : [ ] }", r#"{"b":1,"a":[]}"#),
+        ("[1,1.0,1e2,1E22,-0,0.10]", "[1,1.0,100.0,1e22,-0.0,0.1]"),
+        (
+            "[18446744073709551615,18446744073709551616]",
+            "[18446744073709551615,1.8446744073709552e19]",
+        ),
+        (
+            r#""\u0041\/\ud83d\ude00\u000a\u0001\"""#,
+            r#""A/😀\n\u0001\"""#,
+        ),
+        (
+            r#"{"a":1,"b":{"c":1,"c":2},"\u0061":[3]}"#,
+            r#"{"a":[3],"b":{"c":2}}"#,
+        ),
+    ] {
+        assert_eq!(shown(&text(json).into()), compact);
+    }
+    for invalid in [
+        "",
+        "[1,]",
+        "01",
+        "1 2",
+        "1e999",
+        "NaN",
+        "{1:2}",
+        r#""\ud800""#,
+    ] {
+        assert!(Text::parse(invalid.as_bytes()).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn paths_select_what_they_do_in_redis() {
+    let json = r#"{"a":[1,2.0,3,4],"o":[{"n":"Ärmel","t":[1,2]},{"n":"x\"y"}],"max":2,"q\"":0}"#;
+    let document = text(json).into();
+    for (path, expected) in [
+        ("a[-1]", "[4]"),
+        (".a.[ 0 , 0,9]", "[1,1]"),
+        ("$.a[-9]", "[1]"),
+        ("$.a[1::2]", "[2.0,4]"),
+        ("$.a[:-3]", "[1]"),
+        ("$..[1]", r#"[2.0,{"n":"x\"y"},2]"#),
+        (r#"$['max',"q\""]"#, "[2,0]"),
+        ("$.a[?(@==$.max)]", "[2.0]"),
+        ("$.a[?@<2||@>2&&@<3.5]", "[1,3]"),
+        ("$.o[?(@.t[*]==2)].t", "[[1,2]]"),
+        ("$.o[?(@.t[0]!=1)].n", r#"["x\"y"]"#),
+        (r#"$.o[?(@.n=~"(?i)^ä\\w+$")].n"#, r#"["Ärmel"]"#),
+        (r#"$.o[?(@.n=~"(")]"#, "[]"),
+    ] {
+        assert_eq!(get(&document, path).unwrap(), expected, "{path}");
+    }
+    let nested = format!("$[?{}@{}]", "(".repeat(40), ")".repeat(40));
+    for invalid in [
+        "",
+        "$.",
+        "$..",
+        "$[",
+        "$[01]",
+        "$[::0]",
+        "$[0,'a']",
+        "$.ä",
+        r"$['\ä']",
+        &nested,
+    ] {
+        assert!(
+            matches!(get(&document, invalid), Err(JsonError::PathSyntax { .. })),
+            "{invalid}"
+        );
+    }
+}
+
+#[test]
+fn a_document_takes_little_more_memory_than_its_text() {
+    for bytes in [400, 6200, 9000, 50_000, 1 << 20] {
+        for (document, path) in shapes(bytes) {
+            let (memory, len) = (document.view().memory_bytes(), document.view().text_len());
+            assert!(memory * 100 <= len * 118, "{path}: {memory} for {len}");
+        }
+    }
+}
+
+#[test]
+fn setting_a_field_reads_little_and_copies_one_chunk() {
+    for (mut document, field) in shapes(1 << 20) {
+        let (before, work) = (document.clone(), Work::for_bytes(0));
+        let set =
+            |it: &mut Editor<'_>| it.set(&path(&field), &text("123456"), Condition::IfPresent);
+        assert_eq!(Editor::run(&mut document, &work, 8, set), Ok((true, true)));
+        let spent = work.spent();
+        assert!(spent < 10_000, "{field}: {spent}");
+        let pairs = before.view().text().zip(document.view().text());
+        assert_eq!(
+            pairs.filter(|(old, new)| !std::ptr::eq(*old, *new)).count(),
+            1
+        );
+        assert_eq!(get(&document, &field).unwrap(), "[123456]");
+    }
+}
+
+#[test]
+fn the_budget_suffices_for_changing_every_record() {
+    let [_, _, (mut document, _), _] = shapes(1 << 20);
+    let tag = |it: &mut Editor<'_>, at| it.insert(at, None, &[text("2")]);
+    let tagged = edit(&mut document, |it| {
+        it.each(&path("$..tags"), Kind::Array, tag)
+    });
+    let deleted = edit(&mut document, |it| {
+        it.delete(&path("$.items[?(@.name=~'m')].id"))
+    });
+    assert_eq!(deleted, Ok(tagged.unwrap().len()));
+    assert_eq!(
+        get(&document, "items[9]").unwrap(),
+        r#"[{"name":"item 9","tags":["a",2]}]"#
+    );
+}
+
+#[test]
+fn costly_paths_are_refused() {
+    let document = text(&format!(r#"{}"a"{}"#, "[".repeat(100), "]".repeat(100))).into();
+    for path in [
+        "$..*..*..*..*..*..*..*",
+        &"[0,0,0,0]".repeat(30),
+        "$..[?$..[?$..[?$..[?$..x]]]]",
+        "$..[?@=~'((a{999}){999}){999}']",
+        &format!("$..[?@=~'(?i){}']", r"[\\S]".repeat(99)),
+    ] {
+        assert_eq!(get(&document, path), Err(JsonError::TooMuchWork), "{path}");
+    }
+}
+
+#[test]
+fn an_edit_that_fails_half_way_changes_nothing() {
+    let nested = |depth| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+    assert!(Text::parse(nested(DEPTH_MAX + 1).as_bytes()).is_err());
+    assert_eq!(text(&nested(DEPTH_MAX)).depth, DEPTH_MAX);
+    let json = format!(r#"[[{{"a":{}}}]{}]"#, i64::MAX, r#",{"a":1}"#.repeat(2000));
+    let before = Document::from(text(&json));
+    let (mut document, all) = (before.clone(), path("$..a"));
+    let add = |it: &mut Editor<'_>, at| it.calculate(at, Arithmetic::Add, &text("99"));
+    assert_eq!(
+        edit(&mut document, |it| it.each(&all, Kind::Number, add)),
+        Err(JsonError::Overflow)
+    );
+    for (value, error) in [
+        (nested(DEPTH_MAX - 2), JsonError::TooDeep),
+        (format!("\"{}\"", "x".repeat(1000)), JsonError::NoRoom),
+    ] {
+        let set = edit(&mut document, |it| {
+            it.set(&all, &text(&value), Condition::Always)
+        });
+        assert_eq!(set, Err(error.clone()));
+        assert_eq!(
+            edit(&mut document, |it| it.merge(&all, text(&value))),
+            Err(error)
+        );
+    }
+    assert!(document == before);
+}

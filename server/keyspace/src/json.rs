@@ -1,0 +1,139 @@
+//! A JSON document as a value. Its elements are the chunks of its text.
+
+use bailiwick_json::{Document, DocumentRef, Rope};
+
+use crate::defrag::Mover;
+use crate::patch::{
+    DiffProgress, INSERT_PIECE, PUT, PatchStep, PatchWriter, Patchable, REMOVE, diff_pieces,
+};
+use crate::{Elements, Layout, Parts, Restore};
+
+/// The name of the type, which is that of Redis's module.
+pub(crate) const JSON_TYPE: &str = "ReJSON-RL";
+
+const SMALL: u8 = 0;
+const LARGE: u8 = 1;
+const CHUNKS_AT_ONCE: usize = 16;
+
+fn chunk(document: DocumentRef<'_>, number: usize) -> Option<&[u8]> {
+    match document {
+        DocumentRef::Small(text) => (number < document.len()).then_some(text),
+        DocumentRef::Large(rope) => rope.chunk(number),
+    }
+}
+
+impl Elements for DocumentRef<'_> {
+    fn len(&self) -> usize {
+        match self {
+            Self::Small(text) => usize::from(!text.is_empty()),
+            Self::Large(rope) => rope.chunk_count(),
+        }
+    }
+
+    fn encoding(&self) -> &'static str {
+        "raw"
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.memory_bytes()
+    }
+
+    fn representation(&self) -> u8 {
+        match self {
+            Self::Small(_) => SMALL,
+            Self::Large(_) => LARGE,
+        }
+    }
+
+    fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
+        (from..)
+            .take(count)
+            .map_while(|it| chunk(*self, it))
+            .for_each(visit);
+    }
+
+    fn pieces_at_once(&self) -> usize {
+        CHUNKS_AT_ONCE
+    }
+}
+
+impl Elements for Document {
+    fn len(&self) -> usize {
+        self.view().len()
+    }
+
+    fn encoding(&self) -> &'static str {
+        self.view().encoding()
+    }
+
+    fn heap_bytes(&self) -> usize {
+        self.view().heap_bytes()
+    }
+
+    fn representation(&self) -> u8 {
+        self.view().representation()
+    }
+
+    fn visit(&self, from: usize, count: usize, visit: &mut dyn FnMut(&[u8])) {
+        self.view().visit(from, count, visit);
+    }
+}
+
+/// The text is not parsed again: it has a checksum, and that of a key on its way is not whole yet.
+impl Restore for Document {
+    fn restore(representation: u8, parts: &mut Parts<'_>, _: &Layout) -> Option<Self> {
+        match representation {
+            SMALL => {
+                let text = parts
+                    .next()
+                    .filter(|it| it.len() <= Self::SMALL_MAX_BYTES)?;
+                Some(Self::Small(text.to_vec()))
+            }
+            LARGE => {
+                let mut rope = Box::<Rope>::default();
+                let is_valid = parts
+                    .enumerate()
+                    .all(|(at, it)| rope.replace_chunks(at..at, Some(it)));
+                is_valid.then_some(Self::Large(rope))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl Patchable for Document {
+    fn empty_large(_: u64) -> Self {
+        Self::Large(Box::default())
+    }
+
+    fn diff(&self, old: &Self, progress: &mut DiffProgress, out: &mut PatchWriter) -> bool {
+        diff_pieces([old, self], |it, at| chunk(it.view(), at), progress, out)
+    }
+
+    fn is_valid(step: PatchStep<'_>) -> bool {
+        matches!(step.action, PUT | INSERT_PIECE | REMOVE)
+    }
+
+    fn apply(&mut self, step: PatchStep<'_>) -> bool {
+        let Self::Large(rope) = self else {
+            return false;
+        };
+        let end = step
+            .position()
+            .saturating_add((step.action != INSERT_PIECE).into());
+        rope.replace_chunks(
+            step.position()..end,
+            (step.action != REMOVE).then_some(step.value),
+        )
+    }
+}
+
+/// Moves the chunk with this number; returns whether there are more.
+pub(crate) fn defragment(document: &mut Document, number: usize, mover: &mut Mover<'_>) -> bool {
+    if let Document::Large(rope) = document
+        && let Some(block) = rope.chunk_block(number)
+    {
+        mover.slice(block);
+    }
+    number + 1 < document.len()
+}

@@ -1,0 +1,152 @@
+//! The `JSON.*` commands. The crate `bailiwick_json` has the documents and the paths; here are
+//! arguments, keys and replies.
+//!
+//! With a path that begins with `$`, a command replies with one element for each match, which is null
+//! if its type does not fit. With a legacy path, it replies for one match, or fails.
+
+pub(super) mod array;
+pub(super) mod get;
+pub(super) mod inspect;
+mod reply;
+pub(super) mod scalar;
+pub(super) mod set;
+#[cfg(test)]
+mod tests;
+
+use bailiwick_frame::Args;
+use bailiwick_json::{Document, DocumentRef, Editor, JsonError, Kind, Path, Place, Results, Work};
+use bailiwick_keyspace::Entry;
+
+use super::context::held;
+use super::flags::{DENYOOM, LEVEL_7, READONLY, WRITE};
+use super::{Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, WriteContext, parse};
+
+const READS: Command = Command {
+    flags: READONLY | LEVEL_7,
+    categories: Category::Json as u32,
+    keys: Keys::FIRST,
+    group: Group::Json,
+    since: "8.0.0",
+    complexity: "O(N) for the N bytes of the values that the path visits",
+    ..DEFAULT
+};
+const WRITES: Command = Command {
+    flags: WRITE | LEVEL_7,
+    ..READS
+};
+const GROWS: Command = Command {
+    flags: WRITES.flags | DENYOOM,
+    ..READS
+};
+
+const WRONG_TYPE: CommandError = CommandError::text("Existing key has wrong Redis type");
+const NO_KEY: CommandError =
+    CommandError::text("ERR could not perform this operation on a key that doesn't exist");
+
+/// What the result of a calculation may be longer than its request.
+const NUMBER_MAX_BYTES: usize = 24;
+
+impl From<JsonError> for CommandError {
+    fn from(error: JsonError) -> Self {
+        match error {
+            JsonError::NoRoom => Self::NoRoom,
+            _ => Self::composed(error.to_string()),
+        }
+    }
+}
+
+/// Whether Redis makes the same document of a write that has succeeded here.
+pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> bool {
+    let is_plain = |path| Path::parse(path).is_ok_and(|it| it.is_plain());
+    match command.name {
+        "json.mset" => set::has_distinct_keys(args) && args.iter().skip(2).step_by(3).all(is_plain),
+        // Rounding differs between systems, and FORMAT is refused on a connection with RESP2.
+        "json.numpowby" => false,
+        "json.arrpop" if parse::is_option(args, 2, "format") => false,
+        _ => is_plain(path_at(args, 2)),
+    }
+}
+
+/// The argument at an index, or else the legacy path of the root.
+fn path_at(args: Args<'_>, index: usize) -> &[u8] {
+    args.get(index).unwrap_or(b".")
+}
+
+fn integer(arg: &[u8]) -> Result<i64, CommandError> {
+    parse::integer(arg).map_err(|_| CommandError::text("Couldn't parse as integer"))
+}
+
+/// The error for a legacy path without a match of the right type.
+fn no_match_or(other_cause: &str) -> CommandError {
+    CommandError::composed(format!("{} or {other_cause}", JsonError::NoMatch))
+}
+
+/// The result with which a write answers a legacy path.
+fn last<'r, R>(results: &'r [Option<R>], mismatch: &str) -> Result<&'r R, CommandError> {
+    results
+        .iter()
+        .flatten()
+        .next_back()
+        .ok_or_else(|| no_match_or(mismatch))
+}
+
+fn document_of(entry: Option<&Entry>) -> Result<Option<DocumentRef<'_>>, CommandError> {
+    entry
+        .map(held::<Document>)
+        .transpose()
+        .map_err(|_| WRONG_TYPE)
+}
+
+/// The bytes that a request may add to documents: those that it carries, and what it can claim.
+#[derive(Clone, Copy)]
+struct Allowance {
+    carried: usize,
+    total: usize,
+}
+
+impl Allowance {
+    fn of(ctx: &WriteContext<'_>, args: Args<'_>) -> Self {
+        let carried = NUMBER_MAX_BYTES + args.iter().map(|it| it.len() + 1).sum::<usize>();
+        let claimable = usize::try_from(*ctx.growth_left).unwrap_or(usize::MAX);
+        Self {
+            carried,
+            total: carried.saturating_add(claimable),
+        }
+    }
+
+    fn claim(self, ctx: &mut WriteContext<'_>, added: usize) -> Outcome {
+        ctx.claim(added.saturating_sub(self.carried))
+    }
+}
+
+/// Edits the document at the first key; `None` if there is none.
+fn edit<R>(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    change: impl FnOnce(&mut Editor<'_>) -> Result<R, JsonError>,
+) -> Result<Option<R>, CommandError> {
+    let (allowance, mut added) = (Allowance::of(ctx, args), 0);
+    let edited = ctx.edit(args.arg(1), |document: &mut Document| {
+        let len = document.view().text_len();
+        let work = Work::for_bytes(len + allowance.carried);
+        let outcome = Editor::run(document, &work, allowance.total, change);
+        added = document.view().text_len().saturating_sub(len);
+        let has_changed = matches!(outcome, Ok((_, true)));
+        (outcome.map(|it| it.0), has_changed.into())
+    });
+    allowance.claim(ctx, added)?;
+    Ok(edited.map_err(|_| WRONG_TYPE)?.transpose()?)
+}
+
+/// Changes each match of a type in the document at the first key.
+fn edit_each<R>(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    (path, kind): (&[u8], Kind),
+    change: impl FnMut(&mut Editor<'_>, Place) -> Result<R, JsonError>,
+) -> Result<Results<R>, CommandError> {
+    edit(ctx, args, |editor| {
+        editor.each(&Path::parse(path)?, kind, change)
+    })?
+    .ok_or(NO_KEY)
+}

@@ -1,0 +1,228 @@
+//! The commands that set, merge and remove values.
+
+use std::collections::{BTreeMap, HashSet};
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_json::{Condition, Document, Editor, Path, Text, Work};
+
+use super::{Allowance, GROWS, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, path_at, reply};
+use crate::commands::key_change::class;
+use crate::commands::{Command, CommandError, Handler, Keys, Outcome, WriteContext, is_option};
+
+pub(in crate::commands) static COMMANDS: &[Command] = &[
+    Command {
+        name: "json.set",
+        arity: -4,
+        summary: "Sets a document, or the values at a path.",
+        syntax: "key path value [NX | XX]",
+        handler: Handler::Write(set),
+        ..GROWS
+    },
+    Command {
+        name: "json.mset",
+        arity: -4,
+        summary: "Sets values in several documents atomically.",
+        syntax: "key path value [key path value ...]",
+        keys: Keys::Range {
+            first: 1,
+            last: -1,
+            step: 3,
+        },
+        handler: Handler::Write(mset),
+        ..GROWS
+    },
+    Command {
+        name: "json.merge",
+        arity: -4,
+        summary: "Applies a merge patch to the values at a path.",
+        syntax: "key path value",
+        handler: Handler::Write(merge),
+        ..GROWS
+    },
+    Command {
+        name: "json.del",
+        arity: -2,
+        summary: "Removes the values at a path.",
+        syntax: "key [path]",
+        handler: Handler::Write(delete),
+        ..WRITES
+    },
+    Command {
+        name: "json.forget",
+        arity: -2,
+        summary: "Another name of JSON.DEL.",
+        syntax: "key [path]",
+        handler: Handler::Write(delete),
+        ..WRITES
+    },
+    Command {
+        name: "json.clear",
+        arity: -2,
+        summary: "Empties the containers at a path, and sets its numbers to 0.",
+        syntax: "key [path]",
+        handler: Handler::Write(clear),
+        ..WRITES
+    },
+];
+
+const NOT_AT_ROOT: CommandError = CommandError::text("ERR new objects must be created at the root");
+
+/// Parses the options behind the value.
+fn condition(args: Args<'_>) -> Result<Condition, CommandError> {
+    let (mut condition, mut at) = (Condition::Always, 4);
+    while at < args.len() {
+        let is = |option| is_option(args, at, option);
+        match (condition, args.get(at + 1)) {
+            (Condition::Always, _) if is("nx") => condition = Condition::IfAbsent,
+            (Condition::Always, _) if is("xx") => condition = Condition::IfPresent,
+            (_, Some(b"JSON" | b"STRING")) if is("format") => at += 1,
+            (_, Some(_)) if is("format") => return Err(CommandError::text("ERR wrong format")),
+            _ => return Err(CommandError::Syntax),
+        }
+        at += 1;
+    }
+    Ok(condition)
+}
+
+fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (path, condition) = (args.arg(2), condition(args)?);
+    let exists = document_of(ctx.peek(args.arg(1)))?.is_some();
+    let value = Text::parse(args.arg(3))?;
+    if exists && !Path::is_root(path) {
+        let is_set = edit(ctx, args, |it| {
+            it.set(&Path::parse(path)?, &value, condition)
+        })?;
+        return confirm(is_set == Some(true), out);
+    }
+    match (condition, exists) {
+        (Condition::IfAbsent, true) | (Condition::IfPresent, false) => reply::null(out),
+        _ => set_root(ctx, args, value, out),
+    }
+}
+
+fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    if condition(args)? != Condition::Always {
+        return Err(CommandError::Syntax);
+    }
+    let exists = document_of(ctx.peek(args.arg(1)))?.is_some();
+    let patch = Text::parse(args.arg(3))?;
+    if !exists {
+        return set_root(ctx, args, patch, out);
+    }
+    let is_merged = edit(ctx, args, |it| it.merge(&Path::parse(args.arg(2))?, patch))?;
+    confirm(is_merged == Some(true), out)
+}
+
+fn set_root(
+    ctx: &mut WriteContext<'_>,
+    args: Args<'_>,
+    value: Text,
+    out: &mut Encoder<'_>,
+) -> Outcome {
+    if !Path::is_root(args.arg(2)) {
+        return Err(NOT_AT_ROOT);
+    }
+    let document = Document::from(value);
+    Allowance::of(ctx, args).claim(ctx, document.view().text_len())?;
+    store(ctx, args.arg(1), document)?;
+    confirm(true, out)
+}
+
+/// Unlike SET, this keeps the key's expiry.
+fn store(ctx: &mut WriteContext<'_>, key: &[u8], document: Document) -> Outcome {
+    let replaced = ctx.edit_or_create(key, |old: &mut Document| {
+        (std::mem::replace(old, document), 1)
+    });
+    replaced.map(drop).map_err(|_| WRONG_TYPE)
+}
+
+fn confirm(is_done: bool, out: &mut Encoder<'_>) -> Outcome {
+    if is_done {
+        out.ok()
+    } else {
+        out.null()
+    }
+    Ok(())
+}
+
+pub(super) fn has_distinct_keys(mset: Args<'_>) -> bool {
+    let mut seen = HashSet::new();
+    mset.iter().skip(1).step_by(3).all(|key| seen.insert(key))
+}
+
+/// Works on clones, which share their chunks, and stores them when nothing can fail any more.
+fn mset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    if args.len() % 3 != 1 {
+        return Err(CommandError::arity("json.mset"));
+    }
+    let (allowance, mut added) = (Allowance::of(ctx, args), 0);
+    let work = Work::for_bytes(allowance.carried);
+    let mut changed = BTreeMap::<&[u8], Document>::new();
+    for at in (1..args.len()).step_by(3) {
+        let [key, path, json] = [at, at + 1, at + 2].map(|it| args.arg(it));
+        let stored = document_of(ctx.peek(key))?;
+        if Path::is_root(path) {
+            let document = Document::from(Text::parse(json)?);
+            added += document.view().text_len();
+            changed.insert(key, document);
+            continue;
+        }
+        let draft = changed.remove(key);
+        let was_changed = draft.is_some();
+        let mut document = draft
+            .or_else(|| Some(stored?.to_document(&work)))
+            .ok_or(NOT_AT_ROOT)?;
+        let (len, path, value) = (
+            document.view().text_len(),
+            Path::parse(path)?,
+            Text::parse(json)?,
+        );
+        if !was_changed {
+            work.grant(len);
+        }
+        let set = |it: &mut Editor<'_>| it.set(&path, &value, Condition::Always);
+        let (is_set, _) = Editor::run(
+            &mut document,
+            &work,
+            allowance.total.saturating_sub(added),
+            set,
+        )?;
+        added += document.view().text_len().saturating_sub(len);
+        if was_changed || is_set {
+            changed.insert(key, document);
+        }
+    }
+    allowance.claim(ctx, added)?;
+    for key in args.iter().skip(1).step_by(3) {
+        if let Some(document) = changed.remove(key) {
+            store(ctx, key, document)?;
+        }
+    }
+    confirm(true, out)
+}
+
+fn delete(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (key, path) = (args.arg(1), path_at(args, 2));
+    let deleted = match Path::is_root(path) {
+        true => document_of(ctx.peek(key))?.map(|_| {
+            let key_changes = &ctx.counters.key_changes;
+            key_changes.announce(ctx.database, key, (class::MODULE, "json.del"));
+            (1, true)
+        }),
+        false => edit(ctx, args, |it| {
+            Ok((it.delete(&Path::parse(path)?)?, it.root().is_empty()))
+        })?,
+    };
+    let (count, is_nothing_left) = deleted.unwrap_or_default();
+    if count > 0 && is_nothing_left {
+        ctx.remove(key);
+    }
+    reply::length(&count, out);
+    Ok(())
+}
+
+fn clear(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let count = edit(ctx, args, |it| it.clear(&Path::parse(path_at(args, 2))?))?;
+    reply::length(&count.ok_or(NO_KEY)?, out);
+    Ok(())
+}
