@@ -45,6 +45,7 @@ mod memory;
 mod memory_types;
 mod meter;
 mod migration;
+mod module_types;
 mod moving;
 mod near_reads;
 mod node_program;
@@ -121,6 +122,8 @@ enum Command {
     Feeds(feeds::FeedsArgs),
     /// What a tenant far beyond its MAXOPS and MAXMEMORY does to its neighbour
     Limits(limits::LimitsArgs),
+    /// Memory and speed of JSON documents, and size and errors of a Bloom filter
+    ModuleTypes(module_types::ModuleTypesArgs),
     /// Reads, space and restart with many times maxmemory on disk
     Tier(tier::TierArgs),
     /// How long writes wait when the leader of three nodes is killed
@@ -217,6 +220,7 @@ fn run(command: &Command) -> anyhow::Result<()> {
         Command::FieldExpiry(args) => field_expiry::run(args),
         Command::Feeds(args) => feeds::run(args),
         Command::Limits(args) => limits::run(args),
+        Command::ModuleTypes(args) => module_types::run(args),
         Command::Tier(args) => tier::run(args),
         Command::Failover(args) => failover::run(args),
         Command::Catchup(args) => catchup::run(args),

@@ -204,6 +204,22 @@ async function editsKeys() {
   await change("New key", { Type: "hash", Key: "cart:new", Field: MARKUP, Value: "" }, "Create");
   await change(`Edit ${MARKUP}`, { Value: "open" }, "Save");
   assert.deepEqual(await call(eu, "HGETALL", "cart:new"), [MARKUP, "open"]);
+
+  const json = `{"2":1.0,"1":[9007199254740993,{}],"text":${JSON.stringify(MARKUP)}}`;
+  await change("New key", { Type: "json", Key: "eu:doc", Value: json }, "Create");
+  await shows("#key-value pre", '"2": 1.0');
+  await change("Edit", {}, "Save");
+  assert.equal(await call(eu, "JSON.GET", "eu:doc"), json);
+  await change("Set a path", { Path: "$.more", Value: '"é"' }, "Save");
+  await shows("#key-value pre", '"more": "é"');
+  await screenshot("document");
+  await call(eu, "JSON.SET", "eu:doc", "$.more", 1);
+  await change("Edit", {}, "Save", () => shows("dialog .alert", "Somebody else"));
+  await button("Cancel").click();
+  await call(eu, "DEL", "eu:doc");
+  await call(eu, "BF.ADD", "eu:doc", "x");
+  await button("Reload").click();
+  await shows("#key-value table", "Capacity");
 }
 
 async function runsCommands() {

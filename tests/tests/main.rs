@@ -21,6 +21,7 @@ mod frameworks;
 mod http;
 mod large_values;
 mod limits;
+mod module_types;
 mod monitoring;
 mod node_commands;
 mod notifications;

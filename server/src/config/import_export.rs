@@ -19,7 +19,7 @@ RESTORE and FUNCTION LOAD, so it goes on serving meanwhile, and each key appears
 is there already is kept and counted, unless --replace is given. A file that is damaged is imported
 up to the damage.
 
-Files of all versions of Redis are read. What only later ones than 7.2 know, and data of modules, is
+Files of all versions of Redis are read. Values of types that do not exist here are
 counted and left out.";
 
 const ABOUT_EXPORT: &str = "\

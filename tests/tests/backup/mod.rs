@@ -28,7 +28,7 @@ fn tool(words: &[&str]) -> (i32, String) {
 
 /// Expects this exit code, and this text in the output.
 #[track_caller]
-fn expect_tool(words: &[&str], code: i32, text: &str) -> String {
+pub(crate) fn expect_tool(words: &[&str], code: i32, text: &str) -> String {
     let (found, output) = tool(words);
     assert!(
         found == code && output.contains(text),
@@ -37,13 +37,13 @@ fn expect_tool(words: &[&str], code: i32, text: &str) -> String {
     output
 }
 
-fn path_in(directory: &Directory, name: &str) -> String {
+pub(crate) fn path_in(directory: &Directory, name: &str) -> String {
     directory.path().join(name).to_str().unwrap().to_owned()
 }
 
 /// Sends each line, and expects no error.
 #[track_caller]
-fn run_all(client: &mut Lines, lines: &[&str]) {
+pub(crate) fn run_all(client: &mut Lines, lines: &[&str]) {
     for line in lines {
         let reply = client.call(line);
         assert!(!reply.starts_with('-'), "{line}: {reply}");
@@ -67,7 +67,7 @@ fn quoted_after(text: &str, words: &str) -> String {
 }
 
 #[track_caller]
-fn await_status(client: &mut Lines, status: &str) {
+pub(crate) fn await_status(client: &mut Lines, status: &str) {
     let is_so = || {
         client
             .call("INFO backup")

@@ -26,6 +26,9 @@ const VALUES: [(&str, &str); 7] = [
     ("PFADD visitors a b c", "PFCOUNT visitors"),
 ];
 
+/// Commands that make keys which the released build cannot hold.
+const NEW_TYPES: [&str; 2] = ["JSON.SET document $ 1", "BF.ADD filter x"];
+
 /// A logged command that fails at the released level, where scripts have no table `server`.
 pub(super) const NEW_COMMAND: [&str; 4] = [
     "EVAL",
@@ -70,6 +73,11 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
         for node in order {
             for asked in cluster.nodes() {
                 assert!(!is_new(&cluster, asked), "a member is still old");
+                assert!(
+                    NEW_TYPES
+                        .iter()
+                        .all(|it| is_error(run(&cluster, asked, it)))
+                );
             }
             let others: Vec<u32> = cluster.nodes().filter(|other| *other != node).collect();
             let name = format!("without:{node}");
@@ -93,6 +101,7 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
         assert!(!is_new(&cluster, 1), "the upgrade is not finished");
         expect(&cluster, 2, "CLUSTER UPGRADE FINISH", &Value::ok());
         assert!(is_new(&cluster, 1));
+        assert!(NEW_TYPES.iter().all(|it| !is_error(run(&cluster, 1, it))));
         cluster.wait_for_agreement().unwrap();
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 pub(crate) mod client;
+mod documents;
 mod health;
 mod keys;
 mod limits;

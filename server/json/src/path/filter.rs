@@ -42,6 +42,8 @@ impl Filter<'_> {
             Self::All(filters) => Ok(!any(filters, |it| Ok(!it.holds(current, root)?))?),
             Self::Not(filter) => Ok(!filter.holds(current, root)?),
             Self::Exists(operand) => Ok(!operand.values(current, root)?.1.is_empty()),
+            // Redis searches only in strings of the document.
+            Self::Compare(Operand::Literal(_), Comparison::Matches(_), _) => Ok(false),
             Self::Compare(left, comparison, right) => {
                 let (left, lefts) = left.values(current, root)?;
                 let (right, rights) = right.values(current, root)?;

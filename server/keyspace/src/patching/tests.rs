@@ -1,5 +1,6 @@
 //! Values of each type are edited at random between their patches, and must arrive as they are.
 
+use bailiwick_json::{Condition, Editor, Path, Text, Work};
 use proptest::prelude::*;
 
 use super::*;
@@ -11,6 +12,15 @@ const PATCH_BYTES: usize = 600;
 /// The largest step of these values, and the head of a patch.
 const EXCESS_BYTES: usize = 300;
 const SEED: u64 = 7;
+/// Those whose steps can be as small as these patches.
+const TYPES: [PatchType; 6] = [
+    PatchType::String,
+    PatchType::List,
+    PatchType::Set,
+    PatchType::Hash,
+    PatchType::SortedSet,
+    PatchType::Stream,
+];
 
 struct Dice(u64);
 
@@ -243,6 +253,7 @@ fn restored(object: &Object, seed: u64) -> Object {
         Object::Hash(hash) => restore(hash, &pieces(object), seed),
         Object::SortedSet(set) => restore(set, &pieces(object), seed),
         Object::Stream(stream) => restore(stream, &pieces(object), seed),
+        Object::Json(document) => restore(document, &pieces(object), seed),
         string => string.clone(),
     }
 }
@@ -252,7 +263,7 @@ proptest! {
 
     #[test]
     fn a_value_that_is_edited_between_patches_arrives(seed: u64, edits in 1..2500usize) {
-        for patch_type in PatchType::ALL {
+        for patch_type in TYPES {
             let mut sides = Sides::new(patch_type, seed, edits);
             for _ in 0..3 {
                 for _ in 0..sides.dice.below(150) {
@@ -274,7 +285,7 @@ proptest! {
 
     #[test]
     fn damaged_patches_leave_a_value_that_a_checkpoint_can_hold(seed: u64) {
-        for patch_type in PatchType::ALL {
+        for patch_type in TYPES {
             let mut sides = Sides::new(patch_type, seed, 200);
             for _ in 0..60 {
                 sides.edit(5);
@@ -291,7 +302,7 @@ proptest! {
 
 #[test]
 fn a_few_edits_of_a_large_value_cost_a_fraction_of_it() {
-    for patch_type in PatchType::ALL {
+    for patch_type in TYPES {
         let mut sides = Sides::new(patch_type, 1, 30_000);
         if patch_type == PatchType::String {
             let value = NewValue::Object(Object::String(vec![7; 100_000]));
@@ -320,7 +331,7 @@ fn a_shared_string_arrives_as_one_and_can_be_patched_again() {
 
 #[test]
 fn a_patch_that_follows_a_lost_one_does_not_fit() {
-    for patch_type in PatchType::ALL {
+    for patch_type in TYPES {
         let mut sides = Sides::new(patch_type, 1, 2000);
         if patch_type == PatchType::String {
             let value = NewValue::Object(Object::String(vec![7; 5000]));
@@ -336,5 +347,46 @@ fn a_patch_that_follows_a_lost_one_does_not_fit() {
             }
         }
         assert!(!has_fitted, "{patch_type:?}");
+    }
+}
+
+#[test]
+fn a_document_arrives_in_chunks_and_then_only_those_that_have_changed() {
+    let mut sides = Sides::new(PatchType::String, 1, 1);
+    let [.., document] = crate::samples::objects(3000);
+    sides
+        .entry
+        .replace(NewValue::Object(document), None, Stamp::default());
+    sides.sender = PatchSender::new(&sides.entry, SEED, PATCH_BYTES).unwrap();
+    let long = Text::parse(format!("{:?}", [1; 4000]).as_bytes()).unwrap();
+    for (path, deletes, most_bytes) in [
+        ("$[0]", true, 140_000),
+        ("$[9:900]", true, 5000),
+        ("$[1500]", false, 12_000),
+    ] {
+        sides.entry.edit(0, &mut |object| {
+            let path = Path::parse(path.as_bytes()).unwrap();
+            let change = |it: &mut Editor<'_>| match deletes {
+                true => it.delete(&path).map(drop),
+                false => it.set(&path, &long, Condition::Always).map(drop),
+            };
+            Editor::run(
+                Document::of_mut(object).unwrap(),
+                &Work::for_bytes(0),
+                usize::MAX,
+                change,
+            )
+            .unwrap()
+            .1
+        });
+        let (mut bytes, mut is_done) = (0, false);
+        while !is_done {
+            let (patch, is_last) = sides.next_patch();
+            assert_eq!(sides.apply(&patch), Some(true));
+            sides.restore();
+            (bytes, is_done) = (bytes + patch.len(), is_last);
+        }
+        assert!(bytes < most_bytes, "{path}: {bytes}");
+        sides.assert_arrived();
     }
 }

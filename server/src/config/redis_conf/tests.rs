@@ -263,3 +263,19 @@ fn fuzzed_directives_are_applied_or_refused_and_can_be_written_again() {
         reader.read(&mut text, Path::new("redis.conf")).is_ok()
     });
 }
+
+#[test]
+fn the_modules_of_redis_8_may_be_loaded_and_missing_ones_are_warned_of() {
+    let text = "loadmodule ./rejson.so\nloadmodule /lib/RedisBloom.so\nloadmodule redisearch.so\n\
+                bf-error-rate 0.01\nsearch-timeout 9\n";
+    let settings = Folder::with(text).start("").unwrap().load().clone();
+    let warned = settings
+        .directives
+        .ignored
+        .iter()
+        .filter(|it| it.1.is_deliberate);
+    assert_eq!(
+        Vec::from_iter(warned.map(|it| *it.0)),
+        ["loadmodule(search)", "search-*"]
+    );
+}

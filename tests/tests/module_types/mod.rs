@@ -1,0 +1,72 @@
+//! JSON documents, filters and sketches as keys like the others. `redis-8.6.rdb` is what Redis with
+//! RedisJSON and RedisBloom 8.4.5 has saved after [`WRITES`].
+
+mod alone;
+mod cluster;
+
+use bailiwick_harness::lines::Lines;
+
+use crate::backup::run_all;
+
+const WRITES: &[&str] = &[
+    r#"JSON.SET a:json $ '{"z":1.0,"n":[1,"é"]}'"#,
+    "BF.MADD a:bloom x y",
+    "CF.INSERT a:cuckoo ITEMS x x",
+    "CMS.INITBYDIM a:cms 50 3",
+    "CMS.INCRBY a:cms x 7",
+    "TOPK.RESERVE a:topk 1",
+    "TOPK.INCRBY a:topk x 9 y 1",
+    "TDIGEST.CREATE a:tdigest",
+    "TDIGEST.ADD a:tdigest 1 2 3",
+];
+
+/// Writes a small key of each type, and a document and a filter of more than a megabyte.
+fn fill(client: &mut Lines) {
+    run_all(client, WRITES);
+    run_all(
+        client,
+        &[
+            "JSON.SET a:long $ []",
+            "BF.RESERVE a:wide 0.01 1000000",
+            "EVAL \"for n = 1, 3000 do redis.call('BF.ADD', KEYS[2], n) \
+         redis.call('JSON.ARRAPPEND', KEYS[1], '$', cjson.encode({n, ('x'):rep(400)})) end\" 2 a:long a:wide",
+        ],
+    );
+}
+
+#[track_caller]
+fn expect(client: &mut Lines, script: &[(&str, &str)]) {
+    for (line, expected) in script {
+        let reply = client.call(line);
+        assert!(reply.contains(expected), "{line}: {reply}");
+    }
+}
+
+#[track_caller]
+fn check_small(client: &mut Lines) {
+    expect(
+        client,
+        &[
+            ("TYPE a:json", "+ReJSON-RL"),
+            ("TYPE a:bloom", "+MBbloom--"),
+            ("JSON.GET a:json", r#"|{"z":1.0,"n":[1,"é"]}"#),
+            ("BF.MEXISTS a:bloom x z", "*2|:1|:0"),
+            ("CF.COUNT a:cuckoo x", ":2"),
+            ("CMS.QUERY a:cms x", "*1|:7"),
+            ("TOPK.LIST a:topk WITHCOUNT", "x|:9"),
+            ("TDIGEST.QUANTILE a:tdigest 0.5", "*1|$1|2"),
+        ],
+    );
+}
+
+#[track_caller]
+fn check(client: &mut Lines) {
+    check_small(client);
+    expect(
+        client,
+        &[
+            ("JSON.GET a:long $[999::1000][0]", "[1000,2000,3000]"),
+            ("BF.MEXISTS a:wide 1 3000 0", "*3|:1|:1|:0"),
+        ],
+    );
+}
