@@ -3,10 +3,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Size of every page of an array but the last.
-pub const PAGE_BYTES: usize = 4096;
+/// Size of every page of an array but the last. With its two counters it fills a block of the
+/// allocator; the next size of blocks is a quarter larger.
+pub const PAGE_BYTES: usize = 4080;
 /// Pointers to pages are shared too, so that a clone copies only one for each megabyte.
-const BLOCK_PAGES: usize = 256;
+const BLOCK_PAGES: usize = 255;
 /// A pointer to a page or block, and the two counters in front of that.
 const POINTER_BYTES: usize = size_of::<Page>() + 2 * size_of::<usize>();
 

@@ -19,9 +19,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The crates of the product.
-const CRATES: [&str; 9] = [
+const CRATES: [&str; 11] = [
     "frame",
     "replication",
+    "server/json",
+    "server/sketch",
     "server/keyspace",
     "server/state_machine",
     "server/open",

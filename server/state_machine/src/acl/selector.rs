@@ -19,7 +19,7 @@ const PREFIX_AT: usize = 2;
 
 /// Commands and categories of Redis and Valkey that do not exist here, so that rules about them
 /// change nothing. Other unknown names are refused: a misspelled FLUSHALL would stay allowed.
-const ABSENT: &str = "@array @bloom @cms @cuckoo @json @search @tdigest @timeseries @topk \
+const ABSENT: &str = "@array @search @timeseries \
     client|capa client|import-source clusterscan commandlog failover module|load \
     module|loadex module|unload restore-asking script|show trimslots xcfgset xidmprecord xnack";
 

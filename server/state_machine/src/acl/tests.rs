@@ -92,7 +92,7 @@ fn rules_are_shown_as_redis_shows_them_and_can_be_made_again() {
              (~z resetchannels -@all +get)",
         ),
         (
-            "alldbs +@all -@json -FAILOVER +client|capa",
+            "alldbs +@all -@search -FAILOVER +client|capa",
             "off sanitize-payload resetchannels +@all",
         ),
         ("%R~a %W~a", "off sanitize-payload ~a resetchannels -@all"),

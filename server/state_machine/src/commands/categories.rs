@@ -127,6 +127,6 @@ mod tests {
                 "{name}"
             );
         }
-        assert_eq!(category_names().len(), 24);
+        assert_eq!(category_names().len(), 30);
     }
 }

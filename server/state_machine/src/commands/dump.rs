@@ -6,7 +6,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::rdb::{self, Value, stream_value};
-use bailiwick_keyspace::{Entry, Expiry, Layout, NewValue, Object, Stamp, Thresholds};
+use bailiwick_keyspace::{Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds};
 use bailiwick_replication::Level;
 
 use super::flags::{DENYOOM, READONLY, WRITE};
@@ -124,6 +124,10 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     };
     let restored = restore(args.arg(3), &ctx.layout());
     let value = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
+    // Its dump has only the centroids that are in use.
+    if let Value::Object(Object::Sketch(digest @ Sketch::TDigest(_))) = &value {
+        ctx.claim(digest.array_bytes())?;
+    }
     let base_ms = if options.is_absolute { 0 } else { ctx.now_ms };
     // A time beyond the range never comes.
     let at_ms = base_ms.saturating_add_unsigned(ttl);

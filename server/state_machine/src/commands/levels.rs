@@ -48,7 +48,8 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
     level < Level::CURRENT
         && names.any(|name| {
             if let Some(category) = name.strip_prefix(b"@") {
-                return level < Level::V7 && is_module_category(category);
+                // Builds of level 6 accept and drop these.
+                return level < Level::V6 && is_module_category(category);
             }
             let mut words = name.split(|byte| *byte == b'|');
             is_newer(words.next().unwrap_or_default(), words.next(), level)
@@ -64,7 +65,7 @@ mod tests {
         for (rules, first) in [
             ("on ~* +@all -cluster +cluster|info", Level::V5),
             ("+get (~a* +delex)", Level::V6),
-            ("+@read (~a* -@JSON)", Level::V7),
+            ("+@read (~a* -@JSON)", Level::V6),
             ("+@all -CLUSTER|Upgrade", Level::V7),
         ] {
             for level in [Level::V5, Level::V6, Level::V7] {

@@ -14,6 +14,7 @@
 //! The syntax lines only come from our own rows, so one that cannot be parsed is a bug; a test
 //! checks all rows.
 
+use crate::commands::sketch::is_sketch_command;
 use crate::commands::{Command, Group};
 
 /// Type of an argument, in Redis's terms.
@@ -224,6 +225,17 @@ impl Reader<'_> {
             "src" | "dst" => ArgumentKind::Key,
             "pattern" => ArgumentKind::Pattern,
             "increment" if self.command.name.ends_with("incrbyfloat") => ArgumentKind::Double,
+            "width" | "depth" | "capacity" | "expansion" | "bucketsize" | "maxiterations"
+            | "iterator" | "compression" | "topk"
+                if is_sketch_command(self.command) =>
+            {
+                ArgumentKind::Integer
+            }
+            "error_rate" | "error" | "probability" | "decay" | "quantile"
+                if is_sketch_command(self.command) =>
+            {
+                ArgumentKind::Double
+            }
             "score" | "longitude" | "latitude" | "radius" | "width" | "height" => {
                 ArgumentKind::Double
             }

@@ -15,7 +15,6 @@
 mod hash;
 mod recording;
 mod rules;
-mod sketch;
 mod stream;
 #[cfg(test)]
 mod tests;

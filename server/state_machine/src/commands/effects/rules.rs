@@ -4,7 +4,7 @@
 //! and that part take. Only commands that compute a whole value send one.
 
 use bailiwick_frame::{Args, ReplyRef};
-use bailiwick_keyspace::rdb;
+use bailiwick_keyspace::{Sketch, rdb};
 
 use crate::commands::json::has_same_effect_in_redis;
 use crate::commands::sketch::is_sketch_command;
@@ -38,7 +38,8 @@ impl<'a> Executed<'a> {
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
             ("", "_arrivals") => {}
             ("xgroup", _) if is_ok => self.group(),
-            _ if is_ok && is_sketch_command(command) => self.sketch(),
+            // As among Redis's own replicas, the estimates of top-k and t-digest may then differ.
+            _ if is_ok && is_sketch_command(command) => self.unchanged(),
             _ if is_ok
                 && command.group == Group::Json
                 && has_same_effect_in_redis(command, self.args) =>
@@ -78,8 +79,8 @@ impl<'a> Executed<'a> {
             "blpop" | "brpop" | "bzpopmin" | "bzpopmax" => self.unblocked(self.replied().take(1)),
             "blmove" | "brpoplpush" => self.unblocked(args.iter().take(args.len() - 1).skip(1)),
             "blmpop" | "bzmpop" => self.unblocked(args.iter().skip(2)),
+            "copy" => self.copy(),
             // The replica may still have an expired key in the other database.
-            "copy" => self.send_with(&[], args.iter().chain([&b"REPLACE"[..]])),
             "move" => {
                 let database = parse::int32(args.arg(2)).expect("MOVE has accepted the number");
                 (self.ctx.counters.effects).delete(database as usize, args.arg(1));
@@ -118,6 +119,33 @@ impl<'a> Executed<'a> {
         rdb::put_footer(&mut dump);
         self.send(&[b"RESTORE", key, at, &dump, b"REPLACE", b"ABSTTL"]);
         self.all_field_times(entry);
+    }
+
+    /// The replica may still have an expired key at the target, and Redis cannot copy a sketch.
+    fn copy(&self) {
+        let (args, source) = (self.args, self.ctx.peek(self.args.arg(1)));
+        let Some(sketch) = source.filter(|it| Sketch::NAMES.contains(&it.type_name())) else {
+            return self.send_with(&[], args.iter().chain([&b"REPLACE"[..]]));
+        };
+        let named = args
+            .iter()
+            .skip(3)
+            .filter_map(|it| parse::int32(it).ok())
+            .last();
+        let database = named.map_or(self.ctx.database, |it| it as usize);
+        let (at, dump) = (
+            sketch.expires_at_ms().unwrap_or(0).to_string(),
+            rdb::dump(sketch),
+        );
+        let words: [&[u8]; 6] = [
+            b"RESTORE",
+            args.arg(2),
+            at.as_bytes(),
+            &dump,
+            b"REPLACE",
+            b"ABSTTL",
+        ];
+        self.ctx.counters.effects.push(database, &words);
     }
 
     fn expiry(&self) {

@@ -106,3 +106,12 @@ fn no_command_sends_a_whole_value_for_a_small_change() {
         assert!(is_covered, "{} is not tried", command.name);
     }
 }
+
+#[test]
+fn a_sketch_is_changed_by_its_requests_and_copied_as_a_value() {
+    let mut fixture = Fixture::default();
+    for line in ["TOPK.RESERVE k 1", "TOPK.ADD k a"] {
+        assert_eq!(effects_of(&mut fixture, line), line);
+    }
+    assert!(effects_of(&mut fixture, "COPY k twin").starts_with("RESTORE twin 0"));
+}

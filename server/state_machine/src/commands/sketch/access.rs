@@ -29,6 +29,16 @@ pub(super) fn refused(refusal: Refusal, error: &'static str) -> CommandError {
     limit_error(refusal).unwrap_or(CommandError::text(error))
 }
 
+/// The error of a request that has changed its value, and so cannot say that nothing was done.
+pub(super) fn half_done(error: CommandError) -> CommandError {
+    match error {
+        CommandError::NoRoom => CommandError::text(
+            "OOM the value cannot grow within 'maxmemory'. The first items of the request are added",
+        ),
+        other => other,
+    }
+}
+
 /// Makes a sketch and claims its memory. `error` is that of [`refused`].
 pub(super) fn build<T>(
     ctx: &mut WriteContext<'_>,

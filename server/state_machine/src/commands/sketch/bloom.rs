@@ -3,7 +3,7 @@
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_sketch::{Bloom, BloomOptions, Refusal};
 
-use super::access::{build, create, edit_or_store, found, limit_error};
+use super::access::{build, create, edit_or_store, found, half_done, limit_error};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, bloom_options, chunks, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
@@ -181,7 +181,15 @@ fn add_all(
                 break;
             }
         }
-        (limit, additions.contains(&Ok(true)))
+        let has_added = additions.contains(&Ok(true));
+        (
+            if has_added {
+                limit.map(half_done)
+            } else {
+                limit
+            },
+            has_added,
+        )
     })?;
     limit.map_or(Ok(additions), Err)
 }

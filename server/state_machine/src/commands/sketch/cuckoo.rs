@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::Entry;
 use bailiwick_sketch::{Cuckoo, CuckooOptions, Stored};
 
-use super::access::{build, create, edit, edit_or_store, found, limit_error};
+use super::access::{build, create, edit, edit_or_store, found, half_done, limit_error};
 use super::arguments::ensure;
 use super::cuckoo_options::{self, DEFAULT_CAPACITY};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, chunks, info};
@@ -232,7 +232,11 @@ fn add_all<const ONLY_NEW: bool>(
                 Err(refusal) => limit_error(refusal).map_or(Ok(CuckooAddition::Full), Err),
             }
         };
-        (items.iter().map(add).collect(), filter.items() != before)
+        let additions: Result<_, _> = items.iter().map(add).collect();
+        match filter.items() == before {
+            true => (additions, false),
+            false => (additions.map_err(half_done), true),
+        }
     })?
 }
 

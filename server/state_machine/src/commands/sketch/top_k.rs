@@ -4,7 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
 use bailiwick_sketch::{Grid, TopK};
 
-use super::access::{create, edit, found, refused};
+use super::access::{create, edit, found, half_done, refused};
 use super::arguments::{ensure, ensure_arity, float, integer_within};
 use super::{ROW, info};
 use crate::commands::context::next_random;
@@ -160,7 +160,10 @@ fn add_all<'a>(
         let add = |(item, increment)| top.add(item, increment, &mut random, room);
         let expelled: Result<Vec<_>, _> = pairs.map(add).collect();
         let has_counted = !expelled.as_ref().is_ok_and(Vec::is_empty);
-        (expelled.map_err(|it| refused(it, NO_MEMORY)), has_counted)
+        (
+            expelled.map_err(|it| half_done(refused(it, NO_MEMORY))),
+            has_counted,
+        )
     })?
 }
 
