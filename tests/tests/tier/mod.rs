@@ -90,7 +90,7 @@ fn fill_root(cluster: &Cluster) {
 }
 
 /// Moves `a:` to a new group of node 3.
-fn order_move(client: &mut Lines) {
+pub(crate) fn order_move(client: &mut Lines) {
     accepts(client, &["GROUP CREATE other NODES 3"]);
     wait_until("the order", || {
         client.call("PREFIX CREATE a: GROUP other") == "+OK"
@@ -98,7 +98,7 @@ fn order_move(client: &mut Lines) {
     .unwrap();
 }
 
-fn await_move(client: &mut Lines) {
+pub(crate) fn await_move(client: &mut Lines) {
     wait_until("the move", || {
         client.call("PREFIX OWNER a:").contains("other")
     })

@@ -320,7 +320,7 @@ mod tests {
         let (mut spread, mut loads) = (in_root(), even_loads());
         settle(&mut spread, 4, &loads);
         loads[9].samples.add(20_000, b"hot", 20_000);
-        assert_eq!(settle(&mut spread, 4, &loads), []);
+        assert!(settle(&mut spread, 4, &loads).is_empty());
         assert!(RangeWeights::new(&loads, 4).notes[0].starts_with("key 'hot' gets about 8"));
         let mut loads = even_loads();
         loads[..12]

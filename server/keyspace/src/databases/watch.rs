@@ -201,7 +201,7 @@ mod tests {
         assert!(copy.restore_swaps(&keyspace.encode_swaps()));
         assert_eq!(copy.swaps, [1, 2, 1]);
         keyspace.roll_back();
-        assert_eq!(keyspace.encode_swaps(), []);
+        assert!(keyspace.encode_swaps().is_empty());
     }
 
     #[test]
