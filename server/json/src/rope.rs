@@ -87,7 +87,9 @@ impl Rope {
         let chunk = self.start_of(number)..self.start_of(number + 1);
         let is_local = chunk.start <= scope.start && scope.end <= chunk.end;
         let sizes = CHUNK_MIN_BYTES.min(chunk.len())..=CHUNK_MAX_BYTES;
-        work.count((self.links.len() - number) / 8);
+        if range.len() != text.len() {
+            work.count((self.links.len() - number) / 8);
+        }
         if is_local && sizes.contains(&(chunk.len() - range.len() + text.len())) {
             let local = range.start - chunk.start..range.end - chunk.start;
             Arc::make_mut(&mut self.links[number].chunk).splice(local, text);

@@ -188,6 +188,7 @@ fn costly_paths_are_refused() {
         "$..[?$..[?$..[?$..[?$..x]]]]",
         "$..[?@=~'((a{999}){999}){999}']",
         &format!("$..[?@=~'(?i){}']", r"[\\S]".repeat(99)),
+        &format!("$..[?@=~'(?i){}']", "[[^a]b]".repeat(50)),
     ] {
         assert_eq!(get(&document, path), Err(JsonError::TooMuchWork), "{path}");
     }
@@ -220,4 +221,17 @@ fn an_edit_that_fails_half_way_changes_nothing() {
         );
     }
     assert!(document == before);
+}
+
+#[test]
+fn ordinary_filters_fit_the_budget() {
+    let (numbers, strings) = (vec![7; 100_000], vec!["x".repeat(50); 2000]);
+    let document = text(&format!(r#"{{"s":{strings:?},"n":{numbers:?},"limit":7}}"#)).into();
+    for path in [
+        "$.n[?@>$.limit]",
+        "$.s[?@=~'^.{51,255}$']",
+        r"$.s[?@=~'(?i)^[\\w.]+@[^ ]+$']",
+    ] {
+        assert_eq!(get(&document, path).as_deref(), Ok("[]"), "{path}");
+    }
 }

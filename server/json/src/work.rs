@@ -68,8 +68,9 @@ impl Work {
         }
     }
 
-    #[cfg(test)]
-    pub(crate) fn spent(&self) -> u64 {
-        self.spent.get()
+    /// What has been used of the budget.
+    #[must_use]
+    pub fn spent(&self) -> u64 {
+        self.spent.get().min(self.budget.get())
     }
 }

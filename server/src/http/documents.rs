@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use bailiwick_cluster::text_file;
 use bailiwick_frame::ReplyRef;
 use bailiwick_json::{JsonError, Path};
 use bailiwick_state_machine::acl::User;
@@ -63,8 +64,11 @@ pub(super) async fn respond(
         Method::DELETE => return resource.write(b"JSON.DEL", None).await,
         _ => return resource.get().await,
     };
-    let body = RequestBody::read(peer, request).await?;
-    resource.write(command, Some(&body.bytes)).await
+    let mut body = RequestBody::read(peer, request).await?;
+    // A body is often a file, which an editor may have saved with a byte order mark or in UTF-16.
+    let json = text_file::decode(std::mem::take(&mut body.bytes))
+        .map_err(|error| HttpError::bad_request(format!("ERR the body: {error}")))?;
+    resource.write(command, Some(&json)).await
 }
 
 impl DocumentResource<'_> {

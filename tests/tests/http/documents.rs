@@ -14,7 +14,7 @@ fn a_document_is_read_and_changed_as_a_whole_or_by_paths() {
         ("PATCH /v1/json/k", r#"{"c": null, "d": "<b>"}"#, 204, ""),
         ("GET /v1/json/k", "", 200, r#"{"b":1.0,"a":[],"d":"<b>"}"#),
         ("GET /v1/json/k?path=.a", "", 200, "[]"),
-        ("PUT /v1/json/k?path=$.a", "7", 204, ""),
+        ("PUT /v1/json/k?path=$.a", "\u{feff}7\r\n", 204, ""),
         ("PUT /v1/json/k?pat=$.a", "8", 400, "only parameter"),
         ("PUT /v1/json/k?path=$.x.y", "8", 404, ""),
         ("GET /v1/json/k?path=$.a", "", 200, "[7]"),

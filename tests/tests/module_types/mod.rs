@@ -25,13 +25,19 @@ fn fill(client: &mut Lines) {
     run_all(client, WRITES);
     run_all(
         client,
-        &[
-            "JSON.SET a:long $ []",
-            "BF.RESERVE a:wide 0.01 1000000",
-            "EVAL \"for n = 1, 3000 do redis.call('BF.ADD', KEYS[2], n) \
-         redis.call('JSON.ARRAPPEND', KEYS[1], '$', cjson.encode({n, ('x'):rep(400)})) end\" 2 a:long a:wide",
-        ],
+        &["JSON.SET a:long $ []", "BF.RESERVE a:wide 0.01 1000000"],
     );
+    for first in (1..3000).step_by(100) {
+        let (mut append, mut add) = (
+            "JSON.ARRAPPEND a:long $".to_owned(),
+            "BF.MADD a:wide".to_owned(),
+        );
+        for number in first..first + 100 {
+            append += &format!(" '[{number},\"{number:0400}\"]'");
+            add += &format!(" {number}");
+        }
+        run_all(client, &[&append, &add]);
+    }
 }
 
 #[track_caller]

@@ -131,7 +131,9 @@ impl Stretch<'_> {
         if let Some(chunk) = self.chunk {
             // This makes the errors of the filter cheap.
             self.work.count(chunk.text.len() / SEARCH_SPEED);
-            memmem::find(&chunk.text, name)?;
+            let text = Some(&chunk.text).filter(|it| it.len() > name.len())?;
+            self.work.count(name.len());
+            memmem::find(text, name)?;
         }
         // Neighbouring names tend to differ at their ends.
         let is_it = |own: &[u8]| own.last() == name.last() && own == name;

@@ -1,13 +1,17 @@
 //! The conditions in `[?...]`.
 
+use std::cell::RefCell;
 use std::cmp::Ordering;
+use std::collections::btree_map::{BTreeMap, Entry};
+
+use smallvec::smallvec;
 
 use super::pattern::PatternCache;
 use super::select::select;
 use super::{Matches, Segment};
 use crate::document::Document;
 use crate::error::Result;
-use crate::node::{Kind, Node};
+use crate::node::{Kind, Node, Place};
 use crate::work::STEP;
 
 #[derive(Debug)]
@@ -34,9 +38,34 @@ pub(super) enum Comparison {
     Matches(PatternCache),
 }
 
+/// What `$` stands for, and the values of the operands that begin with it.
+pub(super) struct FilterRoot<'a> {
+    node: Node<'a>,
+    /// By the operand's address.
+    found: RefCell<BTreeMap<usize, Matches>>,
+}
+
+impl<'a> FilterRoot<'a> {
+    pub(super) fn new(node: Node<'a>) -> Self {
+        Self {
+            node,
+            found: RefCell::default(),
+        }
+    }
+
+    fn select(&self, segments: &[Segment<'_>]) -> Result<Matches> {
+        let matches = match self.found.borrow_mut().entry(segments.as_ptr().addr()) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(new) => new.insert(select(segments, self.node)?).clone(),
+        };
+        self.node.work().count(matches.len());
+        Ok(matches)
+    }
+}
+
 impl Filter<'_> {
-    pub(super) fn holds(&self, current: Node<'_>, root: Node<'_>) -> Result<bool> {
-        root.work().spend(STEP)?;
+    pub(super) fn holds(&self, current: Node<'_>, root: &FilterRoot<'_>) -> Result<bool> {
+        current.work().spend(STEP)?;
         match self {
             Self::Any(filters) => any(filters, |it| it.holds(current, root)),
             Self::All(filters) => Ok(!any(filters, |it| Ok(!it.holds(current, root)?))?),
@@ -59,13 +88,20 @@ impl Filter<'_> {
 
 impl Operand<'_> {
     /// Returns a node of the document that has the values, and their places.
-    fn values<'n>(&'n self, current: Node<'n>, root: Node<'n>) -> Result<(Node<'n>, Matches)> {
-        let (start, segments) = match self {
-            Self::Current(segments) => (current, &segments[..]),
-            Self::Root(segments) => (root, &segments[..]),
-            Self::Literal(value) => (Node::root(value.view(), root.work()), &[][..]),
-        };
-        Ok((start, select(segments, start)?))
+    fn values<'n>(
+        &'n self,
+        current: Node<'n>,
+        root: &FilterRoot<'_>,
+    ) -> Result<(Node<'n>, Matches)> {
+        Ok(match self {
+            // As in Redis, `$` in a filter within this operand is the current value.
+            Self::Current(segments) => (current, select(segments, current)?),
+            Self::Root(segments) => (current, root.select(segments)?),
+            Self::Literal(value) => (
+                Node::root(value.view(), current.work()),
+                smallvec![Place::default()],
+            ),
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 //! The crates for JSONPath follow RFC 9535, which Redis does not: it has other names, `=~`, and
 //! comparisons of several values. They also need a tree of values, and cannot count their work.
 
+mod case_folding;
 mod filter;
 mod parse;
 mod pattern;
@@ -23,7 +24,7 @@ pub type Matches = SmallVec<[Place; 2]>;
 #[derive(Debug)]
 pub struct Path<'a> {
     segments: Vec<Segment<'a>>,
-    is_plain: bool,
+    is_portable: bool,
 }
 
 #[derive(Debug)]
@@ -63,8 +64,14 @@ impl Path<'_> {
 
     /// Whether no two matches can overlap, and Redis reads all strings in it as they are meant.
     #[must_use]
-    pub fn is_plain(&self) -> bool {
-        self.is_plain
+    pub fn is_portable(&self) -> bool {
+        self.is_portable
+    }
+
+    /// Whether it ends in anything but a name.
+    #[must_use]
+    pub fn may_select_elements(&self) -> bool {
+        !self.segments.is_empty() && self.last_name().is_none()
     }
 
     /// Finds the values.

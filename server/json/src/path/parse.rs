@@ -33,7 +33,7 @@ impl<'a> Path<'a> {
         if Self::is_root(text) {
             return Ok(Self {
                 segments,
-                is_plain: true,
+                is_portable: true,
             });
         }
         if text.len() > PATH_MAX_BYTES {
@@ -44,7 +44,7 @@ impl<'a> Path<'a> {
             text: str::from_utf8(text).map_err(|_| JsonError::NotUtf8)?,
             at: usize::from(!Self::is_legacy(text)),
             depth: 0,
-            is_plain: true,
+            is_portable: true,
         };
         if Self::is_legacy(text) && !text.starts_with(b".") {
             segments.push(parser.segment(false)?);
@@ -53,7 +53,7 @@ impl<'a> Path<'a> {
         match parser.peek() {
             None => Ok(Self {
                 segments,
-                is_plain: parser.is_plain,
+                is_portable: parser.is_portable,
             }),
             Some(_) => parser.fail("'.' or '['; write a name with other characters as [\"name\"]"),
         }
@@ -65,7 +65,7 @@ struct PathParser<'a> {
     at: usize,
     /// Number of open filters and parentheses.
     depth: usize,
-    is_plain: bool,
+    is_portable: bool,
 }
 
 impl<'a> PathParser<'a> {
@@ -82,7 +82,7 @@ impl<'a> PathParser<'a> {
 
     /// Parses what follows the dots.
     fn segment(&mut self, is_recursive: bool) -> Result<Segment<'a>> {
-        self.is_plain &= !is_recursive;
+        self.is_portable &= !is_recursive;
         let selector = if self.take("*") {
             Selector::Wildcard
         } else if self.take("[") {
@@ -122,7 +122,7 @@ impl<'a> PathParser<'a> {
             },
         };
         let selector = self.list(",", one, Selector::Union)?;
-        self.is_plain &= !matches!(selector, Selector::Union(_));
+        self.is_portable &= !matches!(selector, Selector::Union(_));
         Ok(selector)
     }
 
@@ -222,14 +222,14 @@ impl<'a> PathParser<'a> {
         self.at += 1;
         let is_ordinary = |it| it != quote && it != b'\\';
         let first = self.take_while(is_ordinary);
-        self.is_plain &= !first.starts_with(' ') && !first.contains(['"', '\'']);
+        self.is_portable &= !first.starts_with(' ') && !first.contains(['"', '\'']);
         let mut string = token::escape(first);
         while self.rest().first() != Some(&quote) {
             if !matches!(self.rest(), [b'\\', next, ..] if !is_ordinary(*next)) {
                 return self.fail("the closing quote; a backslash escapes only that and itself");
             }
             let start = self.at + 1;
-            (self.at, self.is_plain) = (start + 1, false);
+            (self.at, self.is_portable) = (start + 1, false);
             self.take_while(is_ordinary);
             string
                 .to_mut()

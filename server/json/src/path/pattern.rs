@@ -5,8 +5,11 @@ use std::cell::RefCell;
 
 use regex_automata::nfa::thompson::pikevm::{Cache, PikeVM};
 use regex_automata::nfa::thompson::{NFA, WhichCaptures};
-use regex_syntax::hir::{Class, Hir, HirKind};
+use regex_syntax::ast::parse::ParserBuilder;
+use regex_syntax::hir::translate::Translator;
+use regex_syntax::hir::{Class, Hir, HirKind, Look};
 
+use super::case_folding;
 use crate::error::Result;
 use crate::work::Work;
 
@@ -16,8 +19,6 @@ const NESTING_MAX: u32 = 32;
 const COMPILE_BASE: usize = 4000;
 /// For each byte of an expression; two bytes can stand for a class of hundreds of ranges.
 const PARSE_BYTE: usize = 1000;
-/// For finding the other case of the characters in a class that may span most of Unicode.
-const FOLD_CLASS: usize = 2_000_000;
 const COMPILE_RANGE: usize = 200;
 const MATCH_BYTE: usize = 16;
 
@@ -51,30 +52,22 @@ impl Pattern {
     fn compile(source: &[u8], work: &Work) -> Result<Self> {
         work.spend(COMPILE_BASE + source.len().saturating_mul(PARSE_BYTE))?;
         let text = String::from_utf8_lossy(source);
-        if text.split("(?").skip(1).any(|it| !it.starts_with(':')) {
-            let is_wide = |pair: &&[u8]| match pair {
-                [b'\\', letter] => b"DPSUWpux".contains(letter),
-                _ => matches!(pair, [b'-', 0xe0..=0xff] | [b':', b'^']),
-            };
-            work.spend(
-                source
-                    .windows(2)
-                    .filter(is_wide)
-                    .count()
-                    .saturating_mul(FOLD_CLASS),
-            )?;
-        }
         let mut pattern = Self {
             source: source.to_vec(),
             machine: None,
             width: 0,
         };
-        let mut parser = regex_syntax::ParserBuilder::new()
+        let Ok(syntax) = ParserBuilder::new()
             .nest_limit(NESTING_MAX)
-            .build();
-        if let Ok(tree) = parser.parse(&text) {
+            .build()
+            .parse(&text)
+        else {
+            return Ok(pattern);
+        };
+        work.spend(case_folding::cost(&syntax))?;
+        if let Ok(tree) = Translator::new().translate(&text, &syntax) {
             work.spend(size(&tree, range_count).saturating_mul(COMPILE_RANGE))?;
-            pattern.width = size(&tree, |_| 1);
+            pattern.width = width(&tree);
             pattern.machine = build(&tree);
         }
         Ok(pattern)
@@ -90,6 +83,27 @@ fn build(tree: &Hir) -> Option<(PikeVM, Cache)> {
     let machine = PikeVM::new_from_nfa(automaton).ok()?;
     let cache = machine.create_cache();
     Some((machine, cache))
+}
+
+/// Behind `^` there is one way to match, up to the end of the first repetition of variable length.
+fn width(tree: &Hir) -> usize {
+    let mut is_one_way = tree.properties().look_set_prefix().contains(Look::Start);
+    let HirKind::Concat(parts) = tree.kind() else {
+        return size(tree, |_| 1);
+    };
+    let is_single = |it: &Hir| it.kind().subs().is_empty();
+    let widths = parts.iter().map(|part| match part.kind() {
+        _ if is_one_way && is_single(part) => usize::from(matches!(part.kind(), HirKind::Look(_))),
+        HirKind::Repetition(it) if is_one_way && is_single(&it.sub) => {
+            is_one_way = it.max == Some(it.min);
+            1
+        }
+        _ => {
+            is_one_way = false;
+            size(part, |_| 1)
+        }
+    });
+    widths.fold(1, usize::saturating_add)
 }
 
 /// The size of an expression with its counted repetitions written out.

@@ -2,6 +2,7 @@
 
 use smallvec::smallvec;
 
+use super::filter::FilterRoot;
 use super::{Matches, Segment, Selector};
 use crate::error::{JsonError, Result};
 use crate::limits::MATCHES_MAX;
@@ -11,7 +12,7 @@ use crate::work::STEP;
 /// In the filters of the segments, `$` stands for `root`.
 pub(super) fn select(segments: &[Segment<'_>], root: Node<'_>) -> Result<Matches> {
     let mut selection = Selection {
-        root,
+        root: FilterRoot::new(root),
         found: smallvec![root.place()],
     };
     for segment in segments {
@@ -27,7 +28,7 @@ pub(super) fn select(segments: &[Segment<'_>], root: Node<'_>) -> Result<Matches
 }
 
 struct Selection<'a> {
-    root: Node<'a>,
+    root: FilterRoot<'a>,
     found: Matches,
 }
 
@@ -54,7 +55,7 @@ impl<'a> Selection<'a> {
             Selector::Union(all) => all.iter().try_for_each(|it| self.apply(it, node)),
             Selector::Wildcard => self.add(node.children()),
             Selector::Filter(filter) => node.children().try_for_each(|child| {
-                let holds = filter.holds(child, self.root)?;
+                let holds = filter.holds(child, &self.root)?;
                 self.add(holds.then_some(child))
             }),
             _ if node.kind() != Kind::Array => Ok(()),

@@ -32,6 +32,9 @@ pub struct Counters {
     pub evicted: Cell<u64>,
     /// Number of changes to the keyspace.
     pub changes: Cell<u64>,
+    /// The work of the last command that counts its own, for the script that has called it. It is no
+    /// sum, since a read may run twice on one replica.
+    pub work: Cell<u64>,
     /// Changes of keys, for notifications and client-side caching.
     pub key_changes: KeyChanges,
     /// Commands for Redis replicas, if they are recorded.

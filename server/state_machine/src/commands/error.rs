@@ -55,6 +55,11 @@ pub enum CommandError {
          writes just before it. Nothing was done; write less at once, or raise maxmemory"
     )]
     NoRoom,
+    /// The same for the later items of a request to a sketch.
+    #[error(
+        "OOM the value cannot grow within 'maxmemory'. The first items of the request are added"
+    )]
+    NoRoomForRest,
     /// The command might add to a prefix that is over the limit which the text names. Nothing was done.
     #[error("OOM command not allowed when used memory > {0}")]
     Full(Box<str>),

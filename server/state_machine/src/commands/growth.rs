@@ -10,7 +10,7 @@
 
 use super::CommandRef;
 use super::cross_group::handles_locks;
-use super::{CommandError, Group, Outcome, WriteContext, find, sketch};
+use super::{CommandError, Outcome, WriteContext, find, json, sketch};
 
 /// The commands that claim, beside those of scripts, sketches and JSON. A leader lets only one entry
 /// with any of them be in flight, since each entry's budget is all the memory that is free.
@@ -63,10 +63,7 @@ impl MemoryBudget {
 #[must_use]
 pub fn may_claim(name: &str) -> bool {
     let claims = |it: CommandRef| {
-        it.runs_script()
-            || handles_locks(&it)
-            || sketch::may_claim(&it)
-            || it.group == Group::Json && it.is_write()
+        it.runs_script() || handles_locks(&it) || sketch::may_claim(&it) || json::may_claim(&it)
     };
     CLAIMING.contains(&name) || find(name.as_bytes()).is_some_and(claims)
 }

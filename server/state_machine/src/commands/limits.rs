@@ -164,6 +164,12 @@ pub(crate) fn run_bounded(
              alone or with the writes just before it. Nothing was done",
             limit_of(ctx.authority, name)
         ))),
+        (Err(CommandError::NoRoomForRest), Some((_, name))) => {
+            Err(CommandError::composed(format!(
+                "OOM the value cannot grow within {}. The first items of the request are added",
+                limit_of(ctx.authority, name)
+            )))
+        }
         (outcome, _) => outcome,
     }
 }

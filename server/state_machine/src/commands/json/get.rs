@@ -7,7 +7,7 @@ use bailiwick_json::{JsonError, Matches, Node, Path, Printer, Style, Work};
 use smallvec::SmallVec;
 
 use super::reply::{self, ReplyFormat};
-use super::{READS, document_of};
+use super::{READS, document_of, metered};
 use crate::commands::{Command, CommandError, FanOut, Handler, Keys, Outcome, ReadContext};
 
 pub(in crate::commands) static COMMANDS: &[Command] = &[
@@ -82,7 +82,7 @@ fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
     let Some(document) = document_of(ctx.get(args.arg(1)))? else {
         return reply::null(out);
     };
-    reply::read(document, out, |root, out| {
+    reply::read(ctx, document, out, |root, out| {
         match (format, &paths[..]) {
             (ReplyFormat::Text, [path]) => one_path(root, path, style, out)?,
             (ReplyFormat::Text, _) => several_paths(root, &paths, style, out)?,
@@ -103,24 +103,27 @@ fn get(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome 
 }
 
 fn mget(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (count, path) = (args.len() - 2, args.arg(args.len() - 1));
-    let (keys, work) = (args.iter().skip(1).take(count), Work::for_bytes(0));
-    reply::all_or_nothing(out, |out| {
-        out.array(count);
-        for key in keys {
-            let written = document_of(ctx.get(key)).ok().flatten().map(|document| {
-                work.grant(document.text_len());
-                work.spend(path.len())?;
-                one_path(Node::root(document, &work), path, Style::default(), out)
-            });
-            match written {
-                Some(Ok(())) => {}
-                Some(Err(error)) if error.is_limit() => return Err(error.into()),
-                _ => out.null(),
-            }
-        }
-        Ok(())
+    metered(ctx.counters, 0, |work| {
+        reply::all_or_nothing(out, |out| each_key(ctx, args, work, out))
     })
+}
+
+fn each_key(ctx: &ReadContext<'_>, args: Args<'_>, work: &Work, out: &mut Encoder<'_>) -> Outcome {
+    let (count, path) = (args.len() - 2, args.arg(args.len() - 1));
+    out.array(count);
+    for key in args.iter().skip(1).take(count) {
+        let written = document_of(ctx.get(key)).ok().flatten().map(|document| {
+            work.grant(document.text_len());
+            work.spend(path.len() * reply::ELEMENT_WORK)?;
+            one_path(Node::root(document, work), path, Style::default(), out)
+        });
+        match written {
+            Some(Ok(())) => {}
+            Some(Err(error)) if error.is_limit() => return Err(error.into()),
+            _ => out.null(),
+        }
+    }
+    Ok(())
 }
 
 fn one_path(

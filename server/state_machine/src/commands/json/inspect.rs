@@ -121,7 +121,7 @@ fn inspect(
             (misses.no_key)(out)
         };
     };
-    reply::read(document, out, |root, out| {
+    reply::read(ctx, document, out, |root, out| {
         let is_lenient = is_legacy && !misses.must_match;
         let mut matches = match Path::parse(path) {
             Err(_) if is_lenient => return reply::null(out),

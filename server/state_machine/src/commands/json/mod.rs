@@ -19,7 +19,9 @@ use bailiwick_keyspace::Entry;
 
 use super::context::held;
 use super::flags::{DENYOOM, LEVEL_7, READONLY, WRITE};
-use super::{Category, Command, CommandError, DEFAULT, Group, Keys, Outcome, WriteContext, parse};
+use super::{
+    Category, Command, CommandError, Counters, DEFAULT, Group, Keys, Outcome, WriteContext, parse,
+};
 
 const READS: Command = Command {
     flags: READONLY | LEVEL_7,
@@ -57,14 +59,27 @@ impl From<JsonError> for CommandError {
 
 /// Whether Redis makes the same document of a write that has succeeded here.
 pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> bool {
-    let is_plain = |path| Path::parse(path).is_ok_and(|it| it.is_plain());
+    let is_portable = |path| Path::parse(path).is_ok_and(|it| it.is_portable());
     match command.name {
-        "json.mset" => set::has_distinct_keys(args) && args.iter().skip(2).step_by(3).all(is_plain),
+        "json.mset" => {
+            set::has_distinct_keys(args) && args.iter().skip(2).step_by(3).all(is_portable)
+        }
         // Rounding differs between systems, and FORMAT is refused on a connection with RESP2.
         "json.numpowby" => false,
+        // Redis fails at the elements of an array of numbers.
+        "json.merge" | "json.clear"
+            if Path::parse(path_at(args, 2)).is_ok_and(|it| it.may_select_elements()) =>
+        {
+            false
+        }
         "json.arrpop" if parse::is_option(args, 2, "format") => false,
-        _ => is_plain(path_at(args, 2)),
+        _ => is_portable(path_at(args, 2)),
     }
+}
+
+/// Whether a command can add more to a document than its request carries.
+pub(super) fn may_claim(command: &Command) -> bool {
+    command.group == Group::Json && (command.may_grow() || command.name.starts_with("json.num"))
 }
 
 /// The argument at an index, or else the legacy path of the root.
@@ -97,14 +112,23 @@ fn document_of(entry: Option<&Entry>) -> Result<Option<DocumentRef<'_>>, Command
         .map_err(|_| WRONG_TYPE)
 }
 
+/// Gives a command its budget, and notes what it has used for a script that may have called it.
+#[inline]
+fn metered<R>(counters: &Counters, bytes: usize, run: impl FnOnce(&Work) -> R) -> R {
+    let work = Work::for_bytes(bytes);
+    let result = run(&work);
+    counters.work.set(work.spent());
+    result
+}
+
 /// The bytes that a request may add to documents: those that it carries, and what it can claim.
 #[derive(Clone, Copy)]
-struct Allowance {
+struct GrowthRoom {
     carried: usize,
     total: usize,
 }
 
-impl Allowance {
+impl GrowthRoom {
     fn of(ctx: &WriteContext<'_>, args: Args<'_>) -> Self {
         let carried = NUMBER_MAX_BYTES + args.iter().map(|it| it.len() + 1).sum::<usize>();
         let claimable = usize::try_from(*ctx.growth_left).unwrap_or(usize::MAX);
@@ -125,16 +149,18 @@ fn edit<R>(
     args: Args<'_>,
     change: impl FnOnce(&mut Editor<'_>) -> Result<R, JsonError>,
 ) -> Result<Option<R>, CommandError> {
-    let (allowance, mut added) = (Allowance::of(ctx, args), 0);
+    let (room, mut added) = (GrowthRoom::of(ctx, args), 0);
+    let counters = ctx.counters;
     let edited = ctx.edit(args.arg(1), |document: &mut Document| {
         let len = document.view().text_len();
-        let work = Work::for_bytes(len + allowance.carried);
-        let outcome = Editor::run(document, &work, allowance.total, change);
+        let outcome = metered(counters, len + room.carried, |work| {
+            Editor::run(document, work, room.total, change)
+        });
         added = document.view().text_len().saturating_sub(len);
         let has_changed = matches!(outcome, Ok((_, true)));
         (outcome.map(|it| it.0), has_changed.into())
     });
-    allowance.claim(ctx, added)?;
+    room.claim(ctx, added)?;
     Ok(edited.map_err(|_| WRONG_TYPE)?.transpose()?)
 }
 

@@ -3,7 +3,8 @@
 use bailiwick_frame::Encoder;
 use bailiwick_json::{DocumentRef, JsonError, Kind, Node, Number, Printer, Style, Work};
 
-use crate::commands::{CommandError, Outcome};
+use super::metered;
+use crate::commands::{CommandError, Outcome, ReadContext};
 
 /// The work of writing one value as a reply of its own, apart from its bytes.
 pub(super) const ELEMENT_WORK: usize = 16;
@@ -93,12 +94,14 @@ pub(super) fn text(
 
 /// Runs a read of a document, and takes back what it has written if it fails.
 pub(super) fn read(
+    ctx: &ReadContext<'_>,
     document: DocumentRef<'_>,
     out: &mut Encoder<'_>,
     write: impl FnOnce(Node<'_>, &mut Encoder<'_>) -> Outcome,
 ) -> Outcome {
-    let work = Work::for_bytes(document.text_len());
-    all_or_nothing(out, |out| write(Node::root(document, &work), out))
+    metered(ctx.counters, document.text_len(), |work| {
+        all_or_nothing(out, |out| write(Node::root(document, work), out))
+    })
 }
 
 pub(super) fn all_or_nothing(

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_json::{Condition, Document, Editor, Path, Text, Work};
 
-use super::{Allowance, GROWS, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, path_at, reply};
+use super::{
+    GROWS, GrowthRoom, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, metered, path_at, reply,
+};
 use crate::commands::key_change::class;
 use crate::commands::{Command, CommandError, Handler, Keys, Outcome, WriteContext, is_option};
 
@@ -123,7 +125,7 @@ fn set_root(
         return Err(NOT_AT_ROOT);
     }
     let document = Document::from(value);
-    Allowance::of(ctx, args).claim(ctx, document.view().text_len())?;
+    GrowthRoom::of(ctx, args).claim(ctx, document.view().text_len())?;
     store(ctx, args.arg(1), document)?;
     confirm(true, out)
 }
@@ -150,13 +152,18 @@ pub(super) fn has_distinct_keys(mset: Args<'_>) -> bool {
     mset.iter().skip(1).step_by(3).all(|key| seen.insert(key))
 }
 
-/// Works on clones, which share their chunks, and stores them when nothing can fail any more.
 fn mset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(CommandError::arity("json.mset"));
     }
-    let (allowance, mut added) = (Allowance::of(ctx, args), 0);
-    let work = Work::for_bytes(allowance.carried);
+    metered(ctx.counters, 0, |work| set_all(ctx, args, work))?;
+    confirm(true, out)
+}
+
+/// Works on clones, which share their chunks, and stores them when nothing can fail any more.
+fn set_all(ctx: &mut WriteContext<'_>, args: Args<'_>, work: &Work) -> Outcome {
+    let (room, mut added) = (GrowthRoom::of(ctx, args), 0);
+    work.grant(room.carried);
     let mut changed = BTreeMap::<&[u8], Document>::new();
     for at in (1..args.len()).step_by(3) {
         let [key, path, json] = [at, at + 1, at + 2].map(|it| args.arg(it));
@@ -170,7 +177,7 @@ fn mset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
         let draft = changed.remove(key);
         let was_changed = draft.is_some();
         let mut document = draft
-            .or_else(|| Some(stored?.to_document(&work)))
+            .or_else(|| Some(stored?.to_document(work)))
             .ok_or(NOT_AT_ROOT)?;
         let (len, path, value) = (
             document.view().text_len(),
@@ -181,24 +188,19 @@ fn mset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Ou
             work.grant(len);
         }
         let set = |it: &mut Editor<'_>| it.set(&path, &value, Condition::Always);
-        let (is_set, _) = Editor::run(
-            &mut document,
-            &work,
-            allowance.total.saturating_sub(added),
-            set,
-        )?;
+        let (is_set, _) = Editor::run(&mut document, work, room.total.saturating_sub(added), set)?;
         added += document.view().text_len().saturating_sub(len);
         if was_changed || is_set {
             changed.insert(key, document);
         }
     }
-    allowance.claim(ctx, added)?;
+    room.claim(ctx, added)?;
     for key in args.iter().skip(1).step_by(3) {
         if let Some(document) = changed.remove(key) {
             store(ctx, key, document)?;
         }
     }
-    confirm(true, out)
+    Ok(())
 }
 
 fn delete(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

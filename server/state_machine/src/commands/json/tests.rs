@@ -66,7 +66,7 @@ fn a_reply_that_is_too_much_work_is_one_error() {
     let mut fixture = Fixture::default();
     run(
         &mut fixture,
-        &format!("JSON.SET k $ '[[\"{}\"]]'", "x".repeat(100_000)),
+        &format!("JSON.SET k $ '[[\"{}\"]]'", "x".repeat(60_000)),
     );
     let path = format!("${0:?}{0:?}", [0; 30]).replace(' ', "");
     for command in ["GET", "MGET", "RESP"] {
@@ -84,6 +84,7 @@ fn writes_have_events_and_reach_redis_replicas_as_they_are_if_that_is_safe() {
         ("JSON.TOGGLE k $[0]", "", ""),
         ("JSON.FORGET k $[0]", "json.del", "JSON.FORGET"),
         ("JSON.DEL k $[0,0]", "json.del", "RESTORE"),
+        ("JSON.MERGE k $[0] 5", "json.merge", "RESTORE"),
         ("JSON.DEL k", "json.del del", "JSON.DEL"),
     ] {
         fixture.counters.effects.switch_on(true);
@@ -116,4 +117,20 @@ fn no_document_is_restored_while_members_may_lack_the_type() {
         check(&mut fixture, &[(&restore, reply)]);
     }
     check(&mut fixture, &[("JSON.GET copy", r#""[1.0]""#)]);
+}
+
+#[test]
+fn the_work_of_a_path_counts_as_steps_of_a_script() {
+    let mut fixture = Fixture::default();
+    run(
+        &mut fixture,
+        &format!("JSON.SET k $ {}{}", "[".repeat(40), "]".repeat(40)),
+    );
+    for command in ["GET", "DEL", "MGET", "TYPE"] {
+        let call = format!("redis.pcall('JSON.{command}', 'k', '$..*..*..*..*..*..*..x')");
+        check(
+            &mut fixture,
+            &[(&format!("EVAL \"{call} return os.clock() > 0.03\" 0"), "1")],
+        );
+    }
 }

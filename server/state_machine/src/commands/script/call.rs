@@ -239,6 +239,7 @@ fn run(running: &mut Running<'_, '_>) -> Result<(), Failure> {
     let mut request = std::mem::take(&mut running.request);
     let args = Args::new(&request.bytes, &request.ranges);
     let mut reply = std::mem::take(&mut request.reply);
+    take_work(&running.access);
     let outcome = execute(running, args, &mut reply);
     request.reply = reply;
     running.request = request;
@@ -248,10 +249,14 @@ fn run(running: &mut Running<'_, '_>) -> Result<(), Failure> {
         Err(Failure::End) => return Err(Failure::End),
     }
     let bytes = running.request.bytes.len() + running.request.reply.len();
-    match running.charge_call(bytes) {
+    match running.charge_call(bytes, take_work(&running.access)) {
         true => Ok(()),
         false => Err(Failure::End),
     }
+}
+
+fn take_work(access: &Access<'_, '_>) -> u64 {
+    access.counters().map_or(0, |it| it.work.take())
 }
 
 fn execute(
@@ -552,7 +557,9 @@ fn run_keyspace_command(
             (context.database, context.may_wait) = before;
             context.is_scripted = false;
             match &outcome {
-                Err(CommandError::NoRoom) => running.ended = Some(Ended::NoRoom),
+                Err(CommandError::NoRoom | CommandError::NoRoomForRest) => {
+                    running.ended = Some(Ended::NoRoom)
+                }
                 Err(CommandError::Full(prefix)) => {
                     running.ended = Some(Ended::Full(prefix.clone()))
                 }

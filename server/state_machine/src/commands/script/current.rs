@@ -26,7 +26,7 @@ pub(super) const MAX_STEPS: u64 = 600_000_000;
 
 /// Cost of calling a command, in addition to its bytes.
 const CALL_STEPS: u64 = 200;
-/// Bytes of arguments and replies per step.
+/// Bytes of arguments, replies and scanned documents per step.
 const BYTES_PER_STEP: u64 = 4;
 
 /// A script's access to the keyspace.
@@ -164,8 +164,8 @@ impl ScriptRequest {
 
 impl Running<'_, '_> {
     /// Charges for a command; false if that exceeds the limit.
-    pub(super) fn charge_call(&mut self, bytes: usize) -> bool {
-        self.charge(CALL_STEPS + bytes as u64 / BYTES_PER_STEP)
+    pub(super) fn charge_call(&mut self, bytes: usize, work: u64) -> bool {
+        self.charge(CALL_STEPS + (bytes as u64 + work) / BYTES_PER_STEP)
     }
 
     /// Counts steps and enforces the step limit of a Lua script; false if the script is to end.

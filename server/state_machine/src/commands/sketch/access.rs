@@ -32,9 +32,7 @@ pub(super) fn refused(refusal: Refusal, error: &'static str) -> CommandError {
 /// The error of a request that has changed its value, and so cannot say that nothing was done.
 pub(super) fn half_done(error: CommandError) -> CommandError {
     match error {
-        CommandError::NoRoom => CommandError::text(
-            "OOM the value cannot grow within 'maxmemory'. The first items of the request are added",
-        ),
+        CommandError::NoRoom => CommandError::NoRoomForRest,
         other => other,
     }
 }

@@ -158,3 +158,17 @@ fn reads_and_idle_writes_keep_value_and_version() {
         assert_eq!(entry(&fixture).version(), before.version(), "{requests}");
     }
 }
+
+#[test]
+fn a_request_that_is_half_done_says_so_and_undoes_its_script() {
+    let mut fixture = after("BF.RESERVE b 0.001 1 EXPANSION 30000");
+    fixture.growth_left = 1000;
+    let script = "EVAL \"redis.pcall('BF.MADD', 'b', 'x', 'y')\" 0";
+    for (line, words, count) in [
+        (script, "Nothing was done", "0"),
+        ("BF.MADD b x y", "first items", "1"),
+    ] {
+        assert!(run(&mut fixture, line).contains(words), "{line}");
+        check(&mut fixture, &[("BF.CARD b", count)]);
+    }
+}

@@ -158,8 +158,10 @@ fn every_row_parses_and_agrees_with_its_arity() {
             "{name}"
         );
         assert!(command.arity < 0 || most == Some(least), "{name}");
+        // Redis passes over further arguments of these.
+        let takes_more = command.name == "quit" || command.group == Group::Json;
         assert!(
-            command.arity > 0 || most != Some(least) || command.name == "quit",
+            command.arity > 0 || most != Some(least) || takes_more,
             "{name}"
         );
     }
