@@ -1,7 +1,7 @@
 //! Documents of two shapes: an array of records, and one object with many short members.
 //!
-//! Memory is the growth of the resident set. Speed is that of one connection with pipelines, which
-//! leave little of the network's cost to hide that of the commands.
+//! Speed is that of one connection with pipelines, which leave little
+//! of the network's cost to hide that of the commands.
 
 use std::time::Instant;
 
@@ -74,8 +74,15 @@ pub(super) fn memory(start: StartServer<'_>, total_bytes: usize) -> Result<Readi
                 admin.ask_all(&Vec::from_iter(batch))?;
             }
             let grown = settled_resident_bytes(server.pid())?.saturating_sub(empty);
+            let (text, _) = shape.document(bytes);
+            admin.ask_all(&[request(&["JSON.SET", "document", "$", &text])])?;
+            let usage: f64 = admin.ask(&["MEMORY", "USAGE", "document"])?.parse()?;
             readings.push((
-                format!("{shape:?} from {bytes} B: memory by text"),
+                format!("{shape:?} of {bytes} B: MEMORY USAGE by text"),
+                usage / text.len() as f64,
+            ));
+            readings.push((
+                "  resident set by text".to_owned(),
                 grown as f64 / sent as f64,
             ));
         }
