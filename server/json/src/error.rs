@@ -42,7 +42,7 @@ pub enum JsonError {
     TooLarge,
     #[error(
         "ERR the path takes too much work on this document; select less at once, with fewer \
-         '..', wildcards and filters, or with a smaller regular expression"
+         '..', wildcards and filters, or use a smaller value or regular expression"
     )]
     TooMuchWork,
     /// The document would grow by more than the caller allows.

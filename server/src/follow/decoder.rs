@@ -17,6 +17,8 @@ pub(super) struct Shard {
     pub(super) slots: Vec<u8>,
     /// True if functions come from another master. In a Redis Cluster, each has all of them.
     pub(super) skips_functions: bool,
+    /// True until an upgrade is finished, since members may lack JSON and sketches.
+    pub(super) skips_module_types: bool,
 }
 
 /// Commands and messages.

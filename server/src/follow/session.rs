@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bailiwick_cluster::cluster_file::Address;
 use bailiwick_frame::reply::Resp2Frame;
+use bailiwick_replication::Level;
 use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -165,10 +166,14 @@ impl MasterSession<'_> {
     /// Tells the master what this replica can do. Masters that do not know an option, or do not
     /// permit INFO, answer with an error, which does no harm.
     fn introduce(&self, link: &mut MasterLink<'_>) -> Result<()> {
-        if let Resp2Frame::BulkString(info) = link.call(&[b"INFO", b"server"])?
-            && String::from_utf8_lossy(&info).contains(self.host.run_id())
-        {
-            return fail(OWN_ADDRESS);
+        if let Resp2Frame::BulkString(info) = link.call(&[b"INFO", b"server"])? {
+            let info = String::from_utf8_lossy(&info);
+            if info.contains(self.host.run_id()) {
+                return fail(OWN_ADDRESS);
+            }
+            if info.contains("redis_version:8") {
+                warn_of_filter_settings(link)?;
+            }
         }
         link.call(&[
             b"REPLCONF",
@@ -328,12 +333,32 @@ impl MasterSession<'_> {
         Shard {
             slots: self.master().slots,
             skips_functions: self.index > 0,
+            skips_module_types: self.host.core().lasting_level() < Level::V7,
         }
     }
 
     fn status(&self) -> MappedMutexGuard<'_, MasterStatus> {
         MutexGuard::map(self.task.masters.lock(), |all| &mut all[self.index])
     }
+}
+
+/// A filter that the stream creates by its first item has the default size here, whatever it has there.
+fn warn_of_filter_settings(link: &mut MasterLink<'_>) -> Result<()> {
+    let Resp2Frame::Array(words) = link.call(&[b"CONFIG", b"GET", b"bf-*", b"cf-*"])? else {
+        return Ok(());
+    };
+    for pair in words.chunks(2) {
+        if let [Resp2Frame::BulkString(name), Resp2Frame::BulkString(value)] = pair
+            && let Some((row, _)) = crate::config::find(&String::from_utf8_lossy(name))
+            && row.default.as_bytes() != value
+        {
+            tracing::warn!(
+                setting = row.name,
+                "the master's setting has no effect here; create new filters with BF.RESERVE or CF.RESERVE"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Reports the offset for `WAIT`, and that for `WAITAOF`, which masters before 7.2 ignore.

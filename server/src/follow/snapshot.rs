@@ -113,7 +113,7 @@ impl SnapshotLoader {
                 self.database = usize::try_from(database).unwrap_or(usize::MAX)
             }
             Item::ExpireAt(at_ms) => self.expires_at_ms = Some(at_ms),
-            Item::Entry { key, kind, value } => self.restore(&key, kind, value),
+            Item::Entry { key, kind, value } => self.restore(&key, kind, value, shard),
             Item::Function(code) if !shard.skips_functions => {
                 put_command(
                     &mut self.batch,
@@ -134,11 +134,14 @@ impl SnapshotLoader {
         }
     }
 
-    fn restore(&mut self, key: &[u8], kind: u8, value: &[u8]) {
+    fn restore(&mut self, key: &[u8], kind: u8, value: &[u8], shard: &Shard) {
         let expires_at_ms = self.expires_at_ms.take();
         if let Ok(Converted::OfModule(name)) = keep(kind, value, 0) {
             self.skip(&shown_key(key), &name);
             return;
+        }
+        if shard.skips_module_types && kind == rdb::MODULE_TYPE {
+            return self.skip(&shown_key(key), "one that needs CLUSTER UPGRADE FINISH");
         }
         self.dump.clear();
         self.dump.push(kind);

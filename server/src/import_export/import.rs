@@ -300,7 +300,11 @@ impl Import<'_> {
         } else {
             &mut self.tally.refused
         };
-        complain(&mut self.progress, count, &format!("{what}: {reply}"));
+        let hint = match reply.contains("Bad data format") {
+            true => " (JSON documents and sketches get this until CLUSTER UPGRADE FINISH)",
+            false => "",
+        };
+        complain(&mut self.progress, count, &format!("{what}: {reply}{hint}"));
         Ok(())
     }
 

@@ -67,6 +67,9 @@ pub const WRITE_VERSION: u16 = 10;
 /// The type that [`stream::put`] writes.
 pub const STREAM_TYPE: u8 = kind::STREAM_2;
 
+/// The type of all values of modules.
+pub const MODULE_TYPE: u8 = kind::MODULE_2;
+
 /// Size of the version and checksum after a dumped value.
 const FOOTER_BYTES: usize = 10;
 

@@ -9,6 +9,7 @@ use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_keyspace::{LOOK_AHEAD, rdb};
 use bytes::Bytes;
 
+use super::levels::known_at;
 use super::{
     Command, CommandError, DEFAULT, Flag, Group, Handler, Keys, Outcome, ReadContext, WriteContext,
     effects, events, is_option, lookup_logged, not_served_of, parse,
@@ -162,7 +163,7 @@ fn run_batch(
                 .prefetch(keys.filter(|(database, _)| *database < databases));
         }
         done += 1;
-        let found = lookup_logged(next.args);
+        let found = lookup_logged(next.args).and_then(|it| known_at(ctx.level, it));
         if found
             .as_ref()
             .is_ok_and(|command| must_wait(ctx, command, next.args))

@@ -5,7 +5,7 @@ use bailiwick_replication::Level;
 
 use super::categories::is_module_category;
 use super::registry::find;
-use super::{Command, DEFAULT, Flag, Handler, Outcome, WriteContext};
+use super::{Command, CommandError, CommandRef, DEFAULT, Flag, Handler, Outcome, WriteContext};
 
 /// What an operator is told when something is refused because of the level.
 pub const FINISH_UPGRADE: &str = "upgrade all nodes, and run CLUSTER UPGRADE FINISH";
@@ -24,6 +24,17 @@ pub(super) static COMMANDS: &[Command] = &[
 fn level(_: &mut WriteContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     out.ok();
     Ok(())
+}
+
+/// Refuses a command within another's arguments, which no leader has examined, if members of this level
+/// would.
+pub(super) fn known_at(level: Level, command: CommandRef) -> Result<CommandRef, CommandError> {
+    match command.since() <= level {
+        true => Ok(command),
+        false => Err(CommandError::composed(format!(
+            "ERR not all members may know this command; {FINISH_UPGRADE}"
+        ))),
+    }
 }
 
 /// Whether builds of this level do not know a command or its subcommand. Subcommands have the flag

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_json::{Condition, Document, Editor, Path, Text, Work};
+use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Text, Work};
 
 use super::{
     GROWS, GrowthRoom, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, metered, path_at, reply,
@@ -174,25 +174,39 @@ fn set_all(ctx: &mut WriteContext<'_>, args: Args<'_>, work: &Work) -> Outcome {
             changed.insert(key, document);
             continue;
         }
-        let draft = changed.remove(key);
-        let was_changed = draft.is_some();
-        let mut document = draft
-            .or_else(|| Some(stored?.to_document(work)))
-            .ok_or(NOT_AT_ROOT)?;
-        let (len, path, value) = (
-            document.view().text_len(),
-            Path::parse(path)?,
-            Text::parse(json)?,
-        );
-        if !was_changed {
-            work.grant(len);
-        }
-        let set = |it: &mut Editor<'_>| it.set(&path, &value, Condition::Always);
-        let (is_set, _) = Editor::run(&mut document, work, room.total.saturating_sub(added), set)?;
-        added += document.view().text_len().saturating_sub(len);
-        if was_changed || is_set {
+        let stored = stored.ok_or(NOT_AT_ROOT)?;
+        let (path, value) = (Path::parse(path)?, Text::parse(json)?);
+        let growth_bytes = room.total.saturating_sub(added);
+        let set = |document: &mut Document, condition| {
+            let len = document.view().text_len();
+            let (is_set, _) = Editor::run(document, work, growth_bytes, |it| {
+                it.set(&path, &value, condition)
+            })?;
+            Ok::<_, JsonError>(is_set.then(|| document.view().text_len().saturating_sub(len)))
+        };
+        // As in Redis, a path is judged by the document from before the command.
+        work.grant(stored.text_len());
+        let mut document = stored.to_document(work);
+        let Some(grown) = set(&mut document, Condition::Always)? else {
+            continue;
+        };
+        let Some(draft) = changed.get_mut(key) else {
             changed.insert(key, document);
-        }
+            added += grown;
+            continue;
+        };
+        let was_absent = path.select(Node::root(stored, work))?.is_empty();
+        added += match set(
+            draft,
+            if was_absent {
+                Condition::IfAbsent
+            } else {
+                Condition::IfPresent
+            },
+        ) {
+            Err(error) if error.is_limit() => return Err(error.into()),
+            outcome => outcome.ok().flatten().unwrap_or(0),
+        };
     }
     room.claim(ctx, added)?;
     for key in args.iter().skip(1).step_by(3) {

@@ -5,6 +5,7 @@ use bailiwick_replication::Level;
 
 use crate::commands::testing::{Fixture, check, run};
 use crate::commands::{CommandError, events};
+use crate::upstream::put_command;
 
 #[test]
 fn replies_are_those_of_redis() {
@@ -30,7 +31,9 @@ fn members_keep_their_order_and_a_refused_write_changes_nothing() {
             ("JSON.OBJKEYS k", r#"["b" "c"]"#),
             ("JSON.NUMINCRBY k $.* 1", "-ERR numeric overflow"),
             ("JSON.GET k c", r#""3""#),
-            ("JSON.MSET new $ {} new $.a [] new $.b 1", "+OK"),
+            ("JSON.SET new $ {}", "+OK"),
+            // As in Redis, the last path leads nowhere in the old document.
+            ("JSON.MSET new $.a {} new $.b 1 new $.a.c 2", "+OK"),
             ("JSON.DEBUG MEMORY new $.*", "[2 1]"),
         ],
     );
@@ -132,5 +135,22 @@ fn the_work_of_a_path_counts_as_steps_of_a_script() {
             &mut fixture,
             &[(&format!("EVAL \"{call} return os.clock() > 0.03\" 0"), "1")],
         );
+    }
+}
+
+#[test]
+fn a_followed_master_makes_no_key_that_members_may_not_know() {
+    let mut batch = Vec::new();
+    put_command(&mut batch, 0, [&b"JSON.SET"[..], b"document", b"$", b"1"]);
+    put_command(&mut batch, 0, [&b"BF.ADD"[..], b"filter", b"x"]);
+    let batch: String = batch.iter().map(|it| format!("\\x{it:02x}")).collect();
+    for (level, keys, failed) in [(Level::V6, "0", 2), (Level::V7, "2", 0)] {
+        let mut fixture = Fixture {
+            level,
+            ..Fixture::default()
+        };
+        run(&mut fixture, &format!(r#"_FOLLOW 0 1 "\x00" "" "{batch}""#));
+        assert_eq!(fixture.upstream.receipt.failed, failed);
+        check(&mut fixture, &[("EXISTS document filter", keys)]);
     }
 }
