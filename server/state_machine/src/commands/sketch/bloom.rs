@@ -4,6 +4,7 @@ use bailiwick_frame::{Args, Encoder};
 use bailiwick_sketch::{Bloom, BloomOptions, Refusal};
 
 use super::access::{build, create, edit_or_store, found, half_done, limit_error};
+use super::work::{self, afford};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, bloom_options, chunks, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
@@ -66,7 +67,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K) for K hash functions",
         summary: "Tells whether an item may be in a Bloom filter.",
         syntax: "key item",
-        handler: Handler::Read(exists),
+        handler: Handler::Read(exists::<false>),
         ..READING
     },
     Command {
@@ -75,7 +76,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Tells for each item whether it may be in a Bloom filter.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(mexists),
+        handler: Handler::Read(exists::<true>),
         ..READING
     },
     Command {
@@ -170,6 +171,8 @@ fn add_all(
         (None, Some(options)) => Some(build(ctx, NOT_CREATED, |room| Bloom::new(options, room))?),
         (None, None) => return Err(NO_FILTER),
     };
+    let filter = new.as_ref().or(found(ctx.peek(key))?);
+    afford(ctx.counters, items, filter.map_or(0, work::of_bloom))?;
     let mut additions = Vec::with_capacity(items.len());
     let limit = edit_or_store(ctx, key, new, |filter, room| {
         let mut limit = None;
@@ -211,18 +214,21 @@ fn error_text(refusal: Refusal) -> &'static str {
     }
 }
 
-fn exists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+fn exists<const IS_LIST: bool>(
+    ctx: &ReadContext<'_>,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     // In Redis, a key of another type holds no items.
     let filter = found::<Bloom>(ctx.get(args.arg(1))).unwrap_or(None);
+    afford(ctx.counters, args.from(2), filter.map_or(0, work::of_bloom))?;
+    if IS_LIST {
+        out.array(args.len() - 2);
+    }
     for item in args.iter().skip(2) {
         out.boolean(filter.is_some_and(|it| it.contains(item)));
     }
     Ok(())
-}
-
-fn mexists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    out.array(args.len() - 2);
-    exists(ctx, args, out)
 }
 
 fn card(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

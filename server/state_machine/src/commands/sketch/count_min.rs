@@ -2,12 +2,13 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Entry;
-use bailiwick_sketch::{CountMin, Grid, Room};
+use bailiwick_sketch::{CountMin, Grid, Room, Stored};
 
 use super::access::{create, edit, found, refused};
 use super::arguments::{
     ensure, ensure_arity, find_option, integer, integer_within, probability, within,
 };
+use super::work::{self, afford};
 use super::{MERGED_KEYS, ROW, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
@@ -115,7 +116,8 @@ fn initbyprob(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>)
 
 fn incrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     ensure_arity(args, args.len().is_multiple_of(2))?;
-    existing(ctx.peek(args.arg(1)))?;
+    let (grid, words) = (existing(ctx.peek(args.arg(1)))?.grid(), args.from(2));
+    afford(ctx.counters, words, work::of_grid(grid, words))?;
     let mut pairs = Vec::with_capacity(args.len() / 2);
     for at in (2..args.len()).step_by(2) {
         let number = integer(args.arg(at + 1), "CMS: Cannot parse number")?;
@@ -135,8 +137,12 @@ fn incrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 }
 
 fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let count = source_count(args)?;
     let grid = existing(ctx.peek(args.arg(1)))?.grid();
-    let sources = weighted_sources(ctx, args, grid)?;
+    let sources = weighted_sources(ctx, args, count, grid)?;
+    ctx.counters
+        .work
+        .set(sources.iter().map(|it| it.0.array_bytes() as u64).sum());
     // The sum is built beside the destination, which an overflow must leave as it is.
     // It needs room, but gives as much back.
     let sum = CountMin::sum(grid, &sources, &mut Room::new(*ctx.growth_left))
@@ -149,11 +155,8 @@ fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     Ok(())
 }
 
-fn weighted_sources<'a>(
-    ctx: &'a WriteContext<'_>,
-    args: Args<'_>,
-    grid: Grid,
-) -> Result<Vec<(&'a CountMin, i64)>, CommandError> {
+/// With a wrong number the request has no keys, so none may be looked at before.
+fn source_count(args: Args<'_>) -> Result<usize, CommandError> {
     let count = integer(args.arg(2), "CMS: invalid numkeys")?;
     let count: usize = within(count, 1.., "CMS: Number of keys must be positive")?;
     let rest = args.from(3);
@@ -164,6 +167,16 @@ fn weighted_sources<'a>(
             "CMS: wrong number of keys/weights",
         )?,
     }
+    Ok(count)
+}
+
+fn weighted_sources<'a>(
+    ctx: &'a WriteContext<'_>,
+    args: Args<'_>,
+    count: usize,
+    grid: Grid,
+) -> Result<Vec<(&'a CountMin, i64)>, CommandError> {
+    let rest = args.from(3);
     let weighted = |nth| {
         let weight = rest.get(count + 1 + nth);
         let weight = weight.map_or(Ok(1), |it| integer(it, "CMS: invalid weight value"))?;
@@ -176,6 +189,11 @@ fn weighted_sources<'a>(
 
 fn query(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let sketch = existing(ctx.get(args.arg(1)))?;
+    afford(
+        ctx.counters,
+        args.from(2),
+        work::of_grid(sketch.grid(), args.from(2)),
+    )?;
     out.array(args.len() - 2);
     for item in args.iter().skip(2) {
         out.integer(sketch.count(item).into());

@@ -7,6 +7,7 @@ use bailiwick_sketch::{Cuckoo, CuckooOptions, Stored};
 use super::access::{build, create, edit, edit_or_store, found, half_done, limit_error};
 use super::arguments::ensure;
 use super::cuckoo_options::{self, DEFAULT_CAPACITY};
+use super::work::{self, afford};
 use super::{FILTER_EXISTS, NO_FILTER, ROW, chunks, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
@@ -101,7 +102,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T) for T tables",
         summary: "Tells whether an item may be in a cuckoo filter.",
         syntax: "key item",
-        handler: Handler::Read(exists),
+        handler: Handler::Read(exists::<false>),
         ..READING
     },
     Command {
@@ -110,7 +111,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         complexity: "O(T*N) for T tables and N items",
         summary: "Tells for each item whether it may be in a cuckoo filter.",
         syntax: "key item [item ...]",
-        handler: Handler::Read(mexists),
+        handler: Handler::Read(exists::<true>),
         ..READING
     },
     Command {
@@ -221,6 +222,12 @@ fn add_all<const ONLY_NEW: bool>(
         })?),
         (None, None) => return Err(NO_FILTER),
     };
+    let filter = new.as_ref().or(filter_of(ctx.peek(key)));
+    afford(
+        ctx.counters,
+        items,
+        filter.map_or(0, |it| work::of_cuckoo_addition(it, items.len())),
+    )?;
     edit_or_store(ctx, key, new, |filter, room| {
         let before = filter.items();
         let add = |item| {
@@ -255,24 +262,35 @@ fn compact(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         filter_of(ctx.peek(key)).is_some(),
         "Cuckoo filter was not found",
     )?;
+    let counters = ctx.counters;
     edit(ctx, key, |filter: &mut Cuckoo, _| {
+        counters
+            .work
+            .set(filter.array_bytes() as u64 * filter.arrays().len() as u64);
         (filter.compact(true), true)
     })?;
     out.ok();
     Ok(())
 }
 
-fn exists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+fn exists<const IS_LIST: bool>(
+    ctx: &ReadContext<'_>,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     let filter = filter_of(ctx.get(args.arg(1)));
+    afford(
+        ctx.counters,
+        args.from(2),
+        filter.map_or(0, work::of_cuckoo),
+    )?;
+    if IS_LIST {
+        out.array(args.len() - 2);
+    }
     for item in args.iter().skip(2) {
         out.boolean(filter.is_some_and(|it| it.contains(item)));
     }
     Ok(())
-}
-
-fn mexists(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    out.array(args.len() - 2);
-    exists(ctx, args, out)
 }
 
 fn count(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -5,7 +5,8 @@ use bailiwick_sketch::{Distribution, TDigest};
 
 use super::arguments::{each, ensure, float, integer, within};
 use super::t_digest::existing;
-use crate::commands::{Outcome, ReadContext};
+use super::work;
+use crate::commands::{CommandError, Outcome, ReadContext};
 
 /// The rank of any value if there are no observations.
 const NO_RANK: i64 = -2;
@@ -21,7 +22,7 @@ pub(super) fn max(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
 }
 
 pub(super) fn quantile(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let digest = existing(ctx.get(args.arg(1)))?;
+    let digest = to_estimate_from(ctx, args)?;
     let fractions = each(args, |arg| {
         let fraction = float(arg, "ERR T-Digest: error parsing quantile")?;
         ensure(
@@ -35,7 +36,7 @@ pub(super) fn quantile(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<
 }
 
 pub(super) fn cdf(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let digest = existing(ctx.get(args.arg(1)))?;
+    let digest = to_estimate_from(ctx, args)?;
     let values = each(args, |arg| float(arg, "ERR T-Digest: error parsing cdf"))?;
     write_estimates(digest, values, Distribution::fraction_below, out);
     Ok(())
@@ -46,7 +47,7 @@ pub(super) fn rank<const IS_REVERSE: bool>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let digest = existing(ctx.get(args.arg(1)))?;
+    let digest = to_estimate_from(ctx, args)?;
     let values = each(args, |arg| float(arg, "ERR T-Digest: error parsing value"))?;
     let distribution = digest.distribution();
     out.array(values.len());
@@ -65,7 +66,7 @@ pub(super) fn by_rank<const IS_REVERSE: bool>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let digest = existing(ctx.get(args.arg(1)))?;
+    let digest = to_estimate_from(ctx, args)?;
     let ranks = each(args, |arg| {
         let rank = integer(arg, "ERR T-Digest: error parsing rank")?;
         within(rank, .., "ERR T-Digest: rank needs to be non negative")
@@ -82,7 +83,7 @@ pub(super) fn trimmed_mean(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let digest = existing(ctx.get(args.arg(1)))?;
+    let digest = to_estimate_from(ctx, args)?;
     let low = float(
         args.arg(2),
         "ERR T-Digest: error parsing low_cut_percentile",
@@ -102,6 +103,13 @@ pub(super) fn trimmed_mean(
     let distribution = digest.distribution();
     out.double(distribution.map_or(f64::NAN, |it| it.trimmed_mean(low, high)));
     Ok(())
+}
+
+fn to_estimate_from<'a>(
+    ctx: &ReadContext<'a>,
+    args: Args<'_>,
+) -> Result<&'a TDigest, CommandError> {
+    existing(ctx.get(args.arg(1))).inspect(|it| ctx.counters.work.set(work::of_t_digest(it)))
 }
 
 fn write_estimates<T>(

@@ -19,6 +19,7 @@ pub(super) mod t_digest;
 #[cfg(test)]
 mod tests;
 pub(super) mod top_k;
+mod work;
 
 use super::{Command, CommandError, DEFAULT, Group, Keys};
 

@@ -6,6 +6,7 @@ use bailiwick_sketch::{Room, Sketch, TDigest};
 
 use super::access::{self, edit, found, refused};
 use super::arguments::{each, ensure, ensure_arity, find_option, float, integer, within};
+use super::work;
 use super::{MERGED_KEYS, ROW, estimates, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
@@ -206,7 +207,6 @@ fn reset(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
 }
 
 fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let destination = found::<TDigest>(ctx.peek(args.arg(1)))?;
     let count = integer(args.arg(2), "ERR T-Digest: error parsing numkeys")?;
     let count: usize = within(
         count,
@@ -214,6 +214,8 @@ fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         "ERR T-Digest: numkeys needs to be a positive integer",
     )?;
     ensure_arity(args, count <= args.len() - 3)?;
+    // Only now is it certain that the request has keys.
+    let destination = found::<TDigest>(ctx.peek(args.arg(1)))?;
     let (wanted, overrides) = merge_options(args, 3 + count)?;
 
     let kept = destination.filter(|_| !overrides);
@@ -221,6 +223,9 @@ fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     for key in args.iter().skip(3).take(count) {
         sources.push(existing(ctx.get(key))?);
     }
+    ctx.counters
+        .work
+        .set(sources.iter().map(|it| 2 * work::of_t_digest(it)).sum());
     let highest = sources.iter().map(|it| it.compression()).fold(0, u64::max);
     let compression = wanted.unwrap_or(kept.map_or(highest, TDigest::compression));
     let mut room = Room::new(*ctx.growth_left);

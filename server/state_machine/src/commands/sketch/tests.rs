@@ -172,3 +172,45 @@ fn a_request_that_is_half_done_says_so_and_undoes_its_script() {
         check(&mut fixture, &[("BF.CARD b", count)]);
     }
 }
+
+#[test]
+fn many_items_are_refused_only_with_extreme_parameters() {
+    let items: String = (0..3000).map(|it| format!(" {it} 99999")).collect();
+    for (ordinary, extreme, request) in [
+        (
+            "CF.RESERVE k 9000",
+            " BUCKETSIZE 255 MAXITERATIONS 65535",
+            "CF.INSERT k ITEMS",
+        ),
+        ("TOPK.RESERVE k 1", " 1 1024 0.9999999", "TOPK.INCRBY k"),
+        ("TOPK.RESERVE k 10", "0000", "TOPK.QUERY k"),
+    ] {
+        let reply = |setup: &str| run(&mut after(setup), &format!("{request}{items}"));
+        assert!(reply(ordinary).starts_with('['), "{request}");
+        assert!(
+            reply(&format!("{ordinary}{extreme}")).starts_with("-ERR too much work"),
+            "{request}"
+        );
+    }
+}
+
+#[test]
+fn a_merge_counts_as_steps_and_looks_at_no_key_that_it_has_not_declared() {
+    check(
+        &mut after("CMS.INITBYDIM k 2000000 1"),
+        &[
+            (
+                "EVAL \"redis.call('CMS.MERGE', 'k', 1, 'k') return os.clock() > 0.01\" 0",
+                "1",
+            ),
+            (
+                "CMS.MERGE none 0 k",
+                "-CMS: Number of keys must be positive",
+            ),
+            (
+                "TDIGEST.MERGE k x k",
+                "-ERR T-Digest: error parsing numkeys",
+            ),
+        ],
+    );
+}

@@ -6,6 +6,7 @@ use bailiwick_sketch::{Grid, TopK};
 
 use super::access::{create, edit, found, half_done, refused};
 use super::arguments::{ensure, ensure_arity, float, integer_within};
+use super::work::{self, afford};
 use super::{ROW, info};
 use crate::commands::context::next_random;
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
@@ -124,7 +125,7 @@ fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 }
 
 fn add(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let expelled = add_all(ctx, args.arg(1), args.iter().skip(2).map(|item| (item, 1)))?;
+    let expelled = add_all(ctx, args, args.iter().skip(2).map(|item| (item, 1)))?;
     out.array(expelled.len());
     write_expelled(&expelled, out);
     Ok(())
@@ -137,7 +138,7 @@ fn incrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         let increment = integer_within(args.arg(at + 1), ..=MAX_INCREMENT, BAD_INCREMENT);
         Some((args.arg(at), increment.ok()?))
     });
-    let expelled = add_all(ctx, args.arg(1), pairs)?;
+    let expelled = add_all(ctx, args, pairs)?;
     let has_stopped = expelled.len() < args.len() / 2 - 1;
     out.array(expelled.len() + usize::from(has_stopped));
     write_expelled(&expelled, out);
@@ -150,15 +151,21 @@ fn incrby(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 /// Counts items, and returns for each the one that it has pushed off the list.
 fn add_all<'a>(
     ctx: &mut WriteContext<'_>,
-    key: &[u8],
+    args: Args<'_>,
     pairs: impl Iterator<Item = (&'a [u8], u32)>,
 ) -> Result<Vec<Option<Vec<u8>>>, CommandError> {
-    existing(ctx.peek(key))?;
+    let (key, words, pairs) = (args.arg(1), args.from(2), Vec::from_iter(pairs));
+    let increment = pairs.iter().map(|it| it.1).max().unwrap_or(0);
+    afford(
+        ctx.counters,
+        words,
+        work::of_top_k(existing(ctx.peek(key))?, words, increment),
+    )?;
     let mut state = ctx.next_random();
     let mut random = || next_random(&mut state);
     edit(ctx, key, |top: &mut TopK, room| {
         let add = |(item, increment)| top.add(item, increment, &mut random, room);
-        let expelled: Result<Vec<_>, _> = pairs.map(add).collect();
+        let expelled: Result<Vec<_>, _> = pairs.into_iter().map(add).collect();
         let has_counted = !expelled.as_ref().is_ok_and(Vec::is_empty);
         (
             expelled.map_err(|it| half_done(refused(it, NO_MEMORY))),
@@ -178,6 +185,11 @@ fn write_expelled(expelled: &[Option<Vec<u8>>], out: &mut Encoder<'_>) {
 
 fn query(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let top = existing(ctx.get(args.arg(1)))?;
+    afford(
+        ctx.counters,
+        args.from(2),
+        work::of_top_k(top, args.from(2), 0),
+    )?;
     out.array(args.len() - 2);
     for item in args.iter().skip(2) {
         out.boolean(top.contains(item));
@@ -187,6 +199,11 @@ fn query(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcom
 
 fn count(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let top = existing(ctx.get(args.arg(1)))?;
+    afford(
+        ctx.counters,
+        args.from(2),
+        work::of_top_k(top, args.from(2), 0),
+    )?;
     out.array(args.len() - 2);
     for item in args.iter().skip(2) {
         out.integer(top.count(item).into());
@@ -202,7 +219,9 @@ fn list(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
         args.get(2).is_none_or(is_known),
         "WITHCOUNT keyword expected",
     )?;
-    let (list, has_counts) = (existing(ctx.get(args.arg(1)))?.list(), args.len() == 3);
+    let top = existing(ctx.get(args.arg(1)))?;
+    ctx.counters.work.set(work::of_top_k(top, args, 0));
+    let (list, has_counts) = (top.list(), args.len() == 3);
     out.array(list.len() * (1 + usize::from(has_counts)));
     for (item, count) in list {
         out.bulk(&item);
