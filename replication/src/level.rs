@@ -20,9 +20,11 @@ impl Level {
     pub const V6: Level = Level(6);
     /// The level of version 0.2.0.
     pub const V7: Level = Level(7);
+    /// The level of version 0.3.0.
+    pub const V8: Level = Level(8);
     /// The level of this build. A rule names the level that introduced it, never this one, or it
     /// would change for old logs and old nodes with the next level.
-    pub const CURRENT: Level = Level::V7;
+    pub const CURRENT: Level = Level::V8;
 }
 
 impl fmt::Display for Level {

@@ -2,7 +2,7 @@
 //!
 //! Any node may finish it, once all nodes have just answered with this build. It raises the
 //! [`ClusterLevel`](crate::group::ClusterLevel), which floods the cluster. Each group rises with its
-//! next entry, and `_LEVEL` makes sure that there is one.
+//! next entry, and [`level_command`] makes sure that there is one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::{Level, LogIndex, NodeId};
+use bailiwick_state_machine::commands::level_command;
 
 use crate::attention::Condition;
 use crate::group::ROOT_GROUP;
@@ -174,8 +175,9 @@ fn raise_groups(node: &NodeCore) -> Result<(), Failure> {
     let (until, mut outcome) = (Instant::now() + SPREAD_PATIENCE, Ok(()));
     let mut groups = node.known_groups();
     groups.retain(|group| *group == ROOT_GROUP || !node.seems_lost(*group));
+    let command = level_command(Level::CURRENT);
     while !groups.is_empty() {
-        let send = |group| (group, internal_request::send(node, group, &[b"_LEVEL"]));
+        let send = |group| (group, internal_request::send(node, group, &[command]));
         for (group, sent) in Vec::from_iter(std::mem::take(&mut groups).into_iter().map(send)) {
             match sent.wait() {
                 Err(failure) if failure.is_unsupported() && Instant::now() < until => {
@@ -195,6 +197,8 @@ fn raise_groups(node: &NodeCore) -> Result<(), Failure> {
 pub(crate) struct UpgradeWatch {
     surveyed: Option<Instant>,
     raised: Option<Instant>,
+    /// The cluster's level at that time.
+    raised_to: Option<Level>,
 }
 
 impl UpgradeWatch {
@@ -206,19 +210,25 @@ impl UpgradeWatch {
                 raise_cluster(node);
             }
         }
-        if node.upgrade.level.is_held()
-            || self.raised.is_some_and(|it| it.elapsed() < RAISE_INTERVAL)
-        {
+        // Below level 7, no command can ask for an entry of a certain level.
+        let level = node.upgrade.level.get();
+        let is_recent = self.raised.is_some_and(|it| it.elapsed() < RAISE_INTERVAL);
+        if level < Level::V7 || is_recent && self.raised_to == Some(level) {
             return;
         }
         self.raised = Some(Instant::now());
+        self.raised_to = Some(level);
         for group in Vec::from_iter(node.group_replicas.all().values().cloned()) {
             let is_behind = group.standing().leads()
                 && (group.state_unless_held())
-                    .is_some_and(|it| it.applied > LogIndex::ZERO && it.level < Level::CURRENT);
+                    .is_some_and(|it| it.applied > LogIndex::ZERO && it.level < level);
             if is_behind {
                 // A later turn sees whether it has helped.
-                drop(internal_request::send(node, group.id(), &[b"_LEVEL"]));
+                drop(internal_request::send(
+                    node,
+                    group.id(),
+                    &[level_command(level)],
+                ));
             }
         }
     }
@@ -250,7 +260,7 @@ pub fn watch_alone(node: &Arc<NodeCore>) {
     let core = node.clone();
     let thread = threads::spawn_early("upgrade", move || {
         let mut watch = UpgradeWatch::default();
-        while watch.raised.is_none()
+        while watch.raised_to != Some(Level::CURRENT)
             && core.place().is_none()
             && !core.attention.has(Condition::Closing)
         {

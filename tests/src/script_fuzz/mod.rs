@@ -52,7 +52,7 @@ pub struct FuzzTally {
 pub fn run(seed: u64, tally: &mut FuzzTally, show: &mut (dyn FnMut(Level, &[u8]) + Send)) {
     let series = || {
         let mut rng = Rng::with_seed(seed);
-        let level = [Level::V5, Level::V6, Level::V7, Level::V7][rng.usize(..4)];
+        let level = [Level::V5, Level::V6, Level::V7, Level::V8][rng.usize(..4)];
         let mut subject = FuzzSubject::new(level, tally, show);
         for _ in 0..SCRIPTS_PER_SEED {
             subject.try_script(&mut rng);

@@ -6,9 +6,10 @@
 //! * an entry or a checkpoint of a higher level;
 //! * an entry with a command that is newer than the entry.
 //!
-//! Until the upgrade is finished, nodes also return to the previous build, and no node may have an
-//! entry or a checkpoint above that. The notices that spread the finish are modelled: any message
-//! between two current builds carries the cluster's level.
+//! Until the upgrade is finished, nodes also return to older builds, and no node may have an
+//! entry or a checkpoint above the cluster's level.
+//! The notices that spread the finish are modelled: any message
+//! between two builds of level 7 or above carries the cluster's level.
 //!
 //! A cluster whose first leader has missed an old node is not held. A group may then begin at the
 //! newest level without that founder, which gets nothing of it until the operator upgrades it.
@@ -33,9 +34,6 @@ use super::{MS, Simulation, mixed};
 
 /// The kind of a message of consensus that carries one of the members, whose kind follows.
 const APPLICATION: u8 = 16;
-
-/// The level of the build to which nodes can return.
-const PREVIOUS: Level = Level::V6;
 
 /// Commands that older levels do not have, in the notation of `mixed`.
 const NEWER_COMMANDS: [(Level, &str); 5] = [
@@ -71,7 +69,8 @@ fn level_of_message(payload: &[u8]) -> Level {
     match payload {
         [APPLICATION, 1..=9, ..] | [1..=15 | 32..=41, ..] => Level::V5,
         [APPLICATION, 10..=12, ..] | [17..=21 | 42, ..] => Level::V6,
-        _ => Level::V7,
+        [APPLICATION, 13 | 14 | 20 | 21, ..] | [22 | 23, ..] => Level::V7,
+        _ => Level::V8,
     }
 }
 
@@ -99,22 +98,24 @@ pub(super) fn check_entries(level: Level, write: &LogWrite) -> Result<(), String
     Ok(())
 }
 
-/// Whether a write begins a log with an entry of the newest level.
-pub(super) fn begins_at_newest(write: &LogWrite) -> bool {
+/// The level of the first entry of a log, if this write begins one.
+pub(super) fn first_level(write: &LogWrite) -> Option<Level> {
     let first = write.entries.first().filter(|_| write.first == LogIndex(1));
-    first.is_some_and(|entry| decode_head(entry).is_ok_and(|it| it.level == Level::CURRENT))
+    Some(decode_head(first?).ok()?.level)
 }
 
 impl<C: Case> Simulation<C> {
     /// Upgrades an old founder of a group that has begun without hearing it, once faults are over.
     pub(super) fn upgrade_if_outdated(&mut self, id: u64) {
-        if self.faults || self.is_held || self.nodes[&id].level == Level::CURRENT {
+        if self.faults || self.cluster_level < Level::V7 {
             return;
         }
-        let is_founder = |group: &GroupId| {
-            *group != ROOT_GROUP && self.plan.groups[group.0 as usize].contains(&id)
+        let is_outdated_in = |(group, first_level): (&GroupId, &Level)| {
+            *first_level > self.nodes[&id].level
+                && *group != ROOT_GROUP
+                && self.plan.groups[group.0 as usize].contains(&id)
         };
-        if self.begun_at_newest.iter().any(is_founder) {
+        if self.first_levels.iter().any(is_outdated_in) {
             self.crash_for_a_while(id);
             self.tell(|| format!("node {id} is outdated, and is upgraded"));
             self.nodes
@@ -138,31 +139,28 @@ impl<C: Case> Simulation<C> {
 
     fn finish_or_go_back(&mut self, id: u64) {
         // Without an entry, the first leader has yet to decide whether the cluster is held.
-        if !self.is_held || self.entries.is_empty() {
+        if self.cluster_level == Level::CURRENT || self.entries.is_empty() {
             return;
         }
         let is_current = |node: &Node<_>| node.level == Level::CURRENT && node.running.is_some();
         if self.nodes.values().all(is_current) && self.rng.u8(..3) > 0 {
             self.tell(|| format!("node {id} finishes the upgrade"));
             self.counts.upgrades_finished += 1;
-            self.is_held = false;
+            self.cluster_level = Level::CURRENT;
             self.raise_cluster_level(id, Level::CURRENT);
         } else if self.nodes.values().all(is_current) || self.rng.u8(..6) == 0 {
             self.crash_for_a_while(id);
-            self.tell(|| format!("node {id} returns to level {PREVIOUS}"));
+            let level = Level(self.rng.u8(self.cluster_level.0..Level::CURRENT.0));
+            self.tell(|| format!("node {id} returns to level {level}"));
             self.counts.downgrades += 1;
-            self.nodes.entry(id).and_modify(|it| it.level = PREVIOUS);
+            self.nodes.entry(id).and_modify(|it| it.level = level);
         }
     }
 
     fn raise_cluster_level(&self, id: u64, level: Level) {
         let node = &self.nodes[&id];
-        if let Some(process) = node
-            .running
-            .as_ref()
-            .filter(|_| node.level == Level::CURRENT)
-        {
-            process.cluster_level.raise(level);
+        if let Some(process) = node.running.as_ref().filter(|_| node.level >= Level::V7) {
+            process.cluster_level.raise(level.min(node.level));
         }
     }
 
@@ -175,12 +173,7 @@ impl<C: Case> Simulation<C> {
 
     /// The highest level that a node may have on its disk.
     pub(super) fn level_allowed(&self, id: u64) -> Level {
-        let level = self.nodes[&id].level;
-        if self.is_held {
-            level.min(PREVIOUS)
-        } else {
-            level
-        }
+        self.nodes[&id].level.min(self.cluster_level)
     }
 
     /// Whether the next step of a replica may make the first entry of a new cluster.
@@ -219,10 +212,8 @@ impl<C: Case> Simulation<C> {
         if self.plan.levels.is_empty() || self.counts.lost > 0 {
             return;
         }
-        if !self.is_held {
-            // The only node that knew may have crashed at once; then the order is repeated.
-            (1..=self.plan.nodes).for_each(|id| self.raise_cluster_level(id, Level::CURRENT));
-        }
+        // The only node that knew may have crashed at once; then the order is repeated.
+        (1..=self.plan.nodes).for_each(|id| self.raise_cluster_level(id, self.cluster_level));
         for group in self.groups() {
             let until = self.now + RECOVERY_NS;
             while self.violation.is_none() && !self.has_reached_level(group) {

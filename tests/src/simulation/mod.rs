@@ -57,10 +57,10 @@ mod turns;
 mod wipes;
 mod wiring;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use fastrand::Rng;
 
 pub use injected_bug::InjectedBug;
@@ -201,10 +201,10 @@ struct Simulation<C: Case> {
     faults: bool,
     /// True if a power cut lost writes that may have been acknowledged to clients.
     has_forgotten: bool,
-    /// True while nodes may return to the previous build.
-    is_held: bool,
-    /// The groups whose first entry had the newest level.
-    begun_at_newest: BTreeSet<GroupId>,
+    /// The highest level that any node may take for that of the cluster.
+    cluster_level: Level,
+    /// The highest level at which a leader has begun the log of each group.
+    first_levels: BTreeMap<GroupId, Level>,
     violation: Option<String>,
     is_told: bool,
     counts: Summary,
@@ -245,8 +245,11 @@ impl<C: Case> Simulation<C> {
             last_disk: 1000,
             faults: true,
             has_forgotten: false,
-            is_held: !plan.levels.is_empty(),
-            begun_at_newest: BTreeSet::new(),
+            cluster_level: match plan.levels.is_empty() {
+                true => Level::CURRENT,
+                false => Level::V6,
+            },
+            first_levels: BTreeMap::new(),
             violation: None,
             is_told: std::env::var_os(TELL).is_some(),
             counts: Summary::default(),

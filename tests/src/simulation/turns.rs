@@ -77,12 +77,15 @@ impl<C: Case> Simulation<C> {
         let (mut known, overlapping) = (Ok(()), replica.member.overlapping_entries());
         let stepped = replica.step(moment, &mut self.rng, |write| {
             known = levels::check_entries(level, write);
-            if levels::begins_at_newest(write) {
-                self.begun_at_newest.insert(group);
+            if let Some(level) = levels::first_level(write) {
+                let highest = self.first_levels.entry(group).or_insert(level);
+                *highest = level.max(*highest);
             }
             disk.take(write, plan);
         });
-        self.is_held &= !may_begin_cluster || process.cluster_level.is_held();
+        if may_begin_cluster {
+            self.cluster_level = self.cluster_level.max(process.cluster_level.get());
+        }
         self.counts.overlapping_entries += replica.member.overlapping_entries() - overlapping;
         let stepped = known.and(stepped);
         let stepped = stepped.and_then(|stepped| replica.check_queues().map(|()| stepped));

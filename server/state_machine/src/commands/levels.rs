@@ -1,25 +1,43 @@
-//! The levels from which commands are known, and the internal command that raises a group's level.
+//! The levels from which commands are known, and the internal commands that raise a group's level.
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_replication::Level;
 
 use super::categories::is_module_category;
+use super::flags::{INTERNAL, LEVEL_7, LEVEL_8, WRITE};
 use super::registry::find;
-use super::{Command, CommandError, CommandRef, DEFAULT, Flag, Handler, Outcome, WriteContext};
+use super::{Command, CommandError, CommandRef, DEFAULT, Handler, Outcome, WriteContext};
 
 /// What an operator is told when something is refused because of the level.
 pub const FINISH_UPGRADE: &str = "upgrade all nodes, and run CLUSTER UPGRADE FINISH";
 
 pub(super) static COMMANDS: &[Command] = &[
-    // -> OK. It does nothing, but is logged only in an entry of this build's level.
+    // -> OK. It does nothing, but is logged only in an entry of level 7 or above.
     Command {
         name: "_level",
         arity: 1,
-        flags: Flag::Internal as u32 | Flag::Write as u32 | Flag::Level7 as u32,
+        flags: INTERNAL | WRITE | LEVEL_7,
+        handler: Handler::Write(level),
+        ..DEFAULT
+    },
+    // -> OK. The same for level 8.
+    Command {
+        name: "_level8",
+        arity: 1,
+        flags: INTERNAL | WRITE | LEVEL_8,
         handler: Handler::Write(level),
         ..DEFAULT
     },
 ];
+
+/// The internal command that succeeds only in an entry of at least this level, which is 7 or above.
+#[must_use]
+pub fn level_command(level: Level) -> &'static [u8] {
+    match level >= Level::V8 {
+        true => b"_LEVEL8",
+        false => b"_LEVEL",
+    }
+}
 
 fn level(_: &mut WriteContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     out.ok();
@@ -70,6 +88,15 @@ pub fn names_new_command(rules: &[u8], level: Level) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_level_has_a_command_that_proves_it() {
+        for level in (Level::V7.0..=Level::CURRENT.0).map(Level) {
+            let name = level_command(level).to_ascii_lowercase();
+            let command = COMMANDS.iter().find(|it| it.name.as_bytes() == name);
+            assert_eq!(command.map(Command::since), Some(level));
+        }
+    }
 
     #[test]
     fn rules_are_as_new_as_the_commands_and_subcommands_that_they_name() {

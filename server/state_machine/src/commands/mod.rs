@@ -139,7 +139,7 @@ pub use glob::matches as matches_pattern;
 pub use growth::{MemoryBudget, may_claim};
 pub use hyperloglog::self_test as self_test_sketches;
 pub use key_positions::{Keys, sort_patterns};
-pub use levels::{FINISH_UPGRADE, names_new_command};
+pub use levels::{FINISH_UPGRADE, level_command, names_new_command};
 pub use migrate::MigrateOptions;
 pub(crate) use migrate::NO_MIGRATE;
 pub use modules::{MODULE_VERSION, MODULES, write_modules};

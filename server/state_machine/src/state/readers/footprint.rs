@@ -40,6 +40,7 @@ static HARMLESS: &[&str] = &[
     "_import",
     "_leave",
     "_level",
+    "_level8",
     "_look",
     "_members",
     "_move",

@@ -400,8 +400,10 @@ impl Member {
     /// entry of the root group is what decides the cluster's level; so these assume the worst.
     fn level_of_unheard(&self) -> Level {
         let is_new = self.options.group != ROOT_GROUP && self.replica.end() == LogIndex::ZERO;
-        match is_new && !self.shared.hooks.cluster_level.is_held() {
-            true => Level::CURRENT,
+        // Level 6 is also what a node assumes before it knows better, so it proves nothing.
+        let cluster_level = self.shared.hooks.cluster_level.get();
+        match is_new && cluster_level >= Level::V7 {
+            true => cluster_level,
             false => Level::V5,
         }
     }
