@@ -9,7 +9,7 @@ use bailiwick::config::{self, Startup};
 use bailiwick::daemon::Daemon;
 use bailiwick::import_export::{self, Completion};
 use bailiwick::status_command::{self, Verdict};
-use bailiwick::{demo, logging, run};
+use bailiwick::{demo, follow, logging, run};
 
 /// Small allocations and releases make up much of a write. The system's allocator is slower at them
 /// and packs them less tightly.
@@ -40,6 +40,7 @@ fn main() -> ExitCode {
         },
         Ok(Startup::Import(args)) => report("import", import_export::import(&args)),
         Ok(Startup::Follow(args)) => report("follow", import_export::follow(&args)),
+        Ok(Startup::Compare(args)) => report("compare", follow::compare(&args)),
         Ok(Startup::Export(args)) => report("export", import_export::export(&args)),
         Ok(Startup::Backup(args)) => report("backup", import_export::backup(&args)),
         Ok(Startup::Restore(args)) => report("restore", import_export::restore(&args)),

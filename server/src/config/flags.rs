@@ -214,6 +214,7 @@ fn command() -> Command {
              bailiwick backup list|verify|now [TARGET]\n       \
              bailiwick restore TARGET [--at TIME] [--prefix PREFIX] --data DIR | --rdb FILE | --to [HOST:]PORT\n       \
              bailiwick follow HOST:PORT --to [HOST:]PORT\n       \
+             bailiwick compare HOST:PORT [--to [HOST:]PORT]\n       \
              bailiwick import FILE [--to [HOST:]PORT] [--db N,N...] [--replace]\n       \
              bailiwick export FILE [--from [HOST:]PORT | --from-data DIR] [--match PATTERN] [--db N,N...]",
         )

@@ -27,6 +27,8 @@ pub struct FollowSettings {
     pub aof_name: String,
     /// True if the last append-only file may end in the middle of a command.
     pub loads_truncated: bool,
+    /// True if the node starts even though some data in Redis's files cannot be loaded.
+    pub forces_takeover: bool,
 }
 
 /// Joins the two words that name a master; `None` if they are no host and port.
@@ -87,5 +89,7 @@ pub(super) static FOLLOW: &[Parameter] = rows! {
             "Base name of these files";
         follow.loads_truncated "aof-load-truncated": SWITCH, "yes", AtRunTime,
             "Whether the last of these files may end in the middle of a command";
+        follow.forces_takeover "takeover-force": SWITCH, "no", AtStart,
+            "Whether the node starts even though some data in Redis's files cannot be loaded";
     }
 };

@@ -14,6 +14,7 @@ mod backup;
 mod backup_tools;
 mod client_memory;
 mod cluster_flags;
+mod compare;
 mod compound;
 mod demo;
 mod encodings;
@@ -50,6 +51,7 @@ use std::path::PathBuf;
 
 pub use backup::BackupSettings;
 pub use backup_tools::{BackupArgs, BackupPlace, NodeLogin, RestoreArgs, RestoreInto};
+pub use compare::CompareArgs;
 pub use demo::{DemoArgs, DemoShape, Regions};
 pub use encodings::Encodings;
 pub use error::ConfigError;
@@ -89,6 +91,8 @@ pub enum Startup {
     Import(ImportArgs),
     /// Make a running node follow a Redis Cluster.
     Follow(FollowArgs),
+    /// Compare the data of Redis with that of a running node.
+    Compare(CompareArgs),
     /// Export the data of a running node into a file.
     Export(ExportArgs),
     /// List, verify or take a backup.
@@ -112,6 +116,7 @@ pub fn load(arguments: impl IntoIterator<Item = OsString>) -> Result<Startup, Co
     match arguments.peek().and_then(|word| word.to_str()) {
         Some("demo") => return subcommand::parse(demo::command(), arguments, demo::read),
         Some("status") => return subcommand::parse(status::command(), arguments, status::read),
+        Some("compare") => return subcommand::parse(compare::command(), arguments, compare::read),
         Some("backup") => {
             return subcommand::parse(backup_tools::backup(), arguments, backup_tools::read_backup);
         }

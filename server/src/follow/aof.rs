@@ -8,9 +8,11 @@ use bailiwick_cluster::text_file;
 use bailiwick_frame::{Limits, Parser, Requests};
 
 use super::decoder::{Shard, StreamDecoder};
-use super::snapshot::{self, BatchSink};
+use super::dialect::Dialect;
+use super::snapshot::{self, BatchSink, SnapshotSummary};
 use super::{BATCH_BYTES, FollowError, Result, fail};
 use crate::config::Renames;
+use crate::import_export::shown_key;
 
 /// Returns the files that a manifest names, in the order in which they are loaded.
 pub(super) fn files_of(manifest: &Path) -> Result<Vec<PathBuf>> {
@@ -55,23 +57,28 @@ fn name_and_type(line: &str) -> Option<(String, u8)> {
     Some((name.to_owned(), *value(b"type")?.first()?))
 }
 
-/// Loads a file of commands, which may begin with a snapshot, and returns the number of skipped
-/// values. If it `may_be_torn`, an incomplete command or transaction at its end is left out.
+/// Loads a file of commands, which may begin with a snapshot. `dialect` is that of the file before
+/// it. If it `may_be_torn`, an incomplete command or transaction at its end is left out.
 pub(super) fn load(
     path: &Path,
     may_be_torn: bool,
     renames: &Renames,
+    dialect: Dialect,
     sink: BatchSink<'_>,
-) -> Result<u64> {
+) -> Result<SnapshotSummary> {
     let (mut file, mut input) = (File::open(path)?, Vec::new());
     (&file).take(5).read_to_end(&mut input)?;
-    let preamble = match &std::mem::take(&mut input)[..] {
+    let mut summary = match &std::mem::take(&mut input)[..] {
         b"REDIS" | b"VALKE" => snapshot::load(path, &Shard::default(), sink)?,
-        _ => snapshot::SnapshotSummary::default(),
+        _ => SnapshotSummary {
+            dialect,
+            ..SnapshotSummary::default()
+        },
     };
-    file.seek(SeekFrom::Start(preamble.end))?;
-    let mut decoder = StreamDecoder::new(Shard::default(), preamble.end, 0);
+    file.seek(SeekFrom::Start(summary.end))?;
+    let mut decoder = StreamDecoder::new(Shard::default(), summary.end, 0);
     decoder.renames = renames.clone();
+    decoder.dialect = summary.dialect;
     while (&file).take(BATCH_BYTES as u64).read_to_end(&mut input)? > 0 {
         if let Err(error) = decoder.decode(&mut input) {
             return fail(format!(
@@ -79,7 +86,19 @@ pub(super) fn load(
             ));
         }
         decoder.excess(&input).map_or(Ok(()), fail)?;
-        sink(std::mem::take(&mut decoder.ready).batch, decoder.offset)?;
+        let ready = std::mem::take(&mut decoder.ready);
+        ready
+            .failures
+            .into_iter()
+            .for_each(|it| summary.note_skipped(it));
+        sink(ready.batch, decoder.offset)?;
+    }
+    // There is no master from which these keys could be fetched.
+    for key in decoder.stale.iter() {
+        summary.note_skipped(format!(
+            "a JSON command on {} may have a different result here; BGREWRITEAOF on Redis avoids that",
+            shown_key(&key.name)
+        ));
     }
     let (offset, torn_bytes) = (decoder.offset, file.stream_position()? - decoder.offset);
     if torn_bytes > 0 && !may_be_torn {
@@ -90,5 +109,5 @@ pub(super) fn load(
     if torn_bytes > 0 {
         tracing::warn!(file = %path.display(), offset, torn_bytes, "the last command or transaction is incomplete, and is left out");
     }
-    Ok(preamble.skipped)
+    Ok(summary)
 }

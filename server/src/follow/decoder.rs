@@ -4,8 +4,14 @@ use bailiwick_frame::{Args, Limits, Parser, RequestBuf, Requests};
 use bailiwick_state_machine::commands::Published;
 use bailiwick_state_machine::upstream::put_command;
 
-use super::{FollowError, Result, UNIT_MAX_BYTES};
+use super::dialect::Dialect;
+use super::stale_keys::StaleKeys;
+use super::{FollowError, RESHARDING, Result, UNIT_MAX_BYTES};
 use crate::config::{Renamed, Renames};
+use crate::import_export::{ROUNDED, is_rounded, shown_key};
+
+/// Maximum memory for the names of stale keys.
+const STALE_MAX_BYTES: usize = 64 << 20;
 
 /// Length of the longest name that gets special treatment.
 const NAME_MAX_BYTES: usize = "restore-asking".len();
@@ -28,8 +34,8 @@ pub(super) struct Decoded {
     pub(super) messages: Vec<Published>,
     /// True if the master waits for an acknowledgement.
     pub(super) wants_ack: bool,
-    /// True if a key came from another master, whose DEL may be applied before or after it.
-    pub(super) saw_resharding: bool,
+    /// Descriptions of commands that leave the data different although they succeed here.
+    pub(super) failures: Vec<String>,
 }
 
 /// Invariant: `ready` holds everything before `offset`, which is never inside a transaction.
@@ -41,6 +47,8 @@ pub(super) struct StreamDecoder {
     pub(super) database: usize,
     /// Redis logs a command under the name that its client has used.
     pub(super) renames: Renames,
+    pub(super) dialect: Dialect,
+    pub(super) stale: StaleKeys,
     shard: Shard,
     parser: Parser,
     transaction: Option<Decoded>,
@@ -73,8 +81,13 @@ impl StreamDecoder {
 
     /// Takes all complete commands from the front of `input`.
     pub(super) fn decode(&mut self, input: &mut Vec<u8>) -> Result<()> {
+        self.decode_until(input, u64::MAX)
+    }
+
+    /// Takes complete commands from the front of `input`, until `offset` has reached `end`.
+    pub(super) fn decode_until(&mut self, input: &mut Vec<u8>, end: u64) -> Result<()> {
         let (mut taken, mut requests) = (0, Requests::default());
-        loop {
+        while self.offset < end {
             let rest = &mut input[taken..];
             requests.clear();
             let used = match rest.first() {
@@ -108,6 +121,11 @@ impl StreamDecoder {
 
     /// Returns a complaint if what is incomplete, with the rest of the `input`, is too much to keep.
     pub(super) fn excess(&self, input: &[u8]) -> Option<String> {
+        if self.stale.bytes() > STALE_MAX_BYTES {
+            return Some(
+                "JSON commands with possibly different results affect too many keys".to_owned(),
+            );
+        }
         let (offset, len) = (
             self.offset,
             self.read_offset - self.offset + input.len() as u64,
@@ -157,16 +175,29 @@ impl StreamDecoder {
                 put_command(&mut into.batch, database, [b"_FLUSHSLOTS", slots, b"DB"])
             }
             (b"function", _) if self.shard.skips_functions => {}
-            (b"restore-asking", _) => {
+            (b"restore" | b"restore-asking", _) => {
                 let mut words: Vec<_> = args.iter().collect();
                 words[0] = b"RESTORE";
                 put_command(&mut into.batch, database, words);
-                self.ready.saw_resharding |= !slots.is_empty();
+                // The key came from another master, whose DEL may be applied before or after it.
+                if name == b"restore-asking" && !slots.is_empty() {
+                    self.ready.failures.push(RESHARDING.to_owned());
+                }
+                if matches!(args.get(3), Some([kind, value @ ..]) if is_rounded(*kind, value)) {
+                    let key = shown_key(args.arg(1));
+                    self.ready
+                        .failures
+                        .push(format!("a RESTORE after which {key} {ROUNDED}"));
+                }
             }
             (b"xadd" | b"xtrim", _) => {
                 put_command(&mut into.batch, database, without_spent_options(args))
             }
-            _ => put_command(&mut into.batch, database, args.iter()),
+            _ if name.starts_with(b"json.") => {
+                self.stale
+                    .put_json(&mut into.batch, self.dialect, database, name, args)
+            }
+            _ => self.stale.put_other(&mut into.batch, database, name, args),
         }
         Ok(())
     }

@@ -26,6 +26,10 @@ const MARKER: &str = "FOLLOWING";
 /// Time that another node's order gets before this one looks whether it is still in charge.
 const RESUME_PAUSE: Duration = Duration::from_secs(2);
 
+/// Longest wait for keys that are being fetched, before a switch is refused.
+const FETCH_PATIENCE: Duration = Duration::from_secs(3);
+const FETCH_POLL: Duration = Duration::from_millis(50);
+
 /// A node's part in following.
 #[derive(Default)]
 pub struct Following {
@@ -74,8 +78,7 @@ impl Following {
     /// Follows these masters from now on, or none. Blocks until all groups know.
     ///
     /// # Errors
-    /// A group cannot be reached; the order would lose data without `consent`, and nothing has
-    /// changed; or following has ended with data that is no copy of the masters'.
+    /// A group cannot be reached, or the order would lose data without `consent`.
     pub fn order(
         &self,
         host: &Arc<dyn FollowHost>,
@@ -87,7 +90,7 @@ impl Following {
         let has_master = !self.masters().iter().any(|it| it.error == OWN_ADDRESS);
         if is_end && has_master && consent != Consent::Forced {
             // While the sessions run, so that a refusal does not interrupt a snapshot.
-            let logged = logged_progress(&client_for(host, patience))?;
+            let logged = settled_progress(&client_for(host, patience))?;
             switch::check_complete(&logged.masters, &host.settings())?;
         }
         let masters_now = self.masters();
@@ -104,30 +107,36 @@ impl Following {
         self.task().stop();
         let task = Arc::<FollowTask>::default();
         let outcome = claim(client_for(host, patience)).and_then(|mut feeder| {
+            // The last commands may have failed since the check above.
             let old = &feeder.progress.masters;
-            let is_behind = !is_drained || has_master && old.iter().any(Master::awaits_snapshot);
-            let defect = old.iter().find_map(Master::defect);
+            let missing = match has_master {
+                true => switch::missing_data(old),
+                false => old.iter().find_map(Master::defect),
+            };
+            let missing = missing.or((!is_drained).then(|| "the master is still ahead".to_owned()));
+            if let Some(missing) = missing.filter(|_| is_end) {
+                if consent != Consent::Forced {
+                    return fail(format!("{missing}. {}", switch::WAY_OUT));
+                }
+                tracing::warn!(missing, "following ends by FORCE, and data is missing");
+            }
             if !assign(&**host, &mut feeder, masters, consent)? {
                 return fail(switch::WOULD_ERASE);
             }
             task.show(&**host, &feeder.progress.masters);
-            Ok(defect.or(is_behind.then(|| "the master was still ahead".to_owned())))
+            Ok(())
         });
         if outcome.is_err() {
-            *task.masters.lock() = self.masters();
+            let mut masters = self.masters();
+            // The new task has no session yet for which the next order would have to wait.
+            masters
+                .iter_mut()
+                .for_each(|it| it.phase = LinkPhase::Connecting);
+            *task.masters.lock() = masters;
         }
         // Whatever is in the log now is carried on.
         self.spawn(host, task, None)?;
-        match outcome?.filter(|_| is_end) {
-            Some(defect) if consent != Consent::Forced => fail(format!(
-                "following has ended and writes are accepted, but data is missing: {defect}"
-            )),
-            Some(defect) => {
-                tracing::warn!(defect, "following has ended by FORCE, and data is missing");
-                Ok(())
-            }
-            None => Ok(()),
-        }
+        outcome
     }
 
     /// Whether any node follows a master, as far as can be found out. May ask the root group.
@@ -262,6 +271,19 @@ fn resume(
 fn logged_progress(client: &GroupClient) -> Result<FollowProgress, FollowError> {
     let (upstream, _) = client.upstream(b"SHOW")?;
     Ok(FollowProgress::decode(&upstream.progress)?)
+}
+
+/// Returns the progress once no data is on its way, or after [`FETCH_PATIENCE`].
+fn settled_progress(client: &GroupClient) -> Result<FollowProgress, FollowError> {
+    let deadline = Instant::now() + FETCH_PATIENCE;
+    let is_pending = |master: &Master| master.is_partial || !master.stale.is_empty();
+    loop {
+        let logged = logged_progress(client)?;
+        if !logged.masters.iter().any(is_pending) || Instant::now() >= deadline {
+            return Ok(logged);
+        }
+        std::thread::sleep(FETCH_POLL);
+    }
 }
 
 /// Takes over from the last feeder, which may have ended in the middle of an order.

@@ -86,13 +86,25 @@ impl<'a> MasterLink<'a> {
 
     pub(super) fn call(&mut self, words: &[&[u8]]) -> Result<Resp2Frame> {
         self.send(words)?;
+        self.reply(REPLY_MAX_BYTES)
+    }
+
+    /// Sends encoded requests.
+    pub(super) fn write(&mut self, requests: &[u8]) -> Result<()> {
+        Ok(self.client.write(requests)?)
+    }
+
+    /// Returns the next reply.
+    pub(super) fn reply(&mut self, max_bytes: usize) -> Result<Resp2Frame> {
+        // The time before the request was no silence of the master.
+        self.heard_at = Instant::now();
         loop {
             match reply::decode_resp2(&self.input) {
                 Ok(Some((frame, used))) => {
                     self.input.drain(..used);
                     return Ok(frame);
                 }
-                Ok(None) if self.input.len() < REPLY_MAX_BYTES => self.receive()?,
+                Ok(None) if self.input.len() < max_bytes => self.receive()?,
                 _ => return fail("the server does not speak Redis's protocol"),
             };
         }

@@ -5,10 +5,15 @@
 //! once, in the groups that `plan` chooses, and logs the `progress` with it. [`Following`] starts and
 //! stops all this, by the rules of `switch`.
 //!
+//! A command whose result depends on the master's `dialect` leaves `stale_keys`, which `refetch`
+//! replaces by the master's `values`. The tool in `compare` checks all keys.
+//!
 //! Not done here: serving other servers as their master.
 
 mod aof;
+mod compare;
 mod decoder;
+mod dialect;
 mod discover;
 mod feeder;
 mod following;
@@ -17,13 +22,16 @@ mod link;
 mod plan;
 mod progress;
 mod redis_files;
+mod refetch;
 mod session;
 mod snapshot;
+mod stale_keys;
 mod status;
 mod switch;
 mod synced;
 pub mod takeover;
 mod task;
+mod values;
 
 use std::io;
 use std::sync::Arc;
@@ -33,6 +41,7 @@ use bailiwick_cluster::cluster_file::Address;
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_state_machine::commands::Published;
 
+pub use compare::compare;
 pub use discover::{check_reachable, masters_of};
 pub use following::Following;
 pub use progress::Master;
@@ -41,6 +50,7 @@ pub use switch::Consent;
 
 use crate::config::Settings;
 use crate::import_export;
+use crate::node_client::NodeError;
 
 /// Size at which a batch is sent to the log.
 const BATCH_BYTES: usize = 256 << 10;
@@ -83,6 +93,12 @@ fn fail<T>(text: impl Into<String>) -> Result<T> {
 
 impl From<io::Error> for FollowError {
     fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl From<NodeError> for FollowError {
+    fn from(error: NodeError) -> Self {
         Self(error.to_string())
     }
 }

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use bailiwick_cluster::cluster_file::Address;
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
+use bailiwick_keyspace::hash_slot::slot_of;
 use bailiwick_replication::GroupId;
+
+use super::stale_keys::{DatabaseKey, StaleKeys};
+use crate::import_export::shown_key;
 
 const VERSION: u8 = 1;
 
@@ -29,7 +33,7 @@ pub(super) struct FollowProgress {
     pub(super) queue: Vec<u8>,
     /// The last sequence that each of these groups has confirmed.
     pub(super) confirmed: BTreeMap<GroupId, u64>,
-    /// Encoded last, where builds of level 6 do not look.
+    /// Encoded after the rest, where builds of level 6 do not look.
     pub(super) switch: Switch,
 }
 
@@ -58,10 +62,12 @@ pub struct Master {
     pub(super) is_partial: bool,
     /// Number of commands that failed since the snapshot began.
     pub(super) failed: u64,
-    /// The first of them, with its error.
+    /// The first of them, with its error; if there is none, the first skipped value.
     pub(super) first_failure: String,
-    /// Number of values of unknown types in the snapshot.
+    /// Number of values in the snapshot that were left out or rounded.
     pub(super) skipped: u64,
+    /// Keys that have to be fetched again. Always empty below level 8.
+    pub(super) stale: StaleKeys,
 }
 
 /// A place in a master's stream.
@@ -88,7 +94,7 @@ impl FollowProgress {
             self.former.truncate(FORMER_MAX);
         }
         for (at, new) in self.masters.iter_mut().enumerate() {
-            if is_same_layout && old[at].failed == 0 {
+            if is_same_layout && old[at].loss().is_none() {
                 *new = Master {
                     addresses: new.addresses.clone(),
                     ..old[at].clone()
@@ -135,6 +141,14 @@ impl FollowProgress {
                 out.extend_from_slice(&fingerprint.to_le_bytes());
             }
         }
+        if self.masters.iter().any(|it| !it.stale.is_empty()) {
+            for master in &self.masters {
+                put_list(&mut out, master.stale.iter(), |out, key| {
+                    put_varint(out, key.database as u64);
+                    put_bytes(out, &key.name);
+                });
+            }
+        }
         out
     }
 
@@ -164,6 +178,13 @@ impl FollowProgress {
         } else if progress.masters.is_empty() && !progress.former.is_empty() {
             // A build of level 6 has made the switch, and took no fingerprint.
             progress.switch = Switch::Changed;
+        }
+        if !reader.is_done() {
+            for master in &mut progress.masters {
+                master.stale = take_list(reader, |it| {
+                    Ok(DatabaseKey::new(it.length()?, it.string()?))
+                })?;
+            }
         }
         Ok(progress)
     }
@@ -200,16 +221,41 @@ impl Master {
         self.position.is_none() && !self.is_partial
     }
 
+    /// Whether a key belongs to the hash slots of this master.
+    pub(super) fn serves(&self, key: &[u8]) -> bool {
+        let slot = usize::from(slot_of(key));
+        self.slots
+            .get(slot / 8)
+            .is_none_or(|bits| (bits >> (slot % 8)) & 1 == 1)
+    }
+
+    /// Describes the data that only a new snapshot can bring.
+    pub(super) fn loss(&self) -> Option<String> {
+        let (failed, skipped, first) = (self.failed, self.skipped, &self.first_failure);
+        if failed > 0 {
+            return Some(format!("{failed} commands failed, the first was {first}"));
+        }
+        // Earlier versions log only the number.
+        let first = if first.is_empty() {
+            "the log names them"
+        } else {
+            first
+        };
+        (skipped > 0).then(|| format!("{skipped} values were skipped or changed ({first})"))
+    }
+
     /// Returns the reason why the data here is no copy of the master's at any time.
     pub(super) fn defect(&self) -> Option<String> {
-        if self.failed > 0 {
-            return Some(format!(
-                "{} commands failed, the first was {}",
-                self.failed, self.first_failure
-            ));
-        }
-        self.is_partial
-            .then(|| "a snapshot was not loaded completely".to_owned())
+        let pending = match self.stale.iter().next() {
+            Some(key) => Some(format!(
+                "{} has yet to be fetched again",
+                shown_key(&key.name)
+            )),
+            None => self
+                .is_partial
+                .then(|| "the data was not loaded completely".to_owned()),
+        };
+        self.loss().or(pending)
     }
 
     fn put(&self, out: &mut Vec<u8>) {
@@ -242,6 +288,7 @@ impl Master {
             failed: reader.varint()?,
             first_failure: take_text(reader)?,
             skipped: reader.varint()?,
+            stale: StaleKeys::default(),
         })
     }
 }
@@ -300,6 +347,7 @@ mod tests {
             failed: 2,
             first_failure: "why".to_owned(),
             skipped: 4,
+            stale: StaleKeys::default(),
         };
         let progress = FollowProgress {
             node: 7,

@@ -18,10 +18,13 @@ use bailiwick_state_machine::upstream::put_command;
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use super::decoder::{Shard, StreamDecoder};
+use super::dialect::Dialect;
 use super::discover::has_other_slots;
 use super::feeder::Feeder;
 use super::link::MasterLink;
 use super::progress::StreamPosition;
+use super::refetch::Refetcher;
+use super::stale_keys::StaleKeys;
 use super::synced::SyncedOffset;
 use super::task::FollowTask;
 use super::{
@@ -40,6 +43,8 @@ const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 const RESYNC_PAUSE_MAX: Duration = Duration::from_secs(60);
 /// Pause between two questions to a master of a Redis Cluster about its slots.
 const SLOTS_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum memory of the stale keys that are logged with each batch.
+const LOGGED_STALE_MAX_BYTES: usize = 256 << 10;
 
 /// The obstacle of a node that was told to follow itself.
 pub(super) const OWN_ADDRESS: &str = "this is the node's own address; use REPLICAOF NO ONE";
@@ -123,6 +128,7 @@ impl MasterSession<'_> {
     fn connect(&self, address: &Address) -> Result<SessionEnd> {
         let is_cancelled = || self.task.is_cancelled();
         let link = &mut MasterLink::open(address, &self.host.settings(), &is_cancelled)?;
+        let dialect = Dialect::of(link)?;
         self.introduce(link)?;
         let known = self.master().position;
         match &known {
@@ -160,7 +166,9 @@ impl MasterSession<'_> {
         })?;
         self.status().phase = LinkPhase::Connected;
         tracing::info!(master = %address, offset = position.offset, "following the master's stream");
-        self.stream(link, position)
+        let replication_id = position.replication_id.clone();
+        let refetcher = Refetcher::new(self.host, address, replication_id, &is_cancelled);
+        self.stream(link, position, dialect, refetcher)
     }
 
     /// Tells the master what this replica can do. Masters that do not know an option, or do not
@@ -211,13 +219,19 @@ impl MasterSession<'_> {
         }
         self.apply(flush, &|master| {
             (master.position, master.is_partial, master.failed) = (None, true, 0);
+            (master.skipped, master.stale) = (0, StaleKeys::default());
             master.first_failure.clear();
         })?;
         let summary = snapshot::load(path, &shard, &mut |batch, _| {
             link.keep_alive();
             self.apply(batch, &|_| {})
         })?;
-        self.apply(Vec::new(), &|master| master.skipped = summary.skipped)?;
+        self.apply(Vec::new(), &|master| {
+            master.skipped = summary.skipped;
+            if master.failed == 0 {
+                master.first_failure.clone_from(&summary.first_skipped);
+            }
+        })?;
         tracing::info!(
             keys = summary.keys,
             skipped = summary.skipped,
@@ -255,9 +269,12 @@ impl MasterSession<'_> {
         &self,
         link: &mut MasterLink<'_>,
         mut position: StreamPosition,
+        dialect: Dialect,
+        mut refetcher: Refetcher<'_>,
     ) -> Result<SessionEnd> {
         let mut decoder = StreamDecoder::new(self.shard(), position.offset, position.database);
         decoder.renames = self.host.settings().directives.renames.clone();
+        (decoder.dialect, decoder.stale) = (dialect, self.master().stale);
         let mut synced = SyncedOffset::default();
         let mut acknowledged_at = acknowledge(link, &position, &synced)?;
         let first_offset = position.offset;
@@ -266,13 +283,21 @@ impl MasterSession<'_> {
             let is_last = self.task.is_stopping();
             let received = link.receive()?;
             self.status().heard_at = Some(link.heard_at);
-            decoder.decode(&mut link.input)?;
+            refetcher.decode(&mut decoder, &mut link.input)?;
+            let fetched = refetcher.fetch(&mut decoder);
+            refetcher.decode(&mut decoder, &mut link.input)?;
             let wants_ack = std::mem::take(&mut decoder.ready.wants_ack);
             let is_due = acknowledged_at.elapsed() >= ACK_INTERVAL;
-            if decoder.offset > position.offset {
+            let has_fetched = !decoder.ready.batch.is_empty() || !decoder.ready.failures.is_empty();
+            if decoder.offset > position.offset || has_fetched {
                 self.commit(&mut decoder, &mut position)?;
             } else if is_due {
                 self.idle_step()?;
+            }
+            if let Err(error) = fetched {
+                // The stream goes on, and the keys stay stale until a retry succeeds.
+                self.status()
+                    .note_obstacle(&format!("keys cannot be fetched again: {error}"));
             }
             if let Some(reason) = decoder.excess(&link.input) {
                 // A failure makes the next order ask for a snapshot, which may fit.
@@ -287,7 +312,7 @@ impl MasterSession<'_> {
             if wants_ack || is_due || may_be_awaited || has_synced {
                 acknowledged_at = acknowledge(link, &position, &synced)?;
             }
-            if is_last && received < BATCH_BYTES / 8 {
+            if is_last && received < BATCH_BYTES / 8 && decoder.stale.is_empty() {
                 return Ok(SessionEnd::Stopped);
             }
             if (1..BATCH_BYTES / 8).contains(&received) && !wants_ack {
@@ -299,10 +324,25 @@ impl MasterSession<'_> {
     fn commit(&self, decoder: &mut StreamDecoder, position: &mut StreamPosition) -> Result<()> {
         let ready = std::mem::take(&mut decoder.ready);
         (position.offset, position.database) = (decoder.offset, decoder.database);
+        // Without the stale keys in the log, only a new snapshot is safe after an interruption.
+        let stale = &decoder.stale;
+        let is_resumable = stale.is_empty()
+            || stale.bytes() <= LOGGED_STALE_MAX_BYTES
+                && self.host.core().lasting_level() >= Level::V8;
         self.apply(ready.batch, &|master| {
-            master.position = Some(position.clone());
-            master.note_failures(ready.saw_resharding.into(), RESHARDING);
+            master.is_partial = !is_resumable;
+            (master.position, master.stale) = match is_resumable {
+                true => (Some(position.clone()), stale.clone()),
+                false => (None, StaleKeys::default()),
+            };
+            ready
+                .failures
+                .iter()
+                .for_each(|it| master.note_failures(1, it));
         })?;
+        let mut status = self.status();
+        (status.offset, status.stale) = (position.offset, stale.iter().len());
+        drop(status);
         if !ready.messages.is_empty() {
             self.host.publish(ready.messages);
         }

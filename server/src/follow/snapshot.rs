@@ -9,8 +9,9 @@ use bailiwick_state_machine::commands::put_restore;
 use bailiwick_state_machine::upstream::put_command;
 
 use super::decoder::Shard;
+use super::dialect::Dialect;
 use super::{BATCH_BYTES, Result, UNIT_MAX_BYTES, fail};
-use crate::import_export::{self, Source, shown_key};
+use crate::import_export::{self, ROUNDED, Source, is_rounded, shown_key};
 
 /// Maximum number of skipped values that are named.
 const NAMED_MAX: u64 = 20;
@@ -22,8 +23,12 @@ pub(super) type BatchSink<'a> = &'a mut dyn FnMut(Vec<u8>, u64) -> Result<()>;
 #[derive(Default)]
 pub(super) struct SnapshotSummary {
     pub(super) keys: u64,
-    /// Number of values of types that do not exist here.
+    /// Number of values that were left out or rounded.
     pub(super) skipped: u64,
+    /// Describes the first of them.
+    pub(super) first_skipped: String,
+    /// The likely dialect of the server that wrote the file.
+    pub(super) dialect: Dialect,
     /// The database that is selected where the master's stream begins.
     pub(super) stream_database: usize,
     /// Offset behind the snapshot.
@@ -129,6 +134,7 @@ impl SnapshotLoader {
                 self.summary.stream_database =
                     String::from_utf8_lossy(&number).parse().unwrap_or(0);
             }
+            Item::Aux(name, _) if *name == *b"valkey-ver" => self.summary.dialect = Dialect::Valkey,
             Item::ModuleData(name) => self.skip("data of a module", &name),
             _ => {}
         }
@@ -141,7 +147,14 @@ impl SnapshotLoader {
             return;
         }
         if shard.skips_module_types && kind == rdb::MODULE_TYPE {
-            return self.skip(&shown_key(key), "one that needs CLUSTER UPGRADE FINISH");
+            let key = shown_key(key);
+            return self.summary.note_skipped(format!(
+                "{key} is left out: its type needs CLUSTER UPGRADE FINISH"
+            ));
+        }
+        if is_rounded(kind, value) {
+            self.summary
+                .note_skipped(format!("{} {ROUNDED}", shown_key(key)));
         }
         self.dump.clear();
         self.dump.push(kind);
@@ -158,12 +171,21 @@ impl SnapshotLoader {
     }
 
     fn skip(&mut self, what: &str, kind: &str) {
-        self.summary.skipped += 1;
-        if self.summary.skipped <= NAMED_MAX {
-            tracing::warn!(
-                kind,
-                "{what} is left out: its type or format does not exist here, or it exceeds a limit"
-            );
+        self.summary.note_skipped(format!(
+            "{what} is left out: its type '{kind}' or its format is not supported, or it exceeds a limit"
+        ));
+    }
+}
+
+impl SnapshotSummary {
+    /// Counts a value that is not here as Redis had it.
+    pub(super) fn note_skipped(&mut self, description: String) {
+        self.skipped += 1;
+        if self.skipped <= NAMED_MAX {
+            tracing::warn!("{description}");
+        }
+        if self.skipped == 1 {
+            self.first_skipped = description;
         }
     }
 }

@@ -32,9 +32,11 @@ pub struct MasterStatus {
     pub sync_total_bytes: Option<u64>,
     /// Number of commands that failed here.
     pub failed: u64,
-    /// Number of values of unknown types in the snapshot.
+    /// Number of values in the snapshot that were left out or rounded.
     pub skipped: u64,
-    /// The current obstacle, or else the first failed command; empty if there is neither.
+    /// Number of keys that have to be fetched again.
+    pub stale: usize,
+    /// The current obstacle, or else the first failed command or skipped value; may be empty.
     pub error: String,
 }
 
@@ -62,6 +64,7 @@ impl MasterStatus {
             sync_total_bytes: None,
             failed: 0,
             skipped: 0,
+            stale: master.stale.iter().len(),
             error: String::new(),
         };
         status.note_logged(master);

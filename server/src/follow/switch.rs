@@ -1,7 +1,7 @@
 //! The switch from Redis to this server, and the rules that keep data from being lost around it.
 //!
-//! **Invariant: following does not end in silence while data of the masters is known to be missing,
-//! and after it has ended, a master replaces changed data only if the order says FORCE.**
+//! **Invariant: unless the order says FORCE, following does not end while data of the masters is
+//! missing or may differ, and after it has ended, no master replaces changed data.**
 //!
 //! Addresses cannot tell whether an order is a leftover: the Sentinel of the old master may name a
 //! replica that it has promoted. So the end of following logs a fingerprint of the data of all
@@ -32,6 +32,10 @@ pub enum Consent {
 pub(super) const WOULD_ERASE: &str = "this data has taken the place of Redis's, and following would \
     erase what was written since. If that is intended, repeat the command with FORCE at its end \
     (bailiwick follow: --force). If a Sentinel sent it, stop that Sentinel";
+
+/// The end of every refusal to end following.
+pub(super) const WAY_OUT: &str =
+    "Following goes on; REPLICAOF NO ONE FORCE ends it without that data";
 
 /// Begins to follow these masters. False if that is refused; see [`WOULD_ERASE`].
 pub(super) fn begin(feeder: &mut Feeder, masters: Vec<Master>, consent: Consent) -> Result<bool> {
@@ -72,14 +76,33 @@ pub(super) fn end(feeder: &mut Feeder) -> Result<()> {
     feeder.set_masters(Vec::new())
 }
 
-/// Refuses to end following while keys of the masters are not here. Asks those of a Redis Cluster.
-pub(super) fn check_complete(masters: &[Master], settings: &Settings) -> Result<()> {
-    const WAY_OUT: &str = "Following goes on; REPLICAOF NO ONE FORCE ends it without that data";
+/// Describes the data of the masters that is not here, with the remedy.
+pub(super) fn missing_data(masters: &[Master]) -> Option<String> {
     let uncopied = masters.iter().find(|it| it.awaits_snapshot());
     if let Some(address) = uncopied.and_then(|it| it.addresses.first()) {
-        return fail(format!(
-            "the data of {address} has not been copied; see master_last_error in INFO. {WAY_OUT}"
+        return Some(format!(
+            "the data of {address} has not been copied; see master_last_error in INFO"
         ));
+    }
+    if let Some(loss) = masters.iter().find_map(Master::loss) {
+        let hint = match loss.ends_with("Bad data format") {
+            true => " (newer encodings get this until CLUSTER UPGRADE FINISH)",
+            false => "",
+        };
+        return Some(format!(
+            "data is missing: {loss}{hint}. Remove the cause, and repeat REPLICAOF to copy everything again"
+        ));
+    }
+    let pending = masters.iter().find_map(Master::defect)?;
+    Some(format!(
+        "data is missing: {pending}. Pause writes on the master, and retry"
+    ))
+}
+
+/// Refuses to end following while keys of the masters are not here. Asks those of a Redis Cluster.
+pub(super) fn check_complete(masters: &[Master], settings: &Settings) -> Result<()> {
+    if let Some(missing) = missing_data(masters) {
+        return fail(format!("{missing}. {WAY_OUT}"));
     }
     // At the same time, because each master that is gone costs a timeout.
     let have_moved = thread::scope(|scope| -> Result<bool> {

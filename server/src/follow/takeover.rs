@@ -2,6 +2,8 @@
 //!
 //! Invariant: a marker file exists from before the first log entry until all data is on disk, and
 //! no client is served meanwhile. So a start that finds it can discard the log and begin again.
+//!
+//! Invariant: without `takeover-force`, the node starts only with everything that the files hold.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -15,9 +17,11 @@ use bailiwick_replication::DataDir;
 use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 use super::decoder::Shard;
+use super::dialect::Dialect;
 use super::feeder::Feeder;
 use super::following::client_for;
 use super::redis_files::{RedisFiles, in_file, modified_at};
+use super::snapshot::SnapshotSummary;
 use super::{FollowError, FollowHost, Master, aof, fail, snapshot, switch};
 use crate::backup::is_foreign;
 use crate::config::{Settings, replace_file};
@@ -26,6 +30,7 @@ const MARKER: &str = "TAKEOVER";
 const REWRITE_ADVICE: &str = "If Redis has renamed the command, start with its redis.conf. If it \
     does not exist here, have Redis run BGREWRITEAOF with aof-use-rdb-preamble yes before it \
     stops";
+const FORCE_ADVICE: &str = "To accept the loss, start with --takeover-force yes";
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Files of Redis that are to be loaded.
@@ -125,11 +130,19 @@ impl Takeover {
     fn load(&self, host: &Arc<dyn FollowHost>) -> Result<u64, FollowError> {
         let mut feeder = Feeder::claim(client_for(host, Duration::ZERO))?;
         feeder.set_masters(vec![Master::default()])?;
-        let mut skipped = 0;
+        let (mut skipped, mut dialect) = (0, Dialect::default());
         for file in &self.found.files {
-            skipped += self
-                .load_file(file, &**host, &mut feeder)
+            let summary = self
+                .load_file(file, dialect, &**host, &mut feeder)
                 .map_err(in_file(file))?;
+            skipped += summary.skipped;
+            dialect = summary.dialect;
+            if skipped > 0 && !host.settings().follow.forces_takeover {
+                return Err(in_file(file)(format!(
+                    "{skipped} values would be skipped or changed ({}). {FORCE_ADVICE}",
+                    summary.first_skipped
+                )));
+            }
         }
         match host.settings().follow.master {
             // These are the files of a replica, and the node goes on as one.
@@ -142,9 +155,10 @@ impl Takeover {
     fn load_file(
         &self,
         path: &PathBuf,
+        dialect: Dialect,
         host: &dyn FollowHost,
         feeder: &mut Feeder,
-    ) -> Result<u64, FollowError> {
+    ) -> Result<SnapshotSummary, FollowError> {
         let (file, bytes) = (path.display(), fs::metadata(path)?.len());
         tracing::info!(%file, bytes, "taking over a file of Redis");
         let shown = &host.core().group_replicas.loading;
@@ -158,16 +172,26 @@ impl Takeover {
                 tracing::info!(%file, percent = offset * 100 / bytes.max(1), "taking over");
             }
             match feeder.progress.masters[0].defect() {
-                Some(defect) if self.found.is_aof => fail(format!("{defect}. {REWRITE_ADVICE}")),
-                defect => defect.map_or(Ok(()), fail),
+                None => Ok(()),
+                Some(_) if host.settings().follow.forces_takeover => Ok(()),
+                Some(defect) if self.found.is_aof => {
+                    fail(format!("{defect}. {REWRITE_ADVICE}. {FORCE_ADVICE}"))
+                }
+                Some(defect) => fail(format!("{defect}. {FORCE_ADVICE}")),
             }
         };
         if !self.found.is_aof {
-            return Ok(snapshot::load(path, &Shard::default(), sink)?.skipped);
+            return snapshot::load(path, &Shard::default(), sink);
         }
         let is_last = self.found.files.last() == Some(path);
         let settings = host.settings();
         let may_be_torn = is_last && settings.follow.loads_truncated;
-        aof::load(path, may_be_torn, &settings.directives.renames, sink)
+        aof::load(
+            path,
+            may_be_torn,
+            &settings.directives.renames,
+            dialect,
+            sink,
+        )
     }
 }

@@ -16,7 +16,7 @@ use bailiwick_keyspace::rdb::{self, Malformed};
 
 use super::progress::{Progress, size};
 use super::source::Source;
-use super::{Completion, Error, ImportArgs, shown_key};
+use super::{Completion, Error, ImportArgs, ROUNDED, is_rounded, shown_key};
 use crate::clock::now_ms;
 use crate::node_client::{NodeClient, Requests};
 
@@ -117,6 +117,8 @@ struct Tally {
     skipped: u64,
     functions: u64,
     functions_skipped: u64,
+    /// Documents with numbers that have lost digits.
+    rounded: u64,
     /// Values of modules.
     of_modules: u64,
     /// Data of modules other than values.
@@ -187,7 +189,7 @@ impl Import<'_> {
         let Some(mut dump) = self.kept(key, kind, value, offset) else {
             return Ok(());
         };
-        self.select();
+        self.select()?;
         rdb::put_footer(&mut dump);
         let ttl = expires_at_ms.unwrap_or(0).to_string();
         let mut words: Vec<&[u8]> = vec![b"RESTORE", key, ttl.as_bytes(), &dump, b"ABSTTL"];
@@ -233,6 +235,10 @@ impl Import<'_> {
                 return None;
             }
         };
+        if is_rounded(kind, &value) {
+            let line = format!("{} {ROUNDED}", what());
+            complain(&mut self.progress, &mut tally.rounded, &line);
+        }
         let mut dump = Vec::with_capacity(value.len() + 16);
         dump.push(kind);
         dump.extend_from_slice(&value);
@@ -244,14 +250,18 @@ impl Import<'_> {
         wanted.is_empty() || wanted.contains(&self.database)
     }
 
-    /// Adds a SELECT to the batch if the next key belongs to another database.
-    fn select(&mut self) {
+    /// Sends a SELECT if the next key belongs to another database.
+    fn select(&mut self) -> Result<(), Error> {
         if self.selected.unwrap_or(0) != self.database {
             let number = self.database.to_string();
             self.batch.push(&[b"SELECT", number.as_bytes()]);
             self.in_batch.push(Sent::Select(self.database));
+            // If it is refused, keys that were sent behind it would land in the previous database.
+            self.send_batch()?;
+            self.settle(0)?;
         }
         self.selected = Some(self.database);
+        Ok(())
     }
 
     /// Sends the batch, and reads the replies to the previous one.
@@ -340,6 +350,7 @@ impl Import<'_> {
             (tally.expired, "had expired"),
             (tally.busy, "there already and kept (see --replace)"),
             (tally.refused, "refused"),
+            (tally.rounded, "with rounded numbers"),
             (tally.of_modules, "of modules left out"),
             (
                 tally.module_data,
@@ -357,6 +368,7 @@ impl Import<'_> {
         let lost = [
             tally.busy,
             tally.refused,
+            tally.rounded,
             tally.functions_skipped,
             tally.of_modules,
             tally.module_data,

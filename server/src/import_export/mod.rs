@@ -20,9 +20,11 @@ mod follow;
 mod from_data;
 mod import;
 mod instant;
+mod long_numbers;
 mod progress;
 mod reading;
 mod restore;
+mod scanning;
 mod source;
 
 use std::io;
@@ -34,6 +36,9 @@ use bailiwick_cluster::group::RecoverError;
 use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 pub use follow::follow;
+pub(crate) use long_numbers::{ROUNDED, has_long_number, is_rounded};
+pub(crate) use progress::Progress;
+pub(crate) use scanning::{page_of, scan_page, select};
 pub(crate) use source::Source;
 
 use crate::config::{BackupArgs, ExportArgs, ImportArgs, RestoreArgs};

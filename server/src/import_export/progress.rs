@@ -14,7 +14,7 @@ const LINE_EVERY: Duration = Duration::from_secs(5);
 const BAR_COLUMNS: usize = 30;
 
 /// The state of a run, shown on standard error.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     verb: &'static str,
     started: Instant,
     /// Start of the action that `verb` names.
@@ -26,7 +26,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// Starts the display; `verb` names the action, as in `imported`.
-    pub(super) fn start(verb: &'static str) -> Self {
+    pub(crate) fn start(verb: &'static str) -> Self {
         let now = Instant::now();
         Self {
             verb,
@@ -45,7 +45,7 @@ impl Progress {
 
     /// Updates the display if it is due: the number of keys and bytes, and the completed part of
     /// the whole, if that is known.
-    pub(super) fn show(&mut self, keys: u64, bytes: u64, part: Option<f64>) {
+    pub(crate) fn show(&mut self, keys: u64, bytes: u64, part: Option<f64>) {
         let every = if self.is_terminal {
             BAR_EVERY
         } else {
@@ -67,7 +67,7 @@ impl Progress {
     }
 
     /// Writes a separate line, above the bar if there is one.
-    pub(super) fn say(&mut self, line: &str) {
+    pub(crate) fn say(&mut self, line: &str) {
         self.clear();
         let _ = writeln!(io::stderr().lock(), "{line}");
     }

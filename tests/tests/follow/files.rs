@@ -28,7 +28,7 @@ fn with_single_file(head: &[u8], commands: &str, tail: &[u8]) -> Launch {
 }
 
 #[track_caller]
-fn assert_refused(launch: &Launch, text: &str) {
+pub(super) fn assert_refused(launch: &Launch, text: &str) {
     let mut server = launch.spawn().unwrap();
     assert_eq!(server.wait_for_end().unwrap(), 1);
     assert!(server.output().contains(text), "{}", server.output());

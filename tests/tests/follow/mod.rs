@@ -1,10 +1,15 @@
 //! The way in from a real Redis: `stream` follows one server, `homes` does so with several groups,
 //! `sharded` follows a Redis Cluster, `spread` lands in a spread prefix, `files` takes over a data
-//! directory, and `switch` checks that none of this loses data.
+//! directory, and `switch` checks that none of this loses data. `skipped` and `dialects` use a
+//! `scripted` master for the data of modules, and `compare` tests the tool of that name.
 
+mod compare;
+mod dialects;
 mod files;
 mod homes;
+mod scripted;
 mod sharded;
+mod skipped;
 mod spread;
 mod stream;
 mod switch;

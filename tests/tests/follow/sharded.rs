@@ -35,6 +35,11 @@ fn all_masters_are_followed_and_each_flushes_only_its_slots() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(replica.call("MGET a b replaced"), "*3|$1|1|$1|1|$-1");
+    let (seed, port) = (
+        format!("127.0.0.1:{}", servers[0].port),
+        ours.port().to_string(),
+    );
+    crate::backup::expect_tool(&["compare", &seed, "--to", &port], 0, "2 keys compared");
     run(&mut high, "INCR a");
     settle(&mut high);
     run(&mut low, "FLUSHALL");

@@ -146,7 +146,8 @@ fn a_failed_command_is_reported_even_after_a_restart() {
         reply.contains("SET far: ERR DB index is out of range"),
         "{reply}"
     );
-    assert_eq!(replica.call("SET k 1"), "+OK");
+    super::assert_refuses(&mut replica, "SET k 1", "READONLY");
+    run(&mut replica, "REPLICAOF NO ONE FORCE; SET k 1");
 }
 
 #[test]

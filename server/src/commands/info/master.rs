@@ -78,6 +78,10 @@ pub(super) fn write_all(masters: &[MasterStatus], lines: &mut Lines) {
         "master_skipped_values",
         masters.iter().map(|it| it.skipped).sum::<u64>(),
     );
+    lines.field(
+        "master_stale_keys",
+        masters.iter().map(|it| it.stale).sum::<usize>(),
+    );
     lines.field("followed_masters", masters.len());
     for (number, master) in masters.iter().enumerate() {
         let (host, port) = (master.address.host(), master.address.port());
