@@ -247,16 +247,31 @@ fn a_write_that_would_change_nothing_is_refused_like_any_other() {
             client.run(line).unwrap();
         }
         assert_eq!(client.run(order).unwrap(), Value::ok());
-        let is_refusal = |reply: Value| format!("{reply:?}").contains(code);
-        let refuses = || is_refusal(client.run("INCR n").unwrap());
-        wait_until("writes are refused", refuses).unwrap();
+        let is_refusal =
+            |reply: &Value, code| matches!(reply, Value::Error(it) if it.starts_with(code));
+        // While the master's snapshot is loaded, the refusal is LOADING, as in Redis.
+        wait_until("writes are refused", || {
+            let reply = client.run("INCR n").unwrap();
+            if code == "OOM" {
+                return is_refusal(&reply, code);
+            }
+            assert!(
+                is_refusal(&reply, code) || is_refusal(&reply, "LOADING"),
+                "{reply:?}"
+            );
+            let info = client.run("INFO").unwrap().text();
+            info.contains("master_link_status:up") && info.contains("\nloading:0")
+        })
+        .unwrap();
         for line in lines {
-            assert!(is_refusal(client.run(line).unwrap()), "{line}, {code}");
+            let reply = client.run(line).unwrap();
+            assert!(is_refusal(&reply, code), "{line}: {reply:?}");
             client
                 .send(&["GET text", line].map(encoded).concat())
                 .unwrap();
             client.read().unwrap();
-            assert!(is_refusal(client.read().unwrap()), "GET and {line}, {code}");
+            let reply = client.read().unwrap();
+            assert!(is_refusal(&reply, code), "GET and {line}: {reply:?}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The Helm chart: rendered by helm if that is installed, and in any case checked as YAML.
+//! The Helm chart: checked as YAML, and rendered by helm.
 
 use std::fs;
 use std::process::Command;
@@ -8,11 +8,7 @@ use bailiwick_harness::ports::free_addresses;
 use bailiwick_harness::server::directory;
 
 use super::health::Pod;
-use super::{can_check, packaging, run};
-
-fn has_helm(what: &str) -> bool {
-    can_check(what, Command::new("helm").arg("version"))
-}
+use super::{packaging, run};
 
 fn helm(verb: [&str; 2], values: &str) -> Command {
     let mut command = Command::new("helm");
@@ -59,10 +55,8 @@ fn the_chart_is_yaml_and_has_the_version_of_the_program() {
 }
 
 #[test]
+#[ignore = "needs helm; `tests/run` installs it and runs this test"]
 fn nodes_form_a_cluster_with_the_rendered_files() {
-    if !has_helm("the rendered chart") {
-        return;
-    }
     let values = "settings.maxmemory=2gb,settings.timeout=900,settings.lease-reads=false,\
                   prefixes[0].prefix=jobs:,prefixes[0].group=root";
     run(&mut helm(["lint", "--strict"], values));
@@ -96,10 +90,8 @@ fn nodes_form_a_cluster_with_the_rendered_files() {
 }
 
 #[test]
+#[ignore = "needs helm; `tests/run` installs it and runs this test"]
 fn scaling_restarts_no_pod() {
-    if !has_helm("the scaled chart") {
-        return;
-    }
     let checksum = |values| {
         let manifests = run(&mut helm(["template", "shop"], values));
         let line = manifests
@@ -113,10 +105,8 @@ fn scaling_restarts_no_pod() {
 }
 
 #[test]
+#[ignore = "needs helm; `tests/run` installs it and runs this test"]
 fn values_with_which_no_node_would_start_are_refused() {
-    if !has_helm("the chart's refusals") {
-        return;
-    }
     for (values, reason) in [
         ("replicas=2", "the founders have to stay"),
         (
