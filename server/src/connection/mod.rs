@@ -269,7 +269,10 @@ impl Connection {
         self.receive().await?;
         loop {
             self.set_busy(true);
-            while self.run_batch().await? {}
+            while self.run_batch().await? && !self.has_spent_tls_budget() {}
+            if self.has_spent_tls_budget() {
+                return Box::pin(self.close_tls()).await;
+            }
             if self.may_lend_socket() && self.lend_socket().await? {
                 continue;
             }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -100,7 +101,8 @@ async fn run(
     let stream = stream.inspect_err(|error| tls::refusal::log(&ends.0.to_string(), error))?;
     let chain = stream.get_ref().1.peer_certificates();
     let common_name = chain.and_then(|chain| tls::common_name(chain.first()?));
-    let mut peer = HttpPeer::new(worker, room, Transport::new(stream), ends);
+    let budget = tls::RecordBudget::of(stream.get_ref().1.negotiated_cipher_suite());
+    let mut peer = HttpPeer::new(worker, room, Transport::with_budget(stream, budget), ends);
     peer.common_name = common_name;
     serve(peer, patience, is_probe).await
 }
@@ -114,7 +116,12 @@ async fn serve(peer: HttpPeer, patience: Duration, is_probe: bool) -> io::Result
             let _ = orders.wait_for(|order| *order != Shutdown::No).await;
         };
         let service = service_fn(|request| async {
-            Ok::<_, Infallible>(router::respond(&peer, request, is_probe).await)
+            let mut response = router::respond(&peer, request, is_probe).await;
+            if transport.has_spent_budget() {
+                let close = HeaderValue::from_static("close");
+                response.headers_mut().insert(CONNECTION, close);
+            }
+            Ok::<_, Infallible>(response)
         });
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())

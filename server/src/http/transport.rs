@@ -12,6 +12,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::tls::RecordBudget;
+
 /// A socket with or without TLS. It is boxed, so that hyper is compiled only once.
 trait HttpSocket: AsyncRead + AsyncWrite {}
 impl<T: AsyncRead + AsyncWrite> HttpSocket for T {}
@@ -24,12 +26,29 @@ struct Lookahead {
     socket: Pin<Box<dyn HttpSocket>>,
     /// A byte of the next request that was met while watching for the end.
     next: Option<u8>,
+    budget: RecordBudget,
 }
 
 impl Transport {
     pub(super) fn new(socket: impl AsyncRead + AsyncWrite + 'static) -> Self {
+        Self::with_budget(socket, RecordBudget::UNLIMITED)
+    }
+
+    pub(super) fn with_budget(
+        socket: impl AsyncRead + AsyncWrite + 'static,
+        budget: RecordBudget,
+    ) -> Self {
         let socket = Box::pin(socket);
-        Self(Rc::new(RefCell::new(Lookahead { socket, next: None })))
+        Self(Rc::new(RefCell::new(Lookahead {
+            socket,
+            next: None,
+            budget,
+        })))
+    }
+
+    /// Whether the next response has to be the last one.
+    pub(super) fn has_spent_budget(&self) -> bool {
+        self.0.borrow().budget.is_spent()
     }
 
     /// Waits for the end of the input; for ever if anything else comes first.
@@ -74,11 +93,7 @@ impl AsyncWrite for Transport {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.0
-            .borrow_mut()
-            .socket
-            .as_mut()
-            .poll_write(context, bytes)
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -87,7 +102,9 @@ impl AsyncWrite for Transport {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = &mut *self.0.borrow_mut();
-        this.socket.as_mut().poll_write_vectored(context, parts)
+        let written = ready!(this.socket.as_mut().poll_write_vectored(context, parts))?;
+        this.budget.spend(written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -13,6 +13,7 @@ mod files;
 mod key;
 pub(crate) mod peers;
 mod pem;
+mod record_budget;
 pub(crate) mod refusal;
 mod sessions;
 mod verifier;
@@ -29,6 +30,7 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 
 pub use certificate::common_name;
+pub(crate) use record_budget::RecordBudget;
 pub use refusal::PlainText;
 use sessions::Sessions;
 use verifier::ClientVerifier;

@@ -19,10 +19,10 @@ use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{
     ConnectionState, EncodeError, EncodeTlsData, InsufficientSizeError, UnbufferedStatus,
 };
-use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
+use tokio::io::{AsyncRead as _, AsyncWrite as _, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 
-use crate::tls::PlainText;
+use crate::tls::{PlainText, RecordBudget};
 
 /// Size of the buffer of a thread. It bounds what a client can send before a message of the
 /// handshake is complete.
@@ -53,6 +53,7 @@ pub struct TlsStream {
     has_begun: bool,
     /// True if nothing more will be received.
     has_ended: bool,
+    pub(crate) budget: RecordBudget,
 }
 
 impl TlsStream {
@@ -70,6 +71,7 @@ impl TlsStream {
             accepted: 0,
             has_begun: false,
             has_ended: false,
+            budget: RecordBudget::UNLIMITED,
         })
     }
 
@@ -82,7 +84,18 @@ impl TlsStream {
         let mut early = Vec::new();
         let outcome = poll_fn(|context| self.poll_accept(context, &mut early)).await;
         self.early = early;
+        self.budget = RecordBudget::of(self.session.negotiated_cipher_suite());
         outcome
+    }
+
+    /// Ends the connection, and discards what the client still sends until it closes its side.
+    /// Closing a socket with unread bytes would reset it, and the client could lose replies.
+    pub(crate) async fn close(&mut self) -> io::Result<()> {
+        self.notify_close();
+        self.socket.shutdown().await?;
+        tokio::io::copy(&mut self.socket, &mut tokio::io::sink())
+            .await
+            .map(drop)
     }
 
     /// Returns the certificate that the client has shown.
@@ -135,6 +148,7 @@ impl TlsStream {
             }
             let piece = &bytes[..bytes.len().min(PIECE_BYTES)];
             self.encrypt(context, piece)?;
+            self.budget.spend(piece.len());
             self.accepted = piece.len();
         }
     }
@@ -303,12 +317,10 @@ impl TlsStream {
         }
         Ok(())
     }
-}
 
-impl Drop for TlsStream {
     /// Tells the client that the connection ends here, and was not cut off. Best effort: the client
     /// may have gone, or the socket may have no room.
-    fn drop(&mut self) {
+    fn notify_close(&mut self) {
         const ALERT_BYTES: usize = 64;
         if self.session.is_handshaking() || !self.unsent.is_empty() || self.answer().is_err() {
             return;
@@ -320,6 +332,12 @@ impl Drop for TlsStream {
                 let _ = self.socket.try_write(&alert[..length]);
             }
         }
+    }
+}
+
+impl Drop for TlsStream {
+    fn drop(&mut self) {
+        self.notify_close();
     }
 }
 

@@ -40,6 +40,28 @@ fn whoami(mut client: Client) -> String {
 }
 
 #[test]
+#[ignore = "takes 16 million round trips; `tests/run --long tls_records` runs it"]
+fn a_tls_1_2_connection_answers_all_that_it_has_executed_before_its_keys_are_exhausted() {
+    let flags = [
+        "--tls-protocols",
+        "TLSv1.2",
+        "--tls-ciphers",
+        "ECDHE-ECDSA-AES128-GCM-SHA256",
+    ];
+    let node = TlsNode::start(&[&OPEN[..], &flags].concat()).unwrap();
+    let mut client = node.connect().unwrap();
+    let answered = (0..1 << 24)
+        .take_while(|_| client.run("INCR n").is_ok())
+        .count();
+    assert_eq!(
+        node.server.lines().call("INCRBY n 0"),
+        format!(":{answered}")
+    );
+    let output = node.server.output();
+    assert!(output.contains("keys are nearly exhausted"), "{output}");
+}
+
+#[test]
 fn redis_cli_works_on_a_node_without_a_plain_port() {
     let authority = Authority::new().unwrap();
     let identity = authority.sign("node", NOW).unwrap();

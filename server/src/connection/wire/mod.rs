@@ -7,3 +7,4 @@ mod lend;
 mod memory;
 pub(super) mod push;
 mod replica;
+mod tls_end;
