@@ -16,7 +16,7 @@ const EPILOGUE: &str = "\
 A password is taken from the environment variable REDISCLI_AUTH. The user needs +cluster|status.
 
 Exit codes: 0 all is well, 1 the node cannot be asked, 2 a command line not understood, 3 something
-needs attention, 4 some requests are not served.";
+needs attention (with --strict, also a notice), 4 some requests are not served.";
 
 /// Arguments of `bailiwick status`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,14 +31,20 @@ pub struct StatusArgs {
     pub shows_all: bool,
     /// True for JSON in place of tables.
     pub is_json: bool,
+    /// True if a notice changes the exit code like a warning.
+    pub is_strict: bool,
 }
 
 pub(super) fn command() -> Command {
-    let usage = "bailiwick status [--from [HOST:]PORT] [--all] [--json]";
+    let usage = "bailiwick status [--from [HOST:]PORT] [--all] [--json] [--strict]";
     let command = subcommand("status", ABOUT, usage).args([
         node("from"),
         switch("all", "Shows all rows of long tables, and long names whole"),
         switch("json", "Prints JSON in place of tables"),
+        switch(
+            "strict",
+            "Exits with 3 for notices too, such as a group with only one member",
+        ),
     ]);
     with_login(command).after_help(EPILOGUE)
 }
@@ -51,5 +57,6 @@ pub(super) fn read(given: &ArgMatches) -> Result<Startup, ConfigError> {
         tls: TlsArgs::given(given)?,
         shows_all: given.get_flag("all"),
         is_json: given.get_flag("json"),
+        is_strict: given.get_flag("strict"),
     }))
 }

@@ -31,7 +31,7 @@ const COMMAND: &str = "CLUSTER STATUS";
 #[error("{}", printable(.0.to_string().as_bytes()))]
 pub struct StatusError(#[from] NodeError);
 
-/// Prints the status on standard output.
+/// Prints the status on standard output, and returns the verdict for the exit code.
 ///
 /// # Errors
 /// The node cannot be reached, or refuses.
@@ -56,7 +56,10 @@ pub fn run(args: &StatusArgs) -> Result<Verdict, StatusError> {
     };
     // A reader that closes the pipe early, such as `head`, is not a failure.
     let _ = io::stdout().write_all(text.as_bytes());
-    Ok(status.health)
+    Ok(match status.health {
+        Verdict::Healthy if args.is_strict && !status.problems.is_empty() => Verdict::Degraded,
+        health => health,
+    })
 }
 
 /// Returns the status as JSON, with the fields of a newer node that this build does not know.

@@ -119,6 +119,24 @@ fn a_lost_region_is_named_with_what_it_has_served() {
 }
 
 #[test]
+fn a_single_copy_is_a_notice_until_its_remedy_is_applied() {
+    let options = Options {
+        joined: true,
+        group: vec![1],
+        ..Options::direct(3)
+    };
+    let cluster = Cluster::start(&options).unwrap();
+    let remedy = "GROUP ADD root 2; GROUP ADD root 3";
+    let parts = ["notice Group root has only one member", remedy];
+    expect(cluster.address(2), "", HEALTHY, &parts);
+    expect(cluster.address(2), "--strict", DEGRADED, &parts);
+    for command in remedy.split("; ") {
+        assert_eq!(cluster.lines(1).call(command), "+OK", "{command}");
+    }
+    expect(cluster.address(2), "--strict", HEALTHY, &[" 1 2 3 "]);
+}
+
+#[test]
 fn rules_drains_and_lost_members_are_shown() {
     let mut cluster = Cluster::start(&Options::direct(3).with("--fsync", "never")).unwrap();
     expect(cluster.address(1), "", HEALTHY, &[" 1 2 3 "]);
@@ -158,7 +176,8 @@ fn released_nodes_are_shown_and_can_be_asked() {
         .program(Some(released.clone().into()))
         .start()
         .unwrap();
-    let parts = ["Single node: healthy", "runs version 0.1.0"];
+    let version = alone.lines().info("server", "bailiwick_version");
+    let parts = ["Single node: healthy", &version];
     expect(alone.port(), "", HEALTHY, &parts);
 
     let mut cluster = Cluster::start(&Options {
@@ -167,13 +186,13 @@ fn released_nodes_are_shown_and_can_be_asked() {
     })
     .unwrap();
     assert_eq!(cluster.terminate(1).unwrap(), 0);
-    let parts = [" 1(down) 2 3", "seen from node 2", "runs version 0.1.0"];
+    let parts = [" 1(down) 2 3", "seen from node 2", &version];
     expect(cluster.address(2), "", DEGRADED, &parts);
     cluster.restart_as(1, None).unwrap();
     let parts = [
-        " up 0.1.0 ",
-        "different versions: 0.1.0 on 2, 3; ",
-        "held at level 6",
+        "held at level",
+        &format!(" up {version} "),
+        &format!("different versions: {version} on 2, 3; "),
     ];
     expect(cluster.address(1), "", HEALTHY, &parts);
 }

@@ -5,6 +5,7 @@ mod backup;
 mod limits;
 mod maintenance;
 mod readers;
+mod redundancy;
 mod tier;
 
 use std::collections::BTreeMap;
@@ -43,7 +44,7 @@ pub enum Verdict {
 pub(crate) enum Severity {
     Outage,
     Warning,
-    /// Worth knowing, but usual during maintenance.
+    /// Advice, or a state that is usual during maintenance.
     Notice,
 }
 
@@ -91,6 +92,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
     found.extend(gaps);
     found.extend(limits::problems(status));
     found.extend(maintenance::problems(status));
+    found.extend(redundancy::problems(status));
     found.sort_by_key(|problem| problem.severity);
     if let Some(next) = found.get(PROBLEMS_MAX) {
         let more = format!("There are {} more problems.", found.len() - PROBLEMS_MAX);

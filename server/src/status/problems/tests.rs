@@ -54,6 +54,31 @@ fn a_lost_region_is_an_outage_only_if_it_takes_a_group_along() {
 }
 
 #[test]
+fn a_small_group_is_a_notice_with_the_commands_that_add_members() {
+    for (members, rule, away, remedy) in [
+        (&[4][..], "", &[][..], "GROUP ADD root 5; GROUP ADD root 6"),
+        (&[4, 5], "", &[6], "GROUP ADD root 1"),
+        (
+            &[4],
+            "us:1",
+            &[6],
+            "GROUP SET root REGIONS eu:1 us:2 LEADER us",
+        ),
+    ] {
+        let mut status = cluster(away);
+        status.groups[0].members = members.to_vec();
+        status.groups[0].rule = Some(rule.to_owned());
+        let (verdict, text) = judged(status);
+        assert!(text.ends_with(&format!("Add members: {remedy}")), "{text}");
+        assert_eq!(verdict == Verdict::Healthy, away.is_empty(), "{text}");
+    }
+    let mut alone = cluster(&[]);
+    alone.nodes.truncate(1);
+    alone.groups[0].members = vec![1];
+    assert_eq!(judged(alone), (Verdict::Healthy, String::new()));
+}
+
+#[test]
 fn an_open_prefix_is_out_when_some_key_lacks_its_quorum() {
     for (away, copies, quorum, verdict) in [
         (&[7, 8, 9][..], 3, 2, Verdict::Degraded),
