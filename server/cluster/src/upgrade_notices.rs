@@ -4,8 +4,9 @@
 //! notice = wants answer u8 | cluster's level u8 | uptime in ms u64 | upgrade-finish-after in s u64
 //! ```
 //!
-//! A node sends one when a link comes up, to all linked nodes when its level or setting changes, and
-//! as an answer. So a higher level floods the cluster. Notices go to nodes of level 7 and above.
+//! A node sends one when a link comes up, to all linked nodes when its level or setting changes, before
+//! the cluster's tables, and as an answer.
+//! So a higher level floods the cluster. Notices go to nodes of level 7 and above.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -79,7 +80,7 @@ impl UpgradeNotices {
     }
 
     /// Sends a notice to a linked node, if it knows them.
-    pub(crate) fn tell(&self, host: &Host, to: &Hello, wants_answer: bool) {
+    pub fn tell(&self, host: &Host, to: &Hello, wants_answer: bool) {
         if to.level >= Level::V7 {
             let mut notice = vec![wants_answer.into(), self.level.get().0];
             notice.extend((self.started.elapsed().as_millis() as u64).to_le_bytes());

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! * A node reports a version only when it is in force there, and never returns to an older one.
-//! * A node with a new data directory serves no data before it knows the cluster's tables.
+//! * A node with a new data directory serves no data before it knows the cluster's tables and
+//!   its level.
 
 mod cache;
 mod exchange;
@@ -42,6 +43,13 @@ pub(crate) struct TableKind {
     pub(crate) command: &'static [u8],
     /// Finds it in the root group's state.
     pub(crate) of_root: fn(&State) -> &ClusterTable,
+}
+
+impl TableKind {
+    /// Reads the copy in the data directory of a stopped node; `None` if it has none.
+    pub(crate) fn stored_in(&self, data: &Path) -> std::io::Result<Option<ClusterTable>> {
+        Ok(cache::read(&data.join(self.file))?.map(|(table, _)| table))
+    }
 }
 
 /// Puts one of the cluster's tables in force on a node.
@@ -152,6 +160,11 @@ impl<L> TableCopy<L> {
             return;
         };
         for (to, payload) in state.exchange.take_messages(with_tables) {
+            // This message can let a new node open for clients. It must know the cluster's level
+            // by then, or it would refuse their requests as if an upgrade were held.
+            if let Some(hello) = host.linked(to) {
+                self.core.upgrade.tell(host, &hello, false);
+            }
             // What a link loses is sent again in its next session.
             host.links().send(to, self.kind.service.frame(payload));
         }

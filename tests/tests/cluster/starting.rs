@@ -1,12 +1,14 @@
 //! Nodes without the others: their output while they wait, and that they can be stopped.
 
+use std::thread;
 use std::time::{Duration, Instant};
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
 use bailiwick_harness::server::wait_until;
+use bailiwick_tests::counting::Counting;
 
-use super::{connect, expect, expect_error};
+use super::{connect, expect, expect_error, leader_and_others};
 
 /// Maximum time for a shutdown; one that waits for other nodes would take longer, or for ever.
 const END_WITHIN: Duration = Duration::from_secs(25);
@@ -14,11 +16,7 @@ const END_WITHIN: Duration = Duration::from_secs(25);
 #[test]
 fn a_node_that_waits_for_others_says_for_whom() {
     let mut cluster = Cluster::start(&Options::direct(3)).unwrap();
-    let nodes: Vec<u32> = cluster.nodes().collect();
-    for node in &nodes {
-        cluster.kill(*node).unwrap();
-        cluster.wipe(*node).unwrap();
-    }
+    wipe_all(&mut cluster);
     cluster.spawn(2).unwrap();
     cluster.wait_for_output(2, "missing=\"1 3\"").unwrap();
     // A slow first start has left the same line in the log.
@@ -42,6 +40,94 @@ fn a_node_that_waits_for_others_says_for_whom() {
     cluster.restart(1).unwrap();
     cluster.wait_until_ready(2).unwrap();
     expect(&cluster, 2, "SET x 1", &Value::ok());
+}
+
+/// Stops all nodes and removes their data, so that the next start founds the cluster again.
+fn wipe_all(cluster: &mut Cluster) {
+    for node in cluster.nodes() {
+        cluster.kill(node).unwrap();
+        cluster.wipe(node).unwrap();
+    }
+}
+
+#[test]
+fn a_new_node_knows_the_level_of_its_cluster_when_it_opens() {
+    let options = Options {
+        group: vec![1, 2],
+        ..Options::direct(3)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    for _ in 0..5 {
+        wipe_all(&mut cluster);
+        cluster.spawn(3).unwrap();
+        wait_until("it listens", || cluster.connect(3).is_ok()).unwrap();
+        let (mut client, mut reply) = (cluster.lines(3), String::new());
+        cluster.spawn(2).unwrap();
+        cluster.spawn(1).unwrap();
+        wait_until("it opens", || {
+            reply = client.call("PREFIX SET a: MAXOPS 10");
+            !reply.starts_with("-LOADING")
+        })
+        .unwrap();
+        assert_eq!(reply, "+OK");
+    }
+}
+
+#[test]
+fn a_prefix_on_its_way_to_the_group_of_the_file_is_no_difference() {
+    // The pattern is reported at the end of the comparison.
+    let tables = "[[group]]\nname = \"g\"\nnodes = [2]\n\
+                  [[prefix]]\nprefix = \"g:\"\ngroup = \"root\"\n";
+    let options = Options {
+        group: vec![1],
+        tables: tables.to_owned(),
+        ..Options::direct(2)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    cluster
+        .wait_for_output(1, "of the cluster's file are there")
+        .unwrap();
+    expect(
+        &cluster,
+        1,
+        "PREFIX CREATE p:* GROUP root LITERAL",
+        &Value::ok(),
+    );
+    cluster.stop(2).unwrap();
+    expect(&cluster, 1, "PREFIX CREATE late: GROUP g", &Value::ok());
+    cluster.kill(1).unwrap();
+    let more = "[[prefix]]\nprefix = \"late:\"\ngroup = \"g\"\n\
+                [[prefix]]\nprefix = \"p:*\"\ngroup = \"root\"\n[[prefix]]";
+    cluster.edit_file(1, "[[prefix]]", more).unwrap();
+    cluster.restart(1).unwrap();
+    // The move stalls for longer than a node waits for its directory to be calm.
+    thread::sleep(Duration::from_secs(5));
+    cluster.cont(2).unwrap();
+    cluster
+        .wait_for_output(1, "has a pattern for a prefix")
+        .unwrap();
+    let output = cluster.output(1);
+    assert!(!output.contains("file differs"), "{output}");
+}
+
+#[test]
+fn a_paused_member_does_not_blame_its_clock_for_the_old_reports_of_a_lost_leader() {
+    let mut cluster = Cluster::start(&Options::direct(3).steady()).unwrap();
+    let (leader, others) = leader_and_others(&cluster);
+    // Writes keep the group from falling quiet, so the leader reports its time every second.
+    let counting = Counting::start(&cluster, "busy", vec![leader], 1).unwrap();
+    counting.wait_for(10).unwrap();
+    cluster.stop(others[0]).unwrap();
+    thread::sleep(Duration::from_millis(1200));
+    counting.stop().unwrap();
+    cluster.kill(leader).unwrap();
+    cluster.kill(others[1]).unwrap();
+    thread::sleep(Duration::from_millis(1200));
+    cluster.cont(others[0]).unwrap();
+    // A clock is reported when it has seemed wrong for two seconds.
+    thread::sleep(Duration::from_secs(3));
+    let output = cluster.output(others[0]);
+    assert!(!output.contains("node's clock"), "{output}");
 }
 
 #[test]

@@ -11,8 +11,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::{GroupId, NodeId};
-use bailiwick_state_machine::authority::Placement;
+use bailiwick_replication::{GroupId, Level, NodeId};
+use bailiwick_state_machine::authority::{Placement, Status};
 use bailiwick_state_machine::policy::{Policies, Policy};
 
 use crate::cluster_file::{Cluster, GroupEntry, PrefixEntry, SpreadRule};
@@ -20,6 +20,7 @@ use crate::directory::{ROOT_GROUP, View};
 use crate::handoff::{bootstrap, order};
 use crate::node_core::NodeCore;
 use crate::planner;
+use crate::routing::internal_request::Reply;
 
 /// Time for which the directory must not have changed, so that records on their way to this node
 /// have arrived.
@@ -77,23 +78,67 @@ impl Review {
         if !is_known || now < self.seen.1 + CALM {
             return;
         }
+        let cluster = cluster_node.host().cluster();
         let member = node.group_replicas.get(ROOT_GROUP);
         let is_founded = match member.filter(|group| group.standing().takes_part()) {
             Some(group) => !bootstrap::is_due(node, &group),
+            None if founding_may_wait(node, &cluster, &view) => {
+                self.began = now;
+                false
+            }
             None => now >= self.began + FOUNDING,
         };
-        if is_founded {
-            self.is_done = true;
-            // A root group of an older version has no rules.
-            let placement = planner::order::placement(node).unwrap_or_default();
-            tell(
-                &cluster_node.host().cluster(),
-                &view,
-                &placement,
-                &node.policies(),
-            );
+        if !is_founded {
+            return;
+        }
+        // A root group of an older version has no rules.
+        let placement = planner::order::placement(node)
+            .or_else(|| (node.lasting_level() < Level::V7).then(Placement::default));
+        let is_settled =
+            || !(cluster.prefixes.iter()).any(|it| may_be_moving(node, it, &cluster, &view));
+        match placement.filter(|_| is_settled()) {
+            Some(placement) => {
+                self.is_done = true;
+                tell(&cluster, &view, &placement, &node.policies());
+            }
+            None => self.seen.1 = Instant::now(),
         }
     }
+}
+
+/// Whether a group of the file has not begun, and one of its nodes is missing.
+fn founding_may_wait(node: &NodeCore, cluster: &Cluster, view: &View) -> bool {
+    let Some(host) = node.host().filter(|host| host.links().is_mesh()) else {
+        return false;
+    };
+    let is_missing = |id: &NodeId| *id != host.me().node && host.linked(*id).is_none();
+    cluster.groups.iter().skip(1).any(|entry| {
+        let has_begun = view
+            .group_named(&entry.name)
+            .is_some_and(|it| it.configuration > 0);
+        !has_begun && entry.nodes.iter().any(is_missing)
+    })
+}
+
+/// Whether a prefix is not where the file wants it, but its move may be under way. The directory
+/// shows a move only when it has ended, so the group that decides about the prefix is asked.
+fn may_be_moving(node: &NodeCore, entry: &PrefixEntry, cluster: &Cluster, view: &View) -> bool {
+    if prefix_differs(entry, cluster, view).is_none() {
+        return false;
+    }
+    let prefix = entry.prefix.as_bytes();
+    let parent = order::parent_owner(view, prefix);
+    if node.seems_lost(parent) {
+        return true;
+    }
+    let status = match order::run(node, parent, &[b"_STATUS".to_vec(), prefix.to_vec()]) {
+        Ok(Reply::Bulk(Some(text))) => Status::parse(&String::from_utf8_lossy(&text)),
+        _ => None,
+    };
+    let listed = view.owner_of_prefix(prefix).map(|owner| owner.group);
+    status.is_none_or(|status| {
+        (status.delegated).is_some_and(|it| it.moving.is_some() || Some(it.group) != listed)
+    })
 }
 
 fn tell(cluster: &Cluster, view: &View, placement: &Placement, policies: &Policies) {

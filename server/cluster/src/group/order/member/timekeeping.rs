@@ -116,10 +116,20 @@ impl Member {
             self.shared.watch_clock(clock_ms, now);
         } else if self.has_older_leader() {
             clock.adopt(clock_ms * 1000, now);
-        } else if self.reports.adopted > 0 {
+        } else if self.hears_timekeeper() {
             self.shared.watch_clock(clock_ms, now);
         }
         self.report(now, clock_ms);
+    }
+
+    /// Whether the leader whose time was adopted is still linked. After a pause, the last report of
+    /// a leader that has gone is old, and any clock would seem ahead of it.
+    fn hears_timekeeper(&self) -> bool {
+        let Reports { of, adopted, .. } = &self.reports;
+        *adopted > 0
+            && of
+                .values()
+                .any(|it| !it.is_old && it.report.leadership == *adopted)
     }
 
     /// Whether the leader does not report its time.
