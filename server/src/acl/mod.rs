@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 
 pub use change::UserChange;
 pub use cluster::ClusterUsers;
+pub(crate) use cluster::KIND as USERS;
 pub(crate) use definitions::decode as decode_definitions;
 pub use definitions::{Definitions, of as definitions_of};
 pub use file::{AclFileError, read as read_file};

@@ -7,6 +7,7 @@ mod alone;
 mod bank;
 mod cluster;
 mod format;
+mod lost_root;
 mod s3;
 
 use std::path::Path;

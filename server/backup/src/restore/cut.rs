@@ -6,7 +6,8 @@
 //! * An attempt that holds locks is committed if and only if its decider has logged that.
 //! * A frozen prefix stays with its source unless the destination has committed it.
 //!
-//! A group matters only if the delegations from the root group lead to it.
+//! A group matters only if the delegations from the root group lead to it. If the root group is
+//! lost, all other groups matter, and an empty one takes its place.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,7 +49,19 @@ pub fn restore(
         watcher,
         gaps: Vec::new(),
     };
-    let mut states = cut.load_groups()?;
+    let orphans = history.orphaned_groups();
+    let mut states = if orphans.is_empty() {
+        cut.load_groups(vec![ROOT])?
+    } else {
+        cut.load_without_root(orphans)?
+    };
+    if states
+        .get(&ROOT)
+        .is_none_or(|it| it.keyspace.databases() == 0)
+    {
+        let gap = format!("there is no backup of the root group at {}", selection.at);
+        return Err(Error::Uncovered(gap));
+    }
     settle_transactions(&mut states)?;
     let owners = owners(&states, selection.prefix);
     if cut.gaps.is_empty() {
@@ -70,9 +83,30 @@ pub fn restore(
 }
 
 impl Cut<'_> {
-    fn load_groups(&mut self) -> Result<States, Error> {
-        let (mut states, mut wanted, mut seen) =
-            (States::new(), vec![ROOT], BTreeSet::from([ROOT]));
+    /// Every group has a copy of the functions and of the rules of prefixes, so these survive.
+    fn load_without_root(&mut self, orphans: Vec<GroupId>) -> Result<States, Error> {
+        self.note_gap(
+            "the root group is lost or not among these directories, so its keys, its open prefixes \
+             and the list of groups are missing"
+                .to_owned(),
+        )?;
+        let mut states = self.load_groups(orphans)?;
+        let serving = states
+            .values()
+            .filter(|it| it.authority.owned().next().is_some());
+        if let Some(newest) = serving.max_by_key(|it| it.time_ms) {
+            let mut root = newest.successor(newest.keyspace.seed(), 0);
+            root.authority
+                .set_policies(newest.authority.policies().as_ref().clone());
+            states.insert(ROOT, root);
+        }
+        Ok(states)
+    }
+
+    /// Loads these groups, and those that they lead to.
+    fn load_groups(&mut self, mut wanted: Vec<GroupId>) -> Result<States, Error> {
+        let mut states = States::new();
+        let mut seen = BTreeSet::from_iter(wanted.iter().copied().chain([ROOT]));
         while let Some(id) = wanted.pop() {
             let record = states
                 .get(&ROOT)
@@ -80,9 +114,11 @@ impl Cut<'_> {
             if record.is_some_and(|it| it.1.is_dropped()) {
                 continue;
             }
-            let title = record.map_or("the root group".into(), |it| {
-                format!("group {}", it.1.name.escape_ascii())
-            });
+            let title = match record {
+                Some((_, record)) => format!("group {}", record.name.escape_ascii()),
+                None if id == ROOT => "the root group".to_owned(),
+                None => format!("group {id}"),
+            };
             let reach = self.reach(StreamId::Group(id.0));
             match reach {
                 Some(at) if at == self.selection.at => {}
@@ -99,16 +135,7 @@ impl Cut<'_> {
                 states.insert(id, state);
             }
         }
-        match states
-            .get(&ROOT)
-            .is_some_and(|it| it.keyspace.databases() > 0)
-        {
-            true => Ok(states),
-            false => Err(Error::Uncovered(format!(
-                "there is no backup of the root group at {}",
-                self.selection.at
-            ))),
-        }
+        Ok(states)
     }
 
     /// Merges the copies of those nodes that reach the moment. Older ones could bring back keys whose

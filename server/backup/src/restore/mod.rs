@@ -38,7 +38,12 @@ pub trait History {
     /// The moments to which a stream can be brought, in order.
     fn spans_of(&self, stream: StreamId) -> Vec<RangeInclusive<Moment>>;
 
-    /// The state of a group at one of those.
+    /// The groups that it has, if it has nothing at all of the root group, which would lead to them.
+    fn orphaned_groups(&self) -> Vec<GroupId> {
+        Vec::new()
+    }
+
+    /// The state of a group at one of those moments.
     ///
     /// # Errors
     /// It cannot be read.

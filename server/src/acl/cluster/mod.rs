@@ -25,7 +25,8 @@ use super::definitions::{self, Definitions};
 use crate::clock;
 use crate::cluster_table::{CopyState, TableCopy, TableKeeper, TableKind};
 
-static KIND: TableKind = TableKind {
+/// The table of users.
+pub(crate) static KIND: TableKind = TableKind {
     noun: "users",
     file: "USERS",
     service: Service::Users,

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bailiwick_backup::catalog::{Catalog, Spans};
 use bailiwick_backup::layout::{StreamId, Users};
 use bailiwick_backup::moment::{Moment, rough_span};
-use bailiwick_backup::restore::Image;
+use bailiwick_backup::restore::{History as _, Image};
 use bailiwick_backup::{Error as BackupError, Repository, verify};
 
 use super::Restored;
@@ -31,10 +31,12 @@ pub(super) fn read(
         let nodes = StoppedNodes::open(&args.from_data)?;
         let at = announce(args.at.unwrap_or(nodes.latest()), reading);
         let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
-        return Ok(with_users(
-            image.map_err(|it| nodes.explain(it))?,
-            Users::new(),
-        ));
+        let image = image.map_err(|it| nodes.explain(it))?;
+        let users = match nodes.orphaned_groups().is_empty() {
+            true => Users::new(),
+            false => copied_users(&args.from_data, reading),
+        };
+        return Ok(with_users(image, users));
     }
     let mut repositories = open_targets(&args.backup)?;
     if let Some(cache) = cache {
@@ -60,6 +62,22 @@ pub(super) fn read(
         users => users?,
     };
     Ok(with_users(image, users))
+}
+
+/// The newest copy of the cluster's users in these data directories.
+fn copied_users(directories: &[PathBuf], reading: &mut Reading) -> Users {
+    let read = |data: &PathBuf| {
+        acl::USERS.stored_in(data).unwrap_or_else(|error| {
+            reading.warn(format_args!("the users in {}: {error}", data.display()));
+            None
+        })
+    };
+    let newest = directories
+        .iter()
+        .filter_map(read)
+        .max_by_key(|it| it.version);
+    let users = newest.and_then(|table| acl::decode_definitions(&table.content));
+    users.into_iter().flatten().collect()
 }
 
 /// The users in the root group's log are exact. Only the default user may be a node's own beside them.

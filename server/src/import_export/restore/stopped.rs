@@ -1,5 +1,6 @@
 //! [`StoppedNodes`]: the past that data directories still have, without a backup.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
@@ -7,7 +8,7 @@ use bailiwick_backup::Error as BackupError;
 use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{Archive, History, Watcher};
-use bailiwick_cluster::group::StoppedNode;
+use bailiwick_cluster::group::{ROOT_GROUP, StoppedNode};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
@@ -72,6 +73,18 @@ impl History for StoppedNodes {
                 Vec::from_iter(self.earliest(GroupId(id)).map(|it| it..=Moment::END))
             }
             StreamId::Open { .. } => Vec::new(),
+        }
+    }
+
+    fn orphaned_groups(&self) -> Vec<GroupId> {
+        // A node that has never been a member has an empty replica of the root group.
+        let mut groups = BTreeSet::new();
+        for node in &self.0 {
+            groups.extend(node.groups().filter(|id| node.latest_ms(*id) > Some(0)));
+        }
+        match groups.contains(&ROOT_GROUP) {
+            true => Vec::new(),
+            false => Vec::from_iter(groups),
         }
     }
 

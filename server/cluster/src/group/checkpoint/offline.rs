@@ -164,7 +164,12 @@ impl StoppedNode {
         let listed = checkpoint::list(&self.data.group_checkpoint_path(group)).unwrap_or_default();
         let newest = listed.first().map_or(LogIndex(0), |it| it.index);
         let (trimmed, mut points) = (self.bounds(group).map_or(newest, |it| it.0), Vec::new());
-        for it in listed.into_iter().filter(|it| it.index >= trimmed) {
+        // A node that has never been a member writes an empty checkpoint, with the time of its clock.
+        let first = match self.groups[&group] {
+            Some(_) => trimmed.max(LogIndex(1)),
+            None => trimmed,
+        };
+        for it in listed.into_iter().filter(|it| it.index >= first) {
             match CheckpointReader::open(&it.path) {
                 Ok((header, _)) => points.push(StartingPoint {
                     moment_ms: (self.moment_at(group, it.index).unwrap_or(0))
