@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::cluster::{Cluster, Options};
@@ -26,10 +27,10 @@ const VALUES: [(&str, &str); 7] = [
     ("PFADD visitors a b c", "PFCOUNT visitors"),
 ];
 
-/// Commands that make keys which the released build cannot hold.
+/// Commands that make keys which level 6 cannot hold.
 const NEW_TYPES: [&str; 2] = ["JSON.SET document $ 1", "BF.ADD filter x"];
 
-/// A logged command that fails at the released level, where scripts have no table `server`.
+/// A logged command that fails at level 6, where scripts have no table `server`.
 pub(super) const NEW_COMMAND: [&str; 4] = [
     "EVAL",
     "redis.call('SET', KEYS[1], 1) return server.call('GET', KEYS[1])",
@@ -40,6 +41,12 @@ pub(super) const NEW_COMMAND: [&str; 4] = [
 fn released() -> PathBuf {
     let path = std::env::var_os("BAILIWICK_RELEASED_BIN");
     path.expect("BAILIWICK_RELEASED_BIN").into()
+}
+
+/// Whether the released build has level 7, all of which has to work while the upgrade is held.
+fn has_level_7() -> bool {
+    let version = Command::new(released()).arg("--version").output().unwrap();
+    String::from_utf8_lossy(&version.stdout).contains("(level 7)")
 }
 
 #[test]
@@ -72,12 +79,14 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
         let mut counts = Vec::new();
         for node in order {
             for asked in cluster.nodes() {
-                assert!(!is_new(&cluster, asked), "a member is still old");
-                assert!(
-                    NEW_TYPES
-                        .iter()
-                        .all(|it| is_error(run(&cluster, asked, it)))
-                );
+                assert_eq!(is_new(&cluster, asked), has_level_7());
+                for line in NEW_TYPES {
+                    assert_eq!(
+                        is_error(run(&cluster, asked, line)),
+                        !has_level_7(),
+                        "{line}"
+                    );
+                }
             }
             let others: Vec<u32> = cluster.nodes().filter(|other| *other != node).collect();
             let name = format!("without:{node}");
@@ -98,7 +107,9 @@ fn a_released_cluster_is_upgraded_under_load_without_a_client_error() {
                 }
             }
         }
-        assert!(!is_new(&cluster, 1), "the upgrade is not finished");
+        assert_eq!(is_new(&cluster, 1), has_level_7());
+        let status = cluster.lines(1).call("CLUSTER UPGRADE");
+        assert!(status.contains("|held|"), "{status}");
         expect(&cluster, 2, "CLUSTER UPGRADE FINISH", &Value::ok());
         assert!(is_new(&cluster, 1));
         assert!(NEW_TYPES.iter().all(|it| !is_error(run(&cluster, 1, it))));
@@ -195,15 +206,21 @@ fn an_upgrade_is_taken_back_and_done_again() {
             refusal.ends_with("older version: node 2, node 3"),
             "{refusal}"
         );
+        let region = if joined { "default" } else { "here" };
         for rule in [
-            "SET eu: WITHIN local",
-            "SET eu: READERS local",
+            format!("SET eu: WITHIN {region}").as_str(),
+            format!("SET eu: READERS {region}").as_str(),
             "SET room: EACH :",
             "SET eu: FEED eu:changes",
-            "SET eu: MAXMEMORY 1mb MAXOPS 10",
+            "SET eu: MAXMEMORY 100mb MAXOPS 1000000",
         ] {
-            let refusal = expect_error(&it.cluster, 1, &format!("PREFIX {rule}"), "ERR");
-            assert!(refusal.contains("CLUSTER UPGRADE FINISH"), "{refusal}");
+            let reply = it.cluster.lines(1).call(&format!("PREFIX {rule}"));
+            let expected = if has_level_7() {
+                "+OK"
+            } else {
+                "CLUSTER UPGRADE FINISH"
+            };
+            assert!(reply.contains(expected), "{rule}: {reply}");
         }
         it.change_build(2, None);
         it.change_build(3, None);
@@ -285,7 +302,7 @@ fn a_node_alone_and_one_that_has_joined_it_return_to_the_released_build() {
 
 #[test]
 #[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
-fn a_released_node_cannot_join_while_a_prefix_is_spread() {
+fn a_released_node_needs_level_7_to_join_while_a_prefix_is_spread() {
     let founder = Launch::unsynced().unwrap().at(free_address().unwrap());
     let founder = founder.args(["--found", "test"]).start().unwrap();
     let mut client = founder.lines();
@@ -299,6 +316,12 @@ fn a_released_node_cannot_join_while_a_prefix_is_spread() {
     let joiner = Launch::bailiwick().unwrap().at(free_address().unwrap());
     let joiner = joiner.args(["--join", &format!("127.0.0.1:{}", founder.port())]);
     let mut old = joiner.clone().program(Some(released())).spawn().unwrap();
+    if has_level_7() {
+        old.wait_until_ready().unwrap();
+        assert_eq!(old.lines().call("SET s:k 1"), "+OK");
+        assert_eq!(client.call("GET s:k"), "$1|1");
+        return;
+    }
     assert_eq!(old.wait_for_end().unwrap(), 2, "{}", old.output());
     let reason = "has a spread prefix, whose keys this version cannot find; upgrade the node first";
     assert!(old.output().contains(reason), "{}", old.output());
