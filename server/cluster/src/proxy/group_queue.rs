@@ -96,6 +96,8 @@ impl PendingBatch {
 pub(super) struct LastSend {
     pub(super) to: NodeId,
     pub(super) at: u64,
+    /// The leader at that time, if one was known and linked.
+    pub(super) leader: Option<NodeId>,
 }
 
 impl GroupQueue {

@@ -20,6 +20,7 @@
 //! late, when the clients were already answered through another member, or when the node has been
 //! restarted: it must never be taken for the answer to another request batch.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -444,16 +445,28 @@ impl RequestSender {
         now: u64,
     ) {
         let resend_ns = self.timeouts.resend_ns;
-        let is_due = |pending: &PendingBatch| match &pending.sent {
-            None => now >= pending.not_before,
-            Some(sent) => now >= pending.resend_at(sent.at, resend_ns),
+        let (heard, leader) = (group_queue.heard, OnceCell::new());
+        let linked_leader = |sender: &Self| {
+            *leader.get_or_init(|| {
+                sender
+                    .latest(heard, group, groups)
+                    .filter(|it| sender.up.contains(it))
+            })
         };
-        let has_due = |kind: &BatchQueue| kind.pending.values().any(is_due);
+        let is_due = |sender: &Self, pending: &PendingBatch| match &pending.sent {
+            None => now >= pending.not_before,
+            Some(sent) if now < sent.at + resend_ns => false,
+            // Backing off spares a slow leader. What went to its predecessor, directly or through a
+            // follower, is lost.
+            Some(sent) => {
+                now >= pending.resend_at(sent.at, resend_ns) || linked_leader(sender) != sent.leader
+            }
+        };
+        let has_due = |kind: &BatchQueue| kind.pending.values().any(|it| is_due(self, it));
         if !has_due(&group_queue.reads) && !has_due(&group_queue.writes) {
             return;
         }
-        let leader = self.latest(group_queue.heard, group, groups);
-        let leader = leader.filter(|node| self.up.contains(node));
+        let leader = linked_leader(self);
         let mut reachable = self.reachable(group, groups);
         if reachable.is_empty() {
             // The directory learns of a new member a moment after the group has taken it in.
@@ -467,13 +480,14 @@ impl RequestSender {
         let turn = group_queue.turn;
         for reads in [true, false] {
             for (&id, pending) in &mut group_queue.kind(reads).pending {
-                if !is_due(pending) {
+                if !is_due(self, pending) {
                     continue;
                 }
                 // The second time without an answer, the leader itself may be slow or gone.
                 let turn = turn + pending.times as usize / 2;
+                let is_new = pending.sent.as_ref().is_some_and(|it| it.leader != leader);
                 let to = match leader {
-                    Some(leader) if pending.times % 3 < 2 => leader,
+                    Some(leader) if is_new || pending.times % 3 < 2 => leader,
                     _ => reachable[turn % reachable.len()],
                 };
                 let body = pending.body.clone();
@@ -484,7 +498,11 @@ impl RequestSender {
                 };
                 self.messages.push((to, message));
                 self.announce_traces(to, RequestBatch { group, reads, id }, pending);
-                pending.sent = Some(LastSend { to, at: now });
+                pending.sent = Some(LastSend {
+                    to,
+                    at: now,
+                    leader,
+                });
                 pending.times += 1;
             }
         }

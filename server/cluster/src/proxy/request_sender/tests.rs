@@ -739,3 +739,22 @@ fn a_group_that_is_served_here_gets_back_only_what_was_never_sent() {
     assert_eq!(step(&mut request_sender, 0).len(), 1);
     assert!(request_sender.take_back(|_| true).is_empty());
 }
+
+#[test]
+fn a_new_leader_ends_the_backoff_of_a_write() {
+    let mut request_sender = request_sender();
+    (1..=3).for_each(|node| request_sender.link_up(NodeId(node)));
+    request_sender.submit([proposal(&["SET", "k", "v"])], 0);
+    let mut recipients = |leader, now_ms| {
+        let claim = Some((NodeId(leader), 1));
+        let sent = step_among(&mut request_sender, &Three { claim }, now_ms * MS);
+        Vec::from_iter(sent.iter().map(|(to, _)| to.0))
+    };
+    // The leader hangs, so what a follower relays to it is lost as well.
+    for (now_ms, to) in [(0, 1), (400, 1), (1200, 2), (2800, 1)] {
+        assert_eq!(recipients(1, now_ms), [to]);
+    }
+    assert!(recipients(1, 3200).is_empty());
+    assert_eq!(recipients(3, 3201), [3]);
+    assert!(recipients(3, 4000).is_empty());
+}
