@@ -102,7 +102,7 @@ fn a_single_node_becomes_a_cluster_of_three_and_its_clients_notice_nothing() {
                     .start()
                     .unwrap(),
             );
-            eventually(&first, &format!("GROUP ADD root {number}"), "+OK");
+            expect(&first, &format!("GROUP ADD root {number}"), "+OK");
         }
     });
     eventually(&first, "CLUSTER MEMBERS", "|us|");
@@ -389,4 +389,20 @@ fn joined_nodes_lose_no_write_when_a_prefix_moves_and_the_leader_dies() {
     cluster.wait_for_leader().unwrap();
     cluster.restart(leader).unwrap();
     counting.stop_and_check(&cluster).unwrap();
+}
+
+#[test]
+fn a_member_that_has_not_heard_of_a_join_yet_adds_the_node() {
+    let first = node().start().unwrap();
+    let others = [(); 2].map(|()| joining(&node(), &first).start().unwrap());
+    expect(&others[0], "GROUP ADD root 2", "+OK");
+    expect(&others[1], "GROUP ADD root 3", "+OK");
+    expect(&others[1], "SET k v", "+OK");
+    let mut operator = others[1].lines();
+    others[1].signal(libc::SIGSTOP).unwrap();
+    eventually(&first, "CLUSTER STATUS", "is unreachable");
+    let _fourth = joining(&node(), &first).start().unwrap();
+    operator.send("GROUP ADD root 4");
+    others[1].signal(libc::SIGCONT).unwrap();
+    assert_eq!(operator.read(), "+OK");
 }

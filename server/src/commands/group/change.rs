@@ -1,5 +1,8 @@
 //! `GROUP ADD`, `REMOVE`, `REPLACE` and `TRANSFER`. The group's leader carries them out.
 
+use std::thread;
+use std::time::{Duration, Instant};
+
 use bailiwick_cluster::group::{Change, ChangeGuard, Group, GroupReplica};
 use bailiwick_cluster::remote::RemoteRequest;
 use bailiwick_cluster::routing::internal_request;
@@ -10,6 +13,11 @@ use bailiwick_state_machine::commands::{CommandError, NodeCommand, Outcome};
 use super::{NO_CLUSTER, NamedGroup, node_id, recover};
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
+
+/// Maximum wait for news of a node that has just joined, and for its links. It serves clients as soon
+/// as one other node knows it.
+const JOIN_PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) fn change(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeOutcome {
     if context.node.settings.cluster().is_none() {
@@ -39,10 +47,11 @@ pub(crate) fn change(which: NodeCommand, context: &mut NodeContext<'_>) -> NodeO
             return carry_out(&own, group, change, None).map(|()| out.ok());
         }
         let request = RemoteRequest::Change(named.id, change, None);
-        match (
-            own.core.ask_member(named.id, request, out.protocol()),
-            &named.local,
-        ) {
+        let ask = || {
+            own.core
+                .ask_member(named.id, request.clone(), out.protocol())
+        };
+        match (retry_briefly(ask), &named.local) {
             (Some(reply), _) => out.raw(&reply),
             // Members of an older version can only be asked by a replica that knows their leader.
             (None, Some(group)) => {
@@ -96,8 +105,13 @@ fn check_room(node: &Node, group: &Group, joiner: NodeId) -> Outcome {
 /// Refuses a node that does not exist. A node that was removed from the cluster's file may still be
 /// a member, and can be removed.
 fn check_node(group_replica: &GroupReplica, change: Change) -> Outcome {
-    let (node, cluster) = (change.node(), group_replica.cluster());
-    if cluster.node(node).is_some() {
+    let node = change.node();
+    let find = || group_replica.cluster().node(node).map(|entry| entry.id);
+    let found = match change.joiner() {
+        Some(_) => retry_briefly(find),
+        None => find(),
+    };
+    if found.is_some() {
         return Ok(());
     }
     if matches!(change, Change::Remove(_)) {
@@ -106,6 +120,7 @@ fn check_node(group_replica: &GroupReplica, change: Change) -> Outcome {
             return Ok(());
         }
     }
+    let cluster = group_replica.cluster();
     let known: Vec<_> = cluster.nodes.iter().map(|node| node.id.0).collect();
     if !group_replica.host().config().has_file {
         return Err(CommandError::composed(format!(
@@ -113,6 +128,17 @@ fn check_node(group_replica: &GroupReplica, change: Change) -> Outcome {
         )));
     }
     Err(unknown_node(node, known))
+}
+
+/// Repeats an attempt until it succeeds, for [`JOIN_PATIENCE`] at most.
+fn retry_briefly<T>(attempt: impl Fn() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + JOIN_PATIENCE;
+    loop {
+        match attempt() {
+            None if Instant::now() < deadline => thread::sleep(RETRY_INTERVAL),
+            outcome => return outcome,
+        }
+    }
 }
 
 fn unknown_node(node: NodeId, mut known: Vec<u64>) -> CommandError {
