@@ -1,6 +1,6 @@
 //! The system's time.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Returns the node's time in nanoseconds since 1970.
 #[must_use]
@@ -24,12 +24,24 @@ pub fn now_ms() -> i64 {
 /// Like [`now_ms`], but up to a tick of the scheduler old, and several times cheaper.
 #[must_use]
 pub fn coarse_ms() -> i64 {
+    let time = read(libc::CLOCK_REALTIME_COARSE);
+    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+}
+
+/// Reads a monotonic clock whose speed no time service adjusts.
+#[must_use]
+pub fn hardware_time() -> Duration {
+    let time = read(libc::CLOCK_MONOTONIC_RAW);
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
+}
+
+fn read(clock: libc::clockid_t) -> libc::timespec {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
     // SAFETY: the pointer refers to a local timespec, which outlives the call.
-    let status = unsafe { libc::clock_gettime(libc::CLOCK_REALTIME_COARSE, &raw mut time) };
+    let status = unsafe { libc::clock_gettime(clock, &raw mut time) };
     assert_eq!(status, 0, "every Linux since 2.6.32 has this clock");
-    time.tv_sec * 1000 + time.tv_nsec / 1_000_000
+    time
 }

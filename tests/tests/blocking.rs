@@ -7,6 +7,7 @@ use bailiwick_frame::Protocol;
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::cluster::field;
 use bailiwick_harness::server::{DEADLINE, Launch, POLL, Server, directory};
+use bailiwick_harness::wrong_clock::WrongClock;
 use bailiwick_tests::blocking::{BlockingPair, begin_to_idle, briefly};
 
 const STEPS: usize = 120;
@@ -415,5 +416,24 @@ fn an_idle_consumer_learns_that_its_group_is_gone() {
             matches!(client.read().unwrap(), Value::Error(_)),
             "{removal}"
         );
+    }
+}
+
+#[test]
+fn no_timeout_ends_early_on_a_clock_that_runs_fast() {
+    let clock = WrongClock::new(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let launch = Launch::bailiwick().unwrap().through(clock.running_fast(10));
+    let server = launch.args(["--fsync", "never"]).start().unwrap();
+    let mut client = server.connect().unwrap();
+    for line in [
+        "BLMOVE a b LEFT RIGHT 0.4",
+        "BLPOP a 0.4",
+        "XREAD BLOCK 400 STREAMS s $",
+    ] {
+        let started = Instant::now();
+        assert_eq!(client.run(line).unwrap(), Value::Null, "{line}");
+        // A busy machine can only make it longer.
+        let waited = started.elapsed();
+        assert!(waited >= Duration::from_millis(400), "{line}: {waited:?}");
     }
 }

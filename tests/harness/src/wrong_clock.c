@@ -1,4 +1,5 @@
-/* Shifts the wall clock of a process by CLOCK_SHIFT_MS. */
+/* Shifts the wall clock of a process by CLOCK_SHIFT_MS, and speeds up its monotonic clock by
+ * CLOCK_FAST_PERCENT. */
 #include <stdlib.h>
 #include <sys/syscall.h>
 #include <time.h>
@@ -7,8 +8,13 @@
 int clock_gettime(clockid_t clock, struct timespec *time) {
     int status = syscall(SYS_clock_gettime, clock, time);
     const char *shift = clock == CLOCK_REALTIME ? getenv("CLOCK_SHIFT_MS") : NULL;
-    if (status == 0 && shift) {
-        long long ns = time->tv_sec * 1000000000LL + time->tv_nsec + atoll(shift) * 1000000;
+    const char *fast = clock == CLOCK_MONOTONIC ? getenv("CLOCK_FAST_PERCENT") : NULL;
+    if (status == 0 && (shift || fast)) {
+        long long ns = time->tv_sec * 1000000000LL + time->tv_nsec;
+        /* The gain counts from the first reading, since the kernel gets deadlines on this clock. */
+        static long long start_ns;
+        if (fast && !start_ns) start_ns = ns;
+        ns += shift ? atoll(shift) * 1000000 : (ns - start_ns) / 100 * atoll(fast);
         time->tv_sec = ns / 1000000000;
         time->tv_nsec = ns % 1000000000;
     }

@@ -1,4 +1,4 @@
-//! A wall clock that is off, by a library that is preloaded into a node.
+//! A clock that is off, by a library that is preloaded into a node.
 
 use anyhow::Result;
 use tempfile::TempDir;
@@ -21,5 +21,11 @@ impl WrongClock {
     #[must_use]
     pub fn through(&self, shift_ms: i64) -> Vec<String> {
         preload::through(&self.0, [format!("CLOCK_SHIFT_MS={shift_ms}")])
+    }
+
+    /// The same for a monotonic clock that runs fast, as it does while a time service corrects it.
+    #[must_use]
+    pub fn running_fast(&self, percent: u32) -> Vec<String> {
+        preload::through(&self.0, [format!("CLOCK_FAST_PERCENT={percent}")])
     }
 }

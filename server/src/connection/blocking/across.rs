@@ -21,7 +21,7 @@ use bailiwick_state_machine::waiters::WaiterId;
 use tokio::time::Instant;
 
 use super::taking::{Taking, WaitLength};
-use super::{BlockedEvent, BlockingEnd, deadline_in, lookout};
+use super::{BlockedEvent, BlockingEnd, WaitDeadline, lookout};
 use crate::clients::ClientFlag;
 use crate::clock;
 use crate::connection::{Connection, End};
@@ -65,7 +65,8 @@ impl Connection {
         self.end_caching(command);
         let end = match timeout_ms {
             Some(timeout_ms) => {
-                let end = self.wait_across(taking, deadline_in(timeout_ms)).await;
+                let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
+                let end = self.wait_across(taking, deadline).await;
                 self.guard.client.end_blocking();
                 end?
             }
@@ -83,12 +84,12 @@ impl Connection {
     pub(super) async fn wait_across(
         &mut self,
         mut taking: Taking,
-        deadline: Option<Instant>,
+        deadline: Option<WaitDeadline>,
     ) -> Result<BlockingEnd, End> {
         let (client, worker) = (self.guard.client.clone(), self.guard.worker.clone());
         let has_waited = client.has(ClientFlag::Blocked);
         let length = match deadline {
-            Some(deadline) if deadline < Instant::now() + BRIEF_WAIT => WaitLength::Brief,
+            Some(deadline) if deadline.remaining() < BRIEF_WAIT => WaitLength::Brief,
             _ => WaitLength::Long,
         };
         let reply = taking.take(length).await;
@@ -129,7 +130,7 @@ impl Connection {
                 }
                 places.set_free(free_at.is_none());
                 claim_at = taking.next_claim().await.map(|it| Instant::now() + it);
-                if deadline.is_some_and(|it| it <= Instant::now()) {
+                if deadline.is_some_and(|it| it.has_passed()) {
                     break taking.null_reply();
                 }
             }
@@ -170,7 +171,7 @@ impl Connection {
     }
 
     /// Whether the client is known to have disconnected.
-    async fn has_disconnected(&mut self) -> bool {
+    pub(super) async fn has_disconnected(&mut self) -> bool {
         tokio::select! {
             biased;
             () = self.watch_client() => true,

@@ -7,9 +7,8 @@ use bailiwick_cluster::routing::blocked_request::WaitEvent;
 use bailiwick_frame::{Encoder, Protocol, RequestBuf};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{WantedCopies, lookup};
-use tokio::time::Instant;
 
-use super::BlockedEvent;
+use super::{BlockedEvent, WaitDeadline};
 use crate::commands::copies::{Copies, KnownCopies, group_replica};
 use crate::connection::routing::ask::{ask_on, prepared};
 use crate::connection::{Connection, End};
@@ -40,9 +39,7 @@ impl Connection {
     ) -> Result<(), End> {
         let worker = self.guard.worker.clone();
         let started = std::time::Instant::now();
-        let timeout = Duration::from_millis(wanted.timeout_ms);
-        let deadline = Some(timeout).filter(|timeout| !timeout.is_zero());
-        let deadline = deadline.and_then(|timeout| Instant::now().checked_add(timeout));
+        let deadline = WaitDeadline::after(&worker.node, wanted.timeout_ms);
         let mut unblocked = false;
         hurry(&worker.node, &copies);
         if let Some(wakeup) = worker
@@ -114,7 +111,7 @@ impl Connection {
     }
 
     /// Asks a group of which this node has no group replica.
-    async fn ask_for_copies(&self, seen: &mut KnownCopies, deadline: Option<Instant>) {
+    async fn ask_for_copies(&self, seen: &mut KnownCopies, deadline: Option<WaitDeadline>) {
         let worker = self.guard.worker.clone();
         // Older nodes do not know this command, and refuse everything sent along with it.
         let host = worker.node.core.host();
@@ -133,7 +130,7 @@ impl Connection {
         asking.request.target = seen.target;
         let asked = ask_on(&worker, (ticket, asking));
         let answered = match deadline {
-            Some(deadline) => tokio::time::timeout_at(deadline, asked).await.ok(),
+            Some(deadline) => tokio::time::timeout(deadline.remaining(), asked).await.ok(),
             None => Some(asked.await),
         };
         if let Some(answered) = answered {

@@ -33,6 +33,7 @@
 
 mod across;
 mod copies;
+mod deadline;
 mod lookout;
 mod standby;
 mod taking;
@@ -45,7 +46,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-use bailiwick_cluster::group::wakeups::Wakeup;
+use bailiwick_cluster::group::wakeups::{WakeReason, Wakeup};
 use bailiwick_cluster::routing::blocked_request::{WaitEvent, WaitStep};
 use bailiwick_frame::Args;
 use bailiwick_replication::GroupId;
@@ -59,6 +60,7 @@ use crate::clients::bump;
 use crate::clock;
 use crate::node::Shutdown;
 use crate::worker::READ_BYTES;
+use deadline::WaitDeadline;
 use taking::Taking;
 use waiting::Waiting;
 
@@ -87,12 +89,6 @@ struct BlockingEnd {
     nanos: u64,
     /// True if its client has lost the right to make it.
     is_refusal: bool,
-}
-
-/// The end of a wait that begins now; `None` if there is none.
-fn deadline_in(timeout_ms: u64) -> Option<Instant> {
-    let timeout = Some(Duration::from_millis(timeout_ms)).filter(|it| !it.is_zero());
-    Instant::now().checked_add(timeout?)
 }
 
 impl Connection {
@@ -197,7 +193,7 @@ impl Connection {
         timeout_ms: u64,
         has_looked: bool,
     ) -> Result<BlockingEnd, End> {
-        let deadline = deadline_in(timeout_ms);
+        let deadline = WaitDeadline::after(&self.guard.worker.node, timeout_ms);
         // A wait without an end is logged only once anyway.
         let is_idle = std::mem::take(&mut self.session.has_timed_out) && deadline.is_some();
         let mut step = wait.begin(has_looked, is_idle).await;
@@ -234,7 +230,7 @@ impl Connection {
     async fn next_event(
         &mut self,
         wait: &mut Waiting,
-        deadline: Option<Instant>,
+        deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> Option<WaitEvent> {
         let client = self.guard.client.clone();
@@ -258,6 +254,15 @@ impl Connection {
                 BlockedEvent::Event(WaitEvent::Look) if wait.is_looked_after() => {
                     look_at = Instant::now() + look_after
                 }
+                // A node that polls may always have a notice pending, which must not hide the end
+                // of the wait.
+                BlockedEvent::Event(event @ WaitEvent::Woken(WakeReason::Look)) => {
+                    let is_over = deadline.is_some_and(|it| it.has_passed());
+                    let event = if is_over { WaitEvent::TimeOut } else { event };
+                    let is_gone =
+                        wait.blocked_request().asks() > 1 && self.has_disconnected().await;
+                    return (!is_gone).then_some(event);
+                }
                 BlockedEvent::Event(event) => return Some(event),
                 BlockedEvent::Gone => return None,
                 BlockedEvent::Rights => {}
@@ -275,7 +280,7 @@ impl Connection {
     pub(super) async fn listen(
         &mut self,
         wakeup: &Wakeup,
-        deadline: Option<Instant>,
+        deadline: Option<WaitDeadline>,
         look_after: Duration,
     ) -> BlockedEvent {
         let client = self.guard.client.clone();
@@ -288,7 +293,7 @@ impl Connection {
         });
         let over = async move {
             match deadline {
-                Some(deadline) => tokio::time::sleep_until(deadline).await,
+                Some(deadline) => deadline.passed().await,
                 None => std::future::pending().await,
             }
         };

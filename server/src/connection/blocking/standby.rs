@@ -53,7 +53,7 @@ impl StandingBy {
 
     /// Whether this node still sees the changes of the keys.
     pub(super) fn is_looked_after(&self) -> bool {
-        self.group.0.standing().takes_part()
+        self.group.0.standing().serves()
     }
 }
 
@@ -67,7 +67,7 @@ impl Drop for CheckOnDrop {
 
 /// Waits until this node has applied everything that was acknowledged before; false if it cannot.
 async fn catch_up(worker: &Rc<Worker>, group: &Group) -> bool {
-    if !group.standing().takes_part() || !group.has_level_6() || group.lacks_keys() {
+    if !group.standing().serves() || !group.has_level_6() || group.lacks_keys() {
         return false;
     }
     // Any read would do. This one has no keys, so it shows in no statistics.
