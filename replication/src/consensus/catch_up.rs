@@ -116,7 +116,7 @@ impl Replica {
     }
 
     /// Leaves consensus until this node has caught up with `source`.
-    pub(super) fn fall_behind(&mut self, source: NodeId) {
+    pub fn fall_behind(&mut self, source: NodeId) {
         let (ticks, here) = (self.ticks, LogIndex(self.log.lock().decided()));
         let is_busy = |catch_up: &CatchUp| !catch_up.is_silent(ticks) && catch_up.may_help(here);
         let is_busy = self.catch_up.as_ref().is_some_and(is_busy);

@@ -54,6 +54,8 @@ pub enum InjectedBug {
     LastServedFirst,
     /// Clients waiting for keys of a departing prefix keep waiting at the old group.
     WaitersNotDismissed,
+    /// The blocked clients of a node without a link are still served.
+    LostNodesServed,
     /// The random numbers of a script depend on the replica.
     ScriptsDrawForThemselves,
     /// Part of a FLUSHALL is skipped without an error.

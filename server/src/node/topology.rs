@@ -236,19 +236,32 @@ impl Node {
 
     fn groups(&self, cluster_node: &ClusterNode) -> BTreeMap<GroupId, GroupInfo> {
         let view = cluster_node.directory.view();
-        let info = |id: GroupId, configuration: u64, members: Vec<NodeId>| {
-            let (name, leader) = (cluster_node.group_name(id), self.leader_of(id));
-            let info = GroupInfo {
-                name,
-                configuration,
-                members,
-                leader,
-            };
-            (id, info)
-        };
+        let host = cluster_node.host();
+        let linked = host.all_linked().into_iter().map(|it| (it.node, it.disk));
+        let disks = BTreeMap::from_iter(linked.chain([(host.me().node, host.me().disk)]));
         let groups = view.groups().map(|group| {
-            let members = group.members.iter().map(|member| member.node);
-            info(group.id, group.configuration, members.collect())
+            let members = group.members.iter();
+            // Before the first record of the root group, its disks are unknown.
+            let strangers = (members.clone())
+                .filter(|it| it.disk != 0)
+                .filter(|it| disks.get(&it.node).is_some_and(|disk| *disk != it.disk));
+            let mut info = GroupInfo {
+                name: cluster_node.group_name(group.id),
+                configuration: group.configuration,
+                members: members.map(|member| member.node).collect(),
+                strangers: strangers.map(|member| member.node).collect(),
+                leader: self.leader_of(group.id),
+            };
+            // New members without a majority have no leader that would publish them.
+            if let Some(local) = self.core.group_replicas.get(group.id)
+                && let configuration = u64::from(local.standing().configuration().0)
+                && configuration > info.configuration
+                && let Some(state) = local.try_state()
+            {
+                (info.configuration, info.members) = (configuration, state.copies.members());
+                info.strangers.clear();
+            }
+            (group.id, info)
         });
         groups.collect()
     }

@@ -238,7 +238,12 @@ fn add_reported_leaders(status: &mut ClusterStatus) {
     for group in &mut groups {
         if status.report_on(group).is_none() && status.has_majority(group) {
             let mut members = group.members.iter().filter_map(|id| status.find_node(*id));
-            let leader = members.find(|node| node.connected && node.report_on(group).is_some());
+            let has_majority = |report: &GroupReport| {
+                let absent = report.members.values().filter(|it| it.absent).count();
+                absent == 0 || 2 * absent < report.members.len()
+            };
+            let leader = members
+                .find(|node| node.connected && node.report_on(group).is_some_and(has_majority));
             group.leader = leader.map(|node| node.id).or(group.leader);
         }
     }

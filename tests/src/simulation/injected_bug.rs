@@ -50,7 +50,7 @@ impl InjectedBug {
     ];
 
     /// Bugs that clusters with several groups show soon, with their names.
-    pub const OF_SEVERAL_GROUPS: [(&str, Self); 14] = [
+    pub const OF_SEVERAL_GROUPS: [(&str, Self); 15] = [
         ("served-after-freeze", Self::Server(Rule::ServedAfterFreeze)),
         (
             "served-before-commit",
@@ -79,6 +79,7 @@ impl InjectedBug {
             "waiters-not-dismissed",
             Self::Server(Rule::WaitersNotDismissed),
         ),
+        ("lost-nodes-served", Self::Server(Rule::LostNodesServed)),
         ("flush-forgotten", Self::Server(Rule::FlushForgotten)),
     ];
 

@@ -57,7 +57,7 @@ pub(super) struct Peer {
     /// Its data directory.
     disk: u64,
     /// Number of its start.
-    incarnation: u64,
+    pub(super) incarnation: u64,
     level: Level,
     pub(super) session: u64,
 }

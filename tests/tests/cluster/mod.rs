@@ -15,6 +15,7 @@
 //! `settings` tests those that are set for the whole cluster, `storage_memory` members without a
 //! disk, `retiring` the data of groups that a node has left or that were dropped,
 //! `upgrade_hold` that of the released build.
+//! `live_majority` tests changes that would stop a group, `lost_waiters` blocked clients of failed nodes.
 
 mod blocking;
 mod caching;
@@ -28,7 +29,9 @@ mod encryption;
 mod failures;
 mod field_expiry;
 mod joining;
+mod live_majority;
 mod locks;
+mod lost_waiters;
 mod members;
 mod memory;
 mod network;

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bailiwick_replication::GroupId;
 use bytes::Bytes;
@@ -18,6 +19,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use bailiwick_state_machine::waiters::{WaiterId, Woken};
+
+/// Interval at which a blocked request checks for a notice that it has missed.
+pub(crate) const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// The reason why a waiter was woken.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -37,10 +37,10 @@ use bailiwick_state_machine::waiters::WaiterId;
 use super::abandoned_waiter::{AbandonedWaiter, about, is_unanswered, words_of};
 
 use crate::group::standby::StandbyPlace;
-use crate::group::wakeups::{WakeReason, Wakeup};
+use crate::group::wakeups::{LOOK_AGAIN, WakeReason, Wakeup};
 
-/// Interval for checking for a reply that was never announced.
-const LOOK_AGAIN: Duration = Duration::from_secs(10);
+/// Interval at which a request that stands by checks that its node still receives the log.
+const STANDBY_CHECK: Duration = Duration::from_secs(2);
 /// Delay before a group that could not be asked is asked again.
 pub const ASK_AGAIN: Duration = Duration::from_millis(200);
 
@@ -226,7 +226,7 @@ impl BlockedRequest {
         self.was_asked = true;
         (self.doing, self.is_settled) = (WaitOperation::StandingBy, true);
         WaitStep::Await {
-            look_after: LOOK_AGAIN,
+            look_after: STANDBY_CHECK,
         }
     }
 

@@ -55,6 +55,8 @@ pub struct GroupInfo {
     /// The number of the configuration.
     pub configuration: u64,
     pub members: Vec<NodeId>,
+    /// The members whose nodes run with another data directory, and so take no part.
+    pub strangers: Vec<NodeId>,
     /// The leader, if this node knows it.
     pub leader: Option<NodeId>,
 }
@@ -99,7 +101,10 @@ impl Topology {
     /// believe for long that it still leads.
     #[must_use]
     pub fn working_leader(&self, group: &GroupInfo) -> Option<NodeId> {
-        let is_reached = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.is_connected);
+        let is_reached = |id: &NodeId| {
+            !group.strangers.contains(id)
+                && self.nodes.get(id).is_some_and(|node| node.is_connected)
+        };
         let reached = group.members.iter().filter(|id| is_reached(id)).count();
         group
             .leader
@@ -265,6 +270,7 @@ pub mod testing {
                 name: name.to_owned(),
                 configuration: 4,
                 members: members.iter().copied().map(NodeId).collect(),
+                strangers: Vec::new(),
                 leader: leader.map(NodeId),
             };
             (GroupId(id), info)

@@ -198,6 +198,16 @@ impl Waiters {
         self.waiting.keys().copied()
     }
 
+    /// Returns the waiters of one incarnation of a node.
+    pub fn of_incarnation(&self, node: u32, incarnation: u64) -> impl Iterator<Item = &Waiter> {
+        let id = |number| WaiterId {
+            node,
+            incarnation,
+            number,
+        };
+        self.waiting.range(id(0)..=id(u64::MAX)).map(|(_, it)| it)
+    }
+
     /// Returns the ids of waiters with a reply to fetch.
     pub fn served(&self) -> impl Iterator<Item = WaiterId> {
         self.served.keys().copied()

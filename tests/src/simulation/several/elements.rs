@@ -1,6 +1,8 @@
 //! Clients' requests for elements of lists, sorted sets and streams: they push some, take some, and
 //! wait for more.
 
+use bailiwick_state_machine::waiters::WaiterId;
+
 use super::World;
 use super::clients::RoutedKind;
 use super::places::{self, HOMES};
@@ -54,10 +56,29 @@ impl World {
     }
 
     fn push_element(&mut self, client: usize, (key, words): (&str, Words), element: &[u8]) {
+        self.note_orphans();
         let push = self.case.book.begin_push(key, element, self.now);
         let proposal = requests::pipeline(&[words], client);
         self.record(client, Vec::new(), RoutedKind::Push(push));
         self.propose(client, key, proposal);
+    }
+
+    /// Finds the waiters whose process has crashed, and to which no node believes to be linked.
+    fn note_orphans(&mut self) {
+        let is_orphan = |waiter: WaiterId| {
+            let id = u64::from(waiter.node);
+            self.nodes.values().all(|node| {
+                let known = node
+                    .running
+                    .as_ref()
+                    .and_then(|process| match node.id == id {
+                        true => Some(node.incarnation),
+                        false => process.sessions.get(&id).map(|peer| peer.incarnation),
+                    });
+                known != Some(waiter.incarnation)
+            })
+        };
+        self.case.book.note_orphans(is_orphan, self.now);
     }
 
     fn take_at_once(&mut self, client: usize, home: &str) {

@@ -8,7 +8,8 @@
 //!
 //! * no element is taken twice from the same key, or is taken and still there, or was never pushed;
 //! * every pushed element was taken or is still there, except for as many as takes with an unknown
-//!   outcome may have got (*none is lost*);
+//!   outcome may have got (*none is lost*). A waiter of a crashed node excuses only an element that
+//!   was pushed before all links of that node were down;
 //! * of two elements of a list, pushed one after the other, the first one leaves first;
 //! * a client that is known to have waited when another one came to the same key is served first
 //!   (*order of service*), unless one of them had to repeat its request;
@@ -19,6 +20,7 @@
 use std::collections::BTreeMap;
 
 use bailiwick_replication::GroupId;
+use bailiwick_state_machine::waiters::WaiterId;
 
 use super::places::can_move_between;
 
@@ -62,6 +64,8 @@ struct Take {
     group: GroupId,
     /// True if a group has dismissed it. If the notice is lost, its node learns of that only later.
     was_dismissed: bool,
+    /// Time from which all nodes knew that the node of its waiter had crashed.
+    orphaned: Option<u64>,
     taken: Taken,
 }
 
@@ -84,6 +88,8 @@ struct Reading {
 pub(super) struct ElementHistory {
     arrivals: Vec<Arrival>,
     takes: Vec<Take>,
+    /// The takes that wait in a group and have no request in flight.
+    blocked: BTreeMap<usize, WaiterId>,
     readings: Vec<Reading>,
     remaining: BTreeMap<String, Vec<Vec<u8>>>,
     /// Time from which all keys may have been removed.
@@ -128,6 +134,7 @@ impl ElementHistory {
             begun: now,
             waits_since: None,
             was_dismissed: false,
+            orphaned: None,
             leaves: None,
             ended: None,
             asks: 1,
@@ -145,6 +152,22 @@ impl ElementHistory {
     /// Notes that a group has reported the client as waiting.
     pub(super) fn note_waits(&mut self, take: usize, now: u64) {
         self.takes[take].waits_since.get_or_insert(now);
+    }
+
+    /// Sets the waiter of a take; `None` if it has ended, or a request of it may be in flight.
+    pub(super) fn set_blocked(&mut self, take: usize, waiter: Option<WaiterId>) {
+        match waiter {
+            Some(waiter) => self.blocked.insert(take, waiter),
+            None => self.blocked.remove(&take),
+        };
+    }
+
+    /// Notes which waiters must not get any element that is pushed from now on.
+    pub(super) fn note_orphans(&mut self, is_orphan: impl Fn(WaiterId) -> bool, now: u64) {
+        self.blocked.retain(|take, waiter| {
+            self.takes[*take].orphaned = is_orphan(*waiter).then_some(now);
+            self.takes[*take].orphaned.is_none()
+        });
     }
 
     /// Notes that the client's request is no longer in the group that it waited in.
@@ -393,18 +416,24 @@ impl ElementHistory {
             let pushed = self.arrivals.iter().filter(|arrival| arrival.key == *key);
             let pushed = pushed.filter(|arrival| arrival.ended.is_some());
             let missing = pushed.filter(|arrival| !is_kept(&arrival.element));
-            let missing: Vec<_> = missing.map(|arrival| &arrival.element).collect();
+            let missing: Vec<_> = missing.collect();
             let open = self.takes.iter().filter(|take| {
                 let is_open = take.taken == Taken::Unknown && take.moves_to.is_none();
                 is_open && take.keys.iter().any(|wanted| can_move_between(wanted, key))
             });
-            let open = open.count();
-            if missing.len() > open {
-                let missing = missing.iter().map(|element| element.escape_ascii());
-                let missing: Vec<_> = missing.map(|element| element.to_string()).collect();
-                return Err(format!(
-                    "{missing:?} of {key} are lost, and only {open} takes may have got any"
-                ));
+            // They are in the order of their pushes, and later ones have fewer excuses.
+            for (at, first) in missing.iter().enumerate() {
+                let may_have_got = |take: &&Take| take.orphaned.is_none_or(|it| first.begun < it);
+                let open = open.clone().filter(may_have_got).count();
+                if missing.len() - at > open {
+                    let lost = missing[at..]
+                        .iter()
+                        .map(|it| it.element.escape_ascii().to_string());
+                    let lost: Vec<_> = lost.collect();
+                    return Err(format!(
+                        "{lost:?} of {key} are lost, and only {open} takes may have got any"
+                    ));
+                }
             }
         }
         Ok(())

@@ -10,7 +10,7 @@
 
 use bailiwick_cluster::proposal::Proposal;
 use bailiwick_cluster::routing::blocked_request::{
-    self, BlockedRequest, BlockingContext, WaitStep,
+    self, ASK_AGAIN, BlockedRequest, BlockingContext, WaitStep,
 };
 use bailiwick_cluster::routing::internal_request;
 use bailiwick_cluster::routing::retry_policy::{Next, RetryPolicy};
@@ -144,6 +144,10 @@ impl World {
         if wait.blocked_request.has_arrived() {
             self.case.book.note_waits(wait.take, self.now);
         }
+        // After a request with an unknown outcome, the pause is short.
+        let is_blocked = matches!(step, WaitStep::Await { look_after } if look_after > ASK_AGAIN);
+        let waiter = is_blocked.then(|| wait.blocked_request.wakeup().id());
+        self.case.book.set_blocked(wait.take, waiter);
         match step {
             WaitStep::Ask { words, group } => {
                 wait.is_keyed = group.is_none();

@@ -119,9 +119,7 @@ impl Member {
         if has_new_authority {
             self.shared.note_authority();
         }
-        if self.replica.is_leader() {
-            self.notify_served(applied.served);
-        }
+        self.note_woken(applied.served, now);
         for (origin, sequence) in proxied {
             self.note_proxied(origin, sequence);
         }

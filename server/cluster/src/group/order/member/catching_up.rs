@@ -116,7 +116,9 @@ impl Member {
     /// Reports this node's progress to all linked nodes, if it is to join.
     pub(super) fn tell_progress(&mut self, now: u64) {
         let may_join = !self.replica.is_member() && !self.replica.is_shut_out();
-        if !may_join || now < self.progress_told_at + PROGRESS_NS {
+        // As a member, it could not confirm any entry.
+        let can_write = !self.is_full && !self.replica.is_stalled();
+        if !may_join || !can_write || now < self.progress_told_at + PROGRESS_NS {
             return;
         }
         // It could not enter the next configuration before it has applied them.
@@ -124,6 +126,7 @@ impl Member {
             true => self.replica.applied(),
             false => self.replica.decided(),
         };
+        let decided = decided.min(self.replica.durable());
         // Most nodes of a large cluster were never invited, and would keep each other awake.
         if decided.0 == 0 && self.is_bystander() {
             return;

@@ -10,6 +10,8 @@
 //! One SEAL can both add a member and remove another, so that the group never has an even number of
 //! members, or too many in one region. The leader always stays: it hands over before it leaves.
 //!
+//! A change is refused unless a majority of the new members is live (`liveness`).
+//!
 //! **The root group** must not change faster than its changes can be made known. A record of its
 //! members is believed if one of the previous members has signed it. If all of them were replaced
 //! before other nodes heard of it, no member would be left whose signature counts. So its leader
@@ -37,6 +39,9 @@ const CLOSE_ENTRIES: u64 = 1024;
 const REPEAT_NS: u64 = 250_000_000;
 /// Time without progress after which a change is given up, in nanoseconds.
 const TIMEOUT_NS: u64 = 30_000_000_000;
+/// Minimum time for which a change waits for members that are not live, in nanoseconds. They may
+/// just have been added or restarted.
+const LIVENESS_NS: u64 = 3_000_000_000;
 /// Maximum time for which an addition to the root group waits until the previous change is in the
 /// directory, in nanoseconds.
 const PUBLICATION_NS: u64 = 5_000_000_000;
@@ -71,6 +76,15 @@ pub(super) struct ActiveChange {
     progress: (u64, (LogIndex, u64)),
     repeat_at: u64,
     began: u64,
+    /// Set while too few members are live.
+    liveness_wait: Option<LivenessWait>,
+}
+
+/// The last sign of progress from members that are not live.
+#[derive(Clone, Copy)]
+struct LivenessWait {
+    since: u64,
+    progress: u64,
 }
 
 impl Member {
@@ -87,6 +101,19 @@ impl Member {
         reply: Sender<Result<(), String>>,
         now: u64,
     ) {
+        // A leader of an earlier version does not check this itself.
+        let is_older = |it| self.peers.contains_key(&it) && self.replica.level_of(it) < Level::V8;
+        if matches!(change, Change::Remove(_))
+            && guard.is_none()
+            && self.replica.is_member()
+            && self.replica.leader().is_some_and(is_older)
+            && let Err(missing) = self.check_liveness(change, 0)
+            && missing.is_disconnected
+        {
+            // The caller may have gone.
+            let _ = reply.send(Err(missing.refusal));
+            return;
+        }
         self.last_request += 1;
         // A transfer that fails deposes the leader again and again, and each time the leader
         // forgets how long it has tried.
@@ -214,6 +241,7 @@ impl Member {
                     progress: (now, (LogIndex::ZERO, 0)),
                     repeat_at: 0,
                     began: now,
+                    liveness_wait: None,
                 });
             }
         }
@@ -309,13 +337,14 @@ impl Member {
                 if node != own && disk != Some(member.disk) {
                     return Err(format!("node {node} is not there; see GROUP INFO"));
                 }
+                // Each attempt costs the lease.
+                if !self.has_live_members(change, now)? {
+                    return Ok(());
+                }
                 if self.change.as_ref().is_some_and(|it| it.guard.is_none()) {
                     self.choose(node);
                 }
-                // One that catches up or is stalled cannot take over, and each attempt costs the lease.
-                if self.replica.status_of(node).is_none_or(|it| !it.0.is_idle) {
-                    self.replica.transfer(node, now);
-                }
+                self.replica.transfer(node, now);
                 return Ok(());
             }
             _ => check_members(&configuration, change, self.peers.contains_key(&node))?,
@@ -343,26 +372,60 @@ impl Member {
                 disk: link.disk,
             });
         }
+        // An entry proposed without a majority would be decided once there is one again, whatever
+        // the operator was told.
+        if self.replica.is_sealing()
+            || !self.sees_majority()
+            || !self.has_live_members(change, now)?
+        {
+            return Ok(());
+        }
         if change.leaver() == Some(own) {
             if let Some(next) = self.best_successor(now) {
                 self.replica.transfer(next, now);
             }
             return Ok(());
         }
-        // An entry proposed without a majority would be decided once there is one again, whatever
-        // the operator was told.
-        if self.is_too_early(change, now) || !self.sees_majority() {
+        if self.is_too_early(change, now) {
             return Ok(());
         }
         let guard = self.change.as_ref().and_then(|active| active.guard);
         assert!(
-            self.replica.is_sealing()
-                || guard.is_none_or(|it| it.configuration == configuration.id.0),
+            guard.is_none_or(|it| it.configuration == configuration.id.0),
             "a change is made in another configuration than it was planned for"
         );
         members.sort_unstable();
         self.seal(ConfigurationId(configuration.id.0 + 1), &members);
         Ok(())
+    }
+
+    /// Whether enough members are live for the change. An error once they have made no progress for a
+    /// while.
+    fn has_live_members(&mut self, change: Change, now: u64) -> Result<bool, String> {
+        let began = self.change.as_ref().map_or(now, |active| active.began);
+        let answer_ns = self.options.resend_after_ns;
+        let checked = self.check_liveness(change, began.max(now.saturating_sub(answer_ns)));
+        let Some(active) = &mut self.change else {
+            return Ok(false);
+        };
+        let earlier = active.liveness_wait.take();
+        let Err(missing) = checked else {
+            return Ok(true);
+        };
+        let earlier =
+            earlier.filter(|it| it.progress >= missing.progress && !missing.is_downloading);
+        let since = earlier.map_or(now, |it| it.since);
+        if now >= since + LIVENESS_NS.max(2 * answer_ns) {
+            return Err(match active.guard {
+                Some(_) => ChangeRefusal::TooEarly.to_string(),
+                None => missing.refusal,
+            });
+        }
+        let progress = missing.progress;
+        active.liveness_wait = Some(LivenessWait { since, progress });
+        // The next message of a member may be all that is missing.
+        active.repeat_at = now;
+        Ok(false)
     }
 
     /// Whether the change might leave no member that could make it known.
@@ -412,6 +475,11 @@ impl Member {
     }
 
     fn obstacle(&self, change: Change, now: u64) -> String {
+        if let Some(active) = self.change.as_ref().filter(|it| it.liveness_wait.is_some())
+            && let Err(missing) = self.check_liveness(change, active.began)
+        {
+            return missing.refusal;
+        }
         let node = change.node();
         match (change, self.peers.get(&node)) {
             _ if self.is_too_early(change, now) => {

@@ -1,88 +1,82 @@
-//! Decides which nodes' clients the group's waiters still wait for.
+//! Keeps elements from the blocked clients of nodes that may have failed.
 //!
-//! A client that waits for keys is known to the group as a waiter of its node. If that node is
-//! gone, an element would be handed to nobody. So the leader ends the waiters of nodes that it has
-//! not heard of for [`GRACE_NS`], and at once those of incarnations that are over. A node that was
-//! only cut off makes its requests again, in their old places. Replies to requests that were
-//! already served are kept as long as the node's incarnation may last.
+//! *Invariant: an entry that a leader builds while it has no link to a node serves no waiter of that
+//! node.* The entry begins with `_FORSAKE` for each such node that has waiters in the applied state.
+//! Waiters that the applied state does not show yet are handled as follows:
 //!
-//! A leader also notifies the nodes that have replies to fetch: when they are served, when their
-//! link comes up, and when it begins to lead.
+//! * Blocking requests that are not logged yet are dropped with their link. A live node resends them.
+//! * If entries in flight contain requests of the node, the next entry waits until they are applied.
+//! * A blocking request that another member relays for the node ends its entry, and the next entry
+//!   waits in the same way. It can still take an element that is already there, so a node that lacks
+//!   only the link to the leader serves its clients by polling (`waiter_notices`).
+//!
+//! An element that was served is never put back. Its reply is kept until the node fetches it or
+//! restarts.
 
-use bailiwick_frame::RequestBuf;
 use std::collections::BTreeMap;
 
-use bailiwick_replication::NodeId;
-use bailiwick_state_machine::waiters::WaiterId;
+use bailiwick_frame::RequestBuf;
+use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_replication::{LogIndex, NodeId};
+use bailiwick_state_machine::state::{Origin, PROXIED};
 
 use super::Member;
 
-use crate::group::proxy_message;
-
-/// Time without contact after which a node's clients are no longer waited for, in nanoseconds.
-/// Links notice within a second that the other side is gone.
-const GRACE_NS: u64 = 5_000_000_000;
-
-/// The incarnations of nodes with which this one is in contact.
+/// The nodes whose links are up.
 #[derive(Default)]
 pub(super) struct Contacts {
-    nodes: BTreeMap<NodeId, Contact>,
+    linked: BTreeMap<NodeId, Contact>,
+    /// The last entry that may add or remove waiters of a node without a link.
+    barrier: LogIndex,
 }
 
-#[derive(Clone, Copy)]
-enum Contact {
-    /// The link is up, with this incarnation at its other end.
-    Up(u64),
-    /// The link is down; since when, once that has been checked.
-    Down(Option<u64>),
-}
-
-/// A node's incarnation whose clients are no longer waited for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ExpiredNode {
-    node: u32,
+struct Contact {
     incarnation: u64,
-    /// True if there is a later incarnation.
-    is_over: bool,
+    /// The last entry in which this node, as leader, logged a proposal of the other one.
+    last_entry: LogIndex,
 }
 
 impl Contacts {
-    fn judge(&mut self, (node, incarnation): (u32, u64), now: u64) -> Option<ExpiredNode> {
-        let contact = self.nodes.entry(NodeId(u64::from(node)));
-        let (is_lost, is_over) = match contact.or_insert(Contact::Down(None)) {
-            Contact::Up(current) => (incarnation < *current, incarnation < *current),
-            Contact::Down(since) => {
-                let since = *since.get_or_insert(now);
-                (now >= since + GRACE_NS, false)
-            }
-        };
-        is_lost.then_some(ExpiredNode {
-            node,
-            incarnation,
-            is_over,
-        })
+    /// Records that a proposal of another node goes into an entry. Returns true if nothing may follow
+    /// it there.
+    pub(super) fn note_logged(&mut self, origin: Origin, proposal: &[u8], entry: LogIndex) -> bool {
+        let contact = self.linked.get_mut(&node_of(origin));
+        if let Some(contact) = contact.filter(|it| it.incarnation <= origin.incarnation) {
+            contact.last_entry = entry;
+            return false;
+        }
+        let ends_entry = may_block(proposal);
+        if ends_entry {
+            self.wait_for(entry);
+        }
+        ends_entry
     }
-}
 
-impl ExpiredNode {
-    /// The command that ends the waiting.
-    pub(super) fn command(&self) -> RequestBuf {
-        let (node, incarnation) = (self.node.to_string(), self.incarnation.to_string());
-        let is_over: &[u8] = if self.is_over { b"1" } else { b"0" };
-        RequestBuf::of([
-            b"_FORSAKE",
-            node.as_bytes(),
-            incarnation.as_bytes(),
-            is_over,
-        ])
+    /// Holds back the next entry until this one is applied.
+    pub(super) fn wait_for(&mut self, entry: LogIndex) {
+        self.barrier = self.barrier.max(entry);
+    }
+
+    fn link_up(&mut self, node: NodeId, incarnation: u64) {
+        self.link_down(node);
+        let contact = Contact {
+            incarnation,
+            last_entry: LogIndex::ZERO,
+        };
+        self.linked.insert(node, contact);
+    }
+
+    fn link_down(&mut self, node: NodeId) {
+        if let Some(contact) = self.linked.remove(&node) {
+            self.wait_for(contact.last_entry);
+        }
     }
 }
 
 impl Member {
     /// Notes that the link to a node is up, and which incarnation it has.
     pub fn note_incarnation(&mut self, node: NodeId, incarnation: u64) {
-        let contact = Contact::Up(incarnation);
-        self.contacts.nodes.insert(node, contact);
+        self.contacts.link_up(node, incarnation);
         if self.replica.is_leader() {
             self.call_served(|id| u64::from(id.node) == node.0);
         }
@@ -90,94 +84,103 @@ impl Member {
 
     /// Notes that the link to a node is down.
     pub(super) fn note_silence(&mut self, node: NodeId) {
-        self.contacts.nodes.insert(node, Contact::Down(None));
+        self.contacts.link_down(node);
+        self.forwarded
+            .retain(|it| node_of(it.head.origin) != node || !may_block(&it.proposal));
     }
 
-    /// Whether clients wait on a node whose link is down.
-    pub(super) fn misses_waiting_node(&self) -> bool {
-        let incarnations = self.shared.state.read().waiters.incarnations();
-        let mut nodes = incarnations
-            .into_iter()
-            .map(|(node, _)| NodeId(node.into()));
-        nodes.any(|node| node != self.replica.member().node && !self.peers.contains_key(&node))
-    }
-
-    /// The incarnations whose clients are no longer to be waited for.
-    pub(super) fn expired(&mut self, now: u64) -> Vec<ExpiredNode> {
-        let incarnations = {
-            let state = self.shared.state.read();
-            if state.waiters.is_empty() {
-                return Vec::new();
-            }
-            state.waiters.incarnations()
-        };
-        let own = self.options.origin;
-        self.contacts
-            .nodes
-            .insert(NodeId(u64::from(own.node)), Contact::Up(own.incarnation));
-        let judged = incarnations
-            .into_iter()
-            .filter_map(|incarnation| self.contacts.judge(incarnation, now));
-        let judged: Vec<ExpiredNode> = judged.collect();
-        let state = self.shared.state.read();
-        // An incarnation whose waiters are gone but whose replies are kept needs no second entry.
-        let has_work = |expired: &ExpiredNode| {
-            let of = (expired.node, expired.incarnation);
-            let mut ids = state.waiters.ids();
-            expired.is_over || ids.any(|id| (id.node, id.incarnation) == of)
-        };
-        judged.into_iter().filter(has_work).collect()
-    }
-
-    /// Notifies the nodes that have replies to fetch, for the waiters for which `is_meant` holds.
-    pub(super) fn call_served(&mut self, is_meant: impl Fn(WaiterId) -> bool) {
-        let ids: Vec<WaiterId> = {
-            let state = self.shared.state.read();
-            state.waiters.served().filter(|id| is_meant(*id)).collect()
-        };
-        self.notify_served(ids);
-    }
-
-    /// Tells the nodes of these waiters to check for replies.
-    pub(super) fn notify_served(&mut self, ids: Vec<WaiterId>) {
-        let mut by_node: BTreeMap<NodeId, Vec<(u64, u64)>> = BTreeMap::new();
-        for id in ids {
-            let node = NodeId(u64::from(id.node));
-            let waiters = by_node.entry(node).or_default();
-            waiters.push((id.incarnation, id.number));
+    /// Whether the applied state shows all waiters of the nodes without a link.
+    pub(super) fn knows_lost_waiters(&mut self, now: u64) -> bool {
+        // Another leader may have truncated the log meanwhile.
+        let barrier = self.contacts.barrier;
+        if barrier <= self.replica.applied() || self.replica.end() <= self.replica.applied() {
+            return true;
         }
-        let own = self.replica.member().node;
-        for (node, waiters) in by_node.into_iter().filter(|(node, _)| *node != own) {
-            self.proxied
-                .tell(node, proxy_message::ProxyMessage::Woken { waiters });
+        if barrier <= self.replica.decided() {
+            // It is applied later in this turn.
+            self.gap_ends_at = Some(now);
         }
+        false
     }
+
+    /// The commands that remove the waiters of nodes without a link, and of earlier incarnations.
+    pub(super) fn forsake_commands(&self) -> Vec<RequestBuf> {
+        let (state, own) = (self.shared.state.read(), self.options.origin);
+        if state.waiters.is_empty() {
+            return Vec::new();
+        }
+        let command = |(node, incarnation): (u32, u64)| {
+            let contact = self.contacts.linked.get(&NodeId(node.into()));
+            let current = match node == own.node {
+                true => Some(own.incarnation),
+                false => contact.map(|it| it.incarnation),
+            };
+            let is_over = current.is_some_and(|current| incarnation < current);
+            // Stored replies alone need no entry.
+            let is_lost = current.is_none()
+                && state
+                    .waiters
+                    .of_incarnation(node, incarnation)
+                    .next()
+                    .is_some()
+                && !injected_bug::is_on(InjectedBug::LostNodesServed);
+            (is_over || is_lost).then(|| forsake(node, incarnation, is_over))
+        };
+        let incarnations = state.waiters.incarnations();
+        incarnations.into_iter().filter_map(command).collect()
+    }
+}
+
+/// Whether an encoded proposal may register a waiter. A value that contains the name of the command
+/// counts too, which is harmless.
+pub(super) fn may_block(proposal: &[u8]) -> bool {
+    const NAME: &[u8] = b"_BLOCK";
+    proposal.windows(NAME.len()).any(|window| window == NAME)
+}
+
+fn node_of(origin: Origin) -> NodeId {
+    NodeId((origin.node & !PROXIED).into())
+}
+
+fn forsake(node: u32, incarnation: u64, is_over: bool) -> RequestBuf {
+    let (node, incarnation) = (node.to_string(), incarnation.to_string());
+    let is_over: &[u8] = if is_over { b"1" } else { b"0" };
+    RequestBuf::of([
+        b"_FORSAKE",
+        node.as_bytes(),
+        incarnation.as_bytes(),
+        is_over,
+    ])
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const ORIGIN: Origin = Origin {
+        node: 3 | PROXIED,
+        incarnation: 7,
+    };
+
     #[test]
-    fn a_node_out_of_contact_is_waited_for_a_while() {
+    fn entries_in_flight_become_a_barrier_when_their_node_is_lost() {
         let mut contacts = Contacts::default();
-        let incarnation = (3, 7);
-        assert_eq!(contacts.judge(incarnation, 100), None);
-        assert_eq!(contacts.judge(incarnation, 99 + GRACE_NS), None);
-        let lost = contacts.judge(incarnation, 100 + GRACE_NS);
-        assert!(lost.is_some_and(|lost| !lost.is_over));
-        contacts.nodes.insert(NodeId(3), Contact::Up(7));
-        assert_eq!(contacts.judge(incarnation, u64::MAX), None);
-        contacts.nodes.insert(NodeId(3), Contact::Down(None));
-        assert_eq!(contacts.judge(incarnation, 1 << 40), None);
+        contacts.link_up(NodeId(2), 1);
+        contacts.link_up(NodeId(3), 7);
+        assert!(!contacts.note_logged(ORIGIN, b"_BLOCK", LogIndex(5)));
+        contacts.link_down(NodeId(2));
+        assert_eq!(contacts.barrier, LogIndex::ZERO);
+        contacts.link_down(NodeId(3));
+        assert_eq!(contacts.barrier, LogIndex(5));
     }
 
     #[test]
-    fn an_incarnation_that_is_over_is_not_waited_for() {
+    fn a_blocking_request_of_a_lost_or_restarted_node_ends_its_entry() {
         let mut contacts = Contacts::default();
-        contacts.nodes.insert(NodeId(3), Contact::Up(8));
-        let lost = contacts.judge((3, 7), 1);
-        assert!(lost.is_some_and(|lost| lost.is_over));
-        assert_eq!(contacts.judge((3, 8), 1), None);
+        assert!(!contacts.note_logged(ORIGIN, b"SET k v", LogIndex(4)));
+        assert!(contacts.note_logged(ORIGIN, b"_BLOCK", LogIndex(5)));
+        contacts.link_up(NodeId(3), 8);
+        assert!(contacts.note_logged(ORIGIN, b"_BLOCKGROW", LogIndex(6)));
+        assert_eq!(contacts.barrier, LogIndex(6));
     }
 }

@@ -11,6 +11,9 @@
 //! A member is *left behind* if its disk is stalled or full, or if it is catching up, while a
 //! majority goes on without it.
 //!
+//! The leader removes the waiters of a node to which it has no link. Only the log tells whether they
+//! were served before that, so a member with blocked clients fetches it from another member.
+//!
 //! An election looks the same for a moment, so the condition has to last longer than one.
 //!
 //! Invariant: a request that is passed on was never sent to a leader, so it is executed once. A
@@ -25,7 +28,12 @@ impl Member {
     /// Detects that the leader cannot be reached, and passes on the requests that wait for it.
     pub(super) fn avoid_lost_link(&mut self, now: u64) {
         let is_behind = self.is_left_behind();
+        // While it fetches, the replica names its source as the leader.
+        let is_fetching = self.fetched_for_waiters_at.is_some()
+            && self.replica.is_idle()
+            && self.replica.is_member();
         let lost = match is_behind {
+            false if is_fetching => self.lost.map(|(node, _)| node),
             true => Some(self.replica.member().node),
             false => self.unreachable_leader(),
         };
@@ -67,6 +75,31 @@ impl Member {
                 self.let_go(proposal_batch.proposals);
             }
             self.let_go_of_unsent();
+            if !is_behind {
+                self.fetch_for_waiters(now);
+            }
+        } else {
+            self.fetched_for_waiters_at = None;
+        }
+    }
+
+    /// Fetches decided entries from another member if blocked clients depend on them.
+    fn fetch_for_waiters(&mut self, now: u64) {
+        let is_recent = |at| now < at + 2 * self.options.resend_after_ns;
+        if self.replica.is_idle() || self.fetched_for_waiters_at.is_some_and(is_recent) {
+            return;
+        }
+        let (state, own) = (self.shared.state.read(), self.options.origin);
+        let is_awaited =
+            (state.waiters.of_incarnation(own.node, own.incarnation)).any(|it| !it.kept);
+        drop(state);
+        let is_ahead = |node: &&NodeId| {
+            let status = self.replica.status_of(**node);
+            status.is_some_and(|(it, _)| !it.is_idle && it.decided > self.replica.decided())
+        };
+        if is_awaited && let Some(&source) = self.peers.keys().find(is_ahead) {
+            self.fetched_for_waiters_at = Some(now);
+            self.replica.fall_behind(source);
         }
     }
 

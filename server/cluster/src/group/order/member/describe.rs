@@ -1,5 +1,6 @@
 //! Describes a group for people.
 
+use bailiwick_replication::consensus::Member as MemberId;
 use bailiwick_replication::{ConfigurationId, LogIndex, NodeId};
 
 use super::{DownloadProgress, Member};
@@ -41,7 +42,7 @@ pub struct Description {
 #[derive(Clone, Debug)]
 pub struct MemberDescription {
     pub node: NodeId,
-    /// True if its link is up, or if it is this node.
+    /// True if it is linked with the data directory that the group knows, or if it is this node.
     pub is_connected: bool,
     pub leads: bool,
     /// True if it is catching up, and takes no part in decisions.
@@ -104,7 +105,8 @@ impl Member {
             };
         }
         let (status, heard_at) = replica.status_of(node).unwrap_or_default();
-        let is_connected = self.peers.contains_key(&node);
+        let disk = self.peers.get(&node).map(|peer| peer.disk);
+        let is_connected = disk.is_some_and(|disk| replica.has_member(MemberId { node, disk }));
         // A quiet group would wake if a member fell silent.
         let heard_at = if is_connected && replica.is_quiet() {
             now

@@ -17,7 +17,6 @@ use bailiwick_state_machine::state::{
 };
 
 use super::Member;
-use super::contacts::ExpiredNode;
 use super::in_flight::{EntriesInFlight, Proposed};
 use super::message::Message;
 use super::proposal_batches::{LeaderTerm, ProposalBatch};
@@ -174,6 +173,7 @@ impl Member {
         if self.refuse_if_full(now)
             || !self.replica.has_room()
             || self.tier_waits.holds_entries()
+            || !self.knows_lost_waiters(now)
             || !self.may_propose(now)
         {
             return;
@@ -205,7 +205,7 @@ impl Member {
         self.forwarded.extend(unfetched);
         let has_requests = admitted.forwarded > 0 || !admitted.own.is_empty();
         let mut due = admitted.own.iter().copied();
-        let commands: Vec<_> = self.expired(now).iter().map(ExpiredNode::command).collect();
+        let commands = self.forsake_commands();
         let (last_ms, digest, last_level) = {
             let state = self.shared.state.read();
             (state.time_ms, state.last_digest(), state.level)
@@ -232,6 +232,7 @@ impl Member {
             may_evict: !overlaps,
         };
         let (batches, mut count, mut taken) = (&mut self.proposal_batches, 0, 0);
+        let mut is_complete = false;
         let built = self
             .leading
             .builder
@@ -243,11 +244,15 @@ impl Member {
                     batches.fill(sequence, &mut proposal);
                     proposal.finish();
                     batches.note_sent(sequence, post, now);
-                } else if let Some(forwarded) = self.forwarded[..admitted.forwarded].get(taken) {
+                } else if !is_complete
+                    && let Some(forwarded) = self.forwarded[..admitted.forwarded].get(taken)
+                {
                     let substitute =
                         unserved::substitute(&self.shared, &self.replica, forwarded, level);
                     entry.append_encoded(substitute.as_deref().unwrap_or(&forwarded.proposal));
                     taken += 1;
+                    let (origin, index) = (forwarded.head.origin, self.replica.end().next());
+                    is_complete = (self.contacts).note_logged(origin, &forwarded.proposal, index);
                 } else {
                     return false;
                 }
@@ -273,6 +278,9 @@ impl Member {
         debug_assert!(proposed.is_some(), "there was room");
         if let Some(index) = proposed {
             self.leading.level = level;
+            if !commands.is_empty() {
+                self.contacts.wait_for(index);
+            }
             self.note_logged(&admitted, admitted.own.len() - due.len() + taken, index);
             self.leading.overlapping_entries += u64::from(overlaps);
             self.leading.in_flight.push(Proposed {

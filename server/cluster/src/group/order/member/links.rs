@@ -5,7 +5,7 @@ use bailiwick_replication::NodeId;
 use super::Member;
 
 impl Member {
-    /// The other members, a node that is being added, and on the leader the nodes whose clients wait
+    /// The other members, a node that is being added, and the nodes whose clients wait
     /// for keys; on a node that is no member, those that it asks before it retires. This node may be
     /// among them.
     #[must_use]
@@ -19,7 +19,9 @@ impl Member {
             nodes.extend(configuration.members.iter().map(|member| member.node));
         }
         nodes.extend(self.change.as_ref().map(|active| active.change.node()));
-        if self.replica.is_leader() {
+        // Followers need them too: a new leader has to know immediately which nodes are silent.
+        if self.replica.is_member() {
+            nodes.extend(self.reminders.nodes());
             let waiting = self.shared.state.read().waiters.incarnations();
             nodes.extend(waiting.into_iter().map(|(node, _)| NodeId(node.into())));
         }

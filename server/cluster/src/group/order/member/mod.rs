@@ -14,7 +14,7 @@
 //! (`succession`, `heavy_writes`), checkpoints for members that lag behind (`shipping`,
 //! `catching_up`), the founding of the group (`bootstrap`), changes of members and leader
 //! (`changes`), full disks (`room`), the limit of memory (`memory`), values on disk
-//! (`cold_values`), idleness (`quiet`), and
+//! (`cold_values`), idleness (`quiet`), blocked clients (`contacts`, `waiter_notices`), and
 //! clients' requests when there is no answer (`giving_up`), no link to the leader (`cut_off`), or
 //! when this node is no longer a member (`leaving`), after which its data goes (`retiring`).
 //!
@@ -48,6 +48,7 @@ mod in_flight;
 mod leading;
 mod leaving;
 mod links;
+mod liveness;
 mod memory;
 mod message;
 mod parked;
@@ -63,6 +64,7 @@ mod skipping;
 mod succession;
 mod survivor;
 mod timekeeping;
+mod waiter_notices;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
@@ -181,6 +183,7 @@ pub struct Member {
     bootstrap: Bootstrap,
     peers: BTreeMap<NodeId, Peer>,
     contacts: Contacts,
+    reminders: waiter_notices::Reminders,
     reports: Reports,
     memory: MemoryReports,
     copies: Copies,
@@ -188,6 +191,8 @@ pub struct Member {
     lost: Option<(NodeId, u64)>,
     /// True if clients are served through another member.
     is_cut_off: bool,
+    /// Time at which this member, while cut off, last fetched the log for its blocked clients.
+    fetched_for_waiters_at: Option<u64>,
     /// Time at which this node, as leader, next checks whether another one should lead.
     gives_way_at: u64,
     election_clock: ElectionClock,
@@ -239,11 +244,13 @@ impl Member {
             bootstrap: Bootstrap::new(options.founders.clone(), options.others.clone()),
             peers: BTreeMap::new(),
             contacts: Contacts::default(),
+            reminders: waiter_notices::Reminders::default(),
             reports: Reports::default(),
             memory: MemoryReports::default(),
             copies: Copies::default(),
             lost: None,
             is_cut_off: false,
+            fetched_for_waiters_at: None,
             gives_way_at: 0,
             election_clock: ElectionClock::default(),
             heavy_writes: HeavyWrites::default(),
@@ -382,6 +389,7 @@ impl Member {
         } else {
             self.forward(now);
         }
+        self.send_reminders(now);
         self.advance_orders(now);
         self.give_way(now);
         self.advance_copies(now);

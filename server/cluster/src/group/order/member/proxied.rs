@@ -14,6 +14,7 @@ use bailiwick_state_machine::state::{Origin, PROXIED, ProposalHead, decode_propo
 use bytes::Bytes;
 
 use super::Member;
+use super::contacts::may_block;
 use super::message::Message;
 use super::room::disk_full;
 use crate::group::proxy_message::{self, RequestBatch};
@@ -54,6 +55,10 @@ impl Member {
             return Err(format!(
                 "node {from} sent a request on behalf of another node"
             ));
+        }
+        // The end of the link may have overtaken it. A live node sends it again.
+        if !self.peers.contains_key(&from) && may_block(&proposal) {
+            return Ok(());
         }
         let finished = |&(asker, sequence): &(NodeId, u64)| asker == from && sequence <= head.floor;
         self.proxied.expected.retain(|key, _| !finished(key));

@@ -56,7 +56,7 @@ impl Member {
         let pressure = self.memory.told_pressure();
         let is_short = pressure.is_some()
             || self.shared.clock.is_in_doubt()
-            || self.replica.is_leader() && (self.may_give_way(now) || self.misses_waiting_node());
+            || self.replica.is_leader() && self.may_give_way(now);
         let longest = if is_short { SHORT_REST_NS } else { REST_NS };
         // Groups that fell quiet together do not all take their turns at once.
         let early = fastrand::Rng::with_seed(self.options.seed ^ now).u64(..longest / 4);
@@ -72,6 +72,7 @@ impl Member {
             || !self.orders.is_empty()
             || self.change.is_some()
             || self.lost.is_some()
+            || !self.reminders.is_empty()
             || !self.shared.standing.shows_copies()
             || self.is_loading()
             || self.tier_waits.holds_entries()
