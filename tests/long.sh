@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
+PARTS=(change upgrade exchange planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
 
 # The last release.
 RELEASED_COMMIT=226e82a
@@ -36,6 +36,25 @@ long_upgrade() {
     program=$(realpath -e "$program")
     build
     BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade:: monitoring::status::
+}
+
+# BAILIWICK_PEERS names directories with a redis-server, separated by colons, if they are installed.
+long_exchange() {
+    local peers package peer
+    IFS=: read -ra peers <<<"${BAILIWICK_PEERS-}"
+    if [ ${#peers[@]} -eq 0 ]; then
+        command -v micromamba >/dev/null || fail 'install micromamba, or set BAILIWICK_PEERS'
+        for package in redis-server=7.2.11 redis-server=8.8 valkey-server=9.1; do
+            peer=$target/tmp/${package/=/-}
+            [ -x "$peer/bin/redis-server" ] || step micromamba create -qy -p "$peer" -c conda-forge "$package"
+            peers+=("$peer/bin")
+        done
+    fi
+    build
+    for peer in "${peers[@]}"; do
+        step "$peer/redis-server" --version
+        PATH=$(realpath "$peer"):$PATH step cargo_test --test system -- --include-ignored rdb::exchange:: rdb::ambiguous::
+    done
 }
 
 long_planner() {

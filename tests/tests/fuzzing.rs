@@ -70,13 +70,15 @@ fn load(bytes: &[u8]) -> Option<()> {
     let layout = Layout::new(1);
     let version = file::version(bytes).ok()?;
     let mut rest = &bytes[HEAD_BYTES..];
+    let mut templates = file::Templates::default();
     loop {
-        let (item, length) = file::take_item(rest, version).ok()??;
+        let (item, length) = file::take_item_with(rest, version, &templates).ok()??;
+        let item = templates.resolve(item, &rest[..length]).ok()?;
         rest = &rest[length..];
         match item {
             Item::End => return Some(()),
-            Item::Entry { key, value, .. } => {
-                let mut dump = value.to_vec();
+            Item::Entry { key, kind, value } => {
+                let mut dump = [&[kind], value].concat();
                 rdb::put_footer(&mut dump);
                 if let Ok(rdb::Value::Object(object)) = rdb::restore(&dump, &layout) {
                     let entry = Entry::new(&key, NewValue::Object(object), None, Stamp::default());

@@ -1,6 +1,9 @@
 //! Values and whole files that are transferred from a real Redis to Bailiwick and back.
 
+mod ambiguous;
+mod exchange;
 mod newer;
+mod samples;
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -189,7 +192,7 @@ fn a_stream_of_redis_is_read_and_written_again() {
     };
     assert_eq!((held.nodes.len(), held.entries_added), (3, 300));
     let mut again = vec![rdb::STREAM_TYPE];
-    stream::put(&held, &mut again);
+    stream::put(&held, rdb::ListpackForm::Old, &mut again);
     rdb::put_footer(&mut again);
     let restored = client
         .call([&b"RESTORE"[..], b"copy", b"0", &again])

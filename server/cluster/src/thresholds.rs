@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use bailiwick_keyspace::Thresholds;
-use bailiwick_replication::GroupId;
-use bailiwick_state_machine::commands::{CommandError, parse_thresholds};
+use bailiwick_replication::{GroupId, Level};
+use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thresholds};
 
 use crate::group::ROOT_GROUP;
 use crate::node_core::NodeCore;
@@ -19,6 +19,21 @@ use crate::routing::internal_request::{self, Failure, Reply};
 /// # Errors
 /// The error of the first group that does not take them; others may have.
 pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), CommandError> {
+    let mut pairs = pairs.to_vec();
+    if node.lasting_level() < Level::V8 {
+        // Until then the extended settings have their defaults in all groups.
+        for pair in pairs.extract_if(.., |(name, _)| Thresholds::is_extended(name)) {
+            if !Thresholds::DEFAULT.iter().any(|default| default == pair) {
+                return Err(CommandError::composed(format!(
+                    "ERR {} needs level 8: {FINISH_UPGRADE}",
+                    pair.0
+                )));
+            }
+        }
+    }
+    if pairs.is_empty() {
+        return Ok(());
+    }
     let mut groups = BTreeSet::from([ROOT_GROUP]);
     if let Some(cluster_node) = node.cluster_node() {
         groups.extend(cluster_node.directory.view().groups().map(|group| group.id));
@@ -53,7 +68,7 @@ pub fn hand_down(node: &NodeCore, group: GroupId) -> Result<(), CommandError> {
     if thresholds == Thresholds::DEFAULT {
         return Ok(());
     }
-    let words = request(thresholds.iter());
+    let words = request(thresholds.in_use());
     let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
     let done = internal_request::run(node, group, &words);
     done.map(drop)

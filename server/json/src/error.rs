@@ -31,6 +31,9 @@ pub enum JsonError {
     BadOperand,
     #[error("result is not a number")]
     NotFinite,
+    /// A number does not fit into the type that FPHA names.
+    #[error("value out of range for {0}")]
+    OutOfRange(&'static str),
     #[error("ERR numeric overflow")]
     Overflow,
     #[error("ERR recursion limit exceeded")]

@@ -16,6 +16,7 @@
     )
 )]
 
+mod cbor;
 mod chunk;
 mod compare;
 mod document;
@@ -26,6 +27,7 @@ mod node;
 mod number;
 mod parse;
 mod path;
+mod precision;
 mod print;
 mod rope;
 #[cfg(test)]
@@ -41,6 +43,7 @@ pub use node::{Kind, Node, Place};
 pub use number::{Arithmetic, Number};
 pub use parse::Text;
 pub use path::{Matches, Path};
+pub use precision::Precision;
 pub use print::{Printer, Style};
 pub use rope::Rope;
 pub use token::put_string;

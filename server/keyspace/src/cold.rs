@@ -14,7 +14,7 @@ use crate::Entry;
 use crate::json::JSON_TYPE;
 
 /// The names of the types, by their numbers in a [`Locator`].
-pub(crate) const TYPE_NAMES: [&str; 12] = [
+pub(crate) const TYPE_NAMES: [&str; 13] = [
     "string",
     "list",
     "set",
@@ -27,6 +27,7 @@ pub(crate) const TYPE_NAMES: [&str; 12] = [
     TopK::NAME,
     TDigest::NAME,
     JSON_TYPE,
+    Bloom::VALKEY_NAME,
 ];
 
 /// The memory of a stub without its key and value.

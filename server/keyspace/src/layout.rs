@@ -4,8 +4,11 @@
 //! Both are part of the keyspace: the effect of a command on a replica must not depend on the
 //! configuration of its node. A threshold is applied when a value is changed; other values stay as
 //! they are, as in Redis.
+//!
+//! The other settings that commands depend on are kept with the thresholds: the defaults of filters,
+//! and the form of dumps.
 
-/// A setting of Redis that limits the size of values in a compact representation.
+/// A setting that is part of the keyspace. Most limit the size of values in a compact representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Threshold {
     HashEntries,
@@ -19,10 +22,21 @@ pub enum Threshold {
     StreamNodeBytes,
     StreamNodeEntries,
     SketchBytes,
+    /// The bits of an `f64`.
+    BloomErrorRate,
+    BloomCapacity,
+    BloomExpansion,
+    CuckooBucketSize,
+    CuckooCapacity,
+    CuckooIterations,
+    CuckooExpansion,
+    CuckooMaxExpansions,
+    /// 0 for the old form, 1 for the new one.
+    ListpackForm,
 }
 
 /// Names of the settings, in the order of [`Threshold`], and Redis's defaults.
-const NAMES: [(&str, i64); 11] = [
+const NAMES: [(&str, i64); 20] = [
     ("hash-max-listpack-entries", 512),
     ("hash-max-listpack-value", 64),
     ("list-max-listpack-size", -2),
@@ -34,7 +48,19 @@ const NAMES: [(&str, i64); 11] = [
     ("stream-node-max-bytes", 4096),
     ("stream-node-max-entries", 100),
     ("hll-sparse-max-bytes", 3000),
+    ("bf-error-rate", 0.01_f64.to_bits().cast_signed()),
+    ("bf-initial-size", 100),
+    ("bf-expansion-factor", 2),
+    ("cf-bucket-size", 2),
+    ("cf-initial-size", 1024),
+    ("cf-max-iterations", 20),
+    ("cf-expansion-factor", 1),
+    ("cf-max-expansions", 32),
+    ("rdb-listpack-form", 0),
 ];
+
+/// Number of settings that groups below level 8 know. The others are called *extended*.
+const BASIC_COUNT: usize = Threshold::BloomErrorRate as usize;
 
 /// A value for each [`Threshold`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +96,29 @@ impl Thresholds {
     pub fn set(&mut self, name: &str, value: i64) -> bool {
         let found = NAMES.iter().position(|(known, _)| *known == name);
         found.map(|at| self.0[at] = value).is_some()
+    }
+
+    /// Whether groups know this setting only from level 8 on.
+    #[must_use]
+    pub fn is_extended(name: &str) -> bool {
+        NAMES[BASIC_COUNT..].iter().any(|(known, _)| *known == name)
+    }
+
+    /// Whether an extended setting differs from its default.
+    #[must_use]
+    pub fn uses_extended(&self) -> bool {
+        self.0[BASIC_COUNT..] != Self::DEFAULT.0[BASIC_COUNT..]
+    }
+
+    /// Like [`Thresholds::iter`], but without the extended settings while none of them is used. This
+    /// is what is stored and sent, so that earlier releases can read it.
+    pub fn in_use(&self) -> impl Iterator<Item = (&'static str, i64)> + '_ {
+        let count = if self.uses_extended() {
+            NAMES.len()
+        } else {
+            BASIC_COUNT
+        };
+        self.iter().take(count)
     }
 
     /// Returns all names with their values.

@@ -102,6 +102,7 @@ pub struct Table {
 }
 
 /// A snapshot of a table's segments.
+#[derive(Clone)]
 pub struct Frozen {
     segments: Vec<SharedSegment>,
     len: usize,

@@ -55,7 +55,11 @@ pub trait PartSink {
     /// Writes a string.
     fn string(&mut self, bytes: &[u8]);
     /// Writes an array as one string.
-    fn array(&mut self, array: &Pages);
+    fn array(&mut self, array: &Pages) {
+        self.prefixed_array(&[], array);
+    }
+    /// Writes a few bytes and an array as one string.
+    fn prefixed_array(&mut self, prefix: &[u8], array: &Pages);
 }
 
 /// Fills an array from the next part, which must have its length.

@@ -29,7 +29,7 @@ mod t_digest;
 mod tests;
 mod top_k;
 
-pub use bloom::{Bloom, BloomOptions, Layer};
+pub use bloom::{Bloom, BloomOptions, Layer, ValkeyOptions};
 pub use count_min::CountMin;
 pub use cuckoo::{Cuckoo, CuckooOptions};
 pub use format::{PartSink, PartSource, Stored};

@@ -34,8 +34,8 @@ macro_rules! kinds {
         }
 
         impl Sketch {
-            /// Redis's names of all kinds.
-            pub const NAMES: &[&str] = &[$($name),*];
+            /// The type names of all kinds.
+            pub const NAMES: &[&str] = &[$($name,)* Bloom::VALKEY_NAME];
 
             /// Creates a sketch whose arrays are zero from [`Sketch::number`] and its header.
             pub fn from_header(number: u8, header: &[u8]) -> Result<Self, Refusal> {
@@ -48,6 +48,7 @@ macro_rules! kinds {
             /// Reads a value of Redis with this type and encoding.
             pub fn load(name: &str, version: u16, parts: &mut dyn PartSource) -> Result<Self, Refusal> {
                 match (name, version) {
+                    (Bloom::VALKEY_NAME, Bloom::VALKEY_VERSION) => Bloom::load_valkey(parts).map(Self::from),
                     $(($name, ..=$version) => $kind::load(version, parts).map(Self::from),)*
                     _ => Err(Refusal::Invalid),
                 }
@@ -67,6 +68,7 @@ macro_rules! kinds {
             pub fn type_name(&self) -> &'static str {
                 match self {
                     Self::Empty => "none",
+                    Self::Bloom(bloom) if bloom.is_valkey() => Bloom::VALKEY_NAME,
                     $(Self::$kind(_) => $name,)*
                 }
             }
@@ -76,6 +78,7 @@ macro_rules! kinds {
             pub fn version(&self) -> u16 {
                 match self {
                     Self::Empty => 0,
+                    Self::Bloom(bloom) if bloom.is_valkey() => Bloom::VALKEY_VERSION,
                     $(Self::$kind(_) => $version,)*
                 }
             }

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_keyspace::Frozen;
-use bailiwick_keyspace::SlotRange;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::{self, Crc};
+use bailiwick_keyspace::rdb::portable::Recipient;
+use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
+use bailiwick_keyspace::{Frozen, SharedSegment, SlotRange};
 use bailiwick_replication::Level;
 use bailiwick_state_machine::authority::Place;
 use bailiwick_state_machine::commands::{CommandError, dump_libraries};
@@ -104,6 +104,7 @@ fn overlap(states: &[&State]) -> bool {
 }
 
 /// The keys and functions of some groups.
+#[derive(Clone)]
 pub struct Snapshot {
     /// Libraries of functions, encoded as in an RDB file.
     functions: Vec<u8>,
@@ -112,6 +113,8 @@ pub struct Snapshot {
     taken_s: i64,
     /// Version of the file if there are hash fields that expire.
     field_version: u16,
+    /// `None` if the tails of streams are left out.
+    form: Option<ListpackForm>,
 }
 
 impl Snapshot {
@@ -127,8 +130,12 @@ impl Snapshot {
         let mut tables: Vec<_> = tables.collect();
         // One database after the other, as readers expect it.
         tables.sort_by_key(|(database, _)| *database);
+        let form = states
+            .first()
+            .map(|state| ListpackForm::of(&state.keyspace.thresholds));
         Self {
             functions,
+            form: Some(form.unwrap_or_default()),
             tables,
             field_version,
             taken_s: clock::now_ms() / 1000,
@@ -145,6 +152,21 @@ impl Snapshot {
             self.functions.clear();
         }
         self
+    }
+
+    /// Leaves out each [`rdb::StreamTail`], for a reader that gets them as commands.
+    pub fn omit_stream_tails(&mut self) {
+        self.form = None;
+    }
+
+    /// Returns the segments with their databases.
+    pub fn segments(&self) -> impl Iterator<Item = (usize, SharedSegment)> {
+        self.tables.iter().flat_map(|(database, table)| {
+            table
+                .clone()
+                .into_segments()
+                .map(|segment| (*database, segment))
+        })
     }
 
     /// Writes the whole file to `sink`, piece by piece, and frees what was written.
@@ -164,6 +186,10 @@ impl Snapshot {
             self.field_version
         } else {
             rdb::WRITE_VERSION
+        };
+        let recipient = Recipient {
+            version,
+            form: self.form,
         };
         put::head_of(version, &mut out);
         put::aux("redis-ver", "7.0.15", &mut out);
@@ -186,7 +212,7 @@ impl Snapshot {
                     entry.load().map_err(io::Error::other)?;
                     let mut written = Ok(());
                     // Expired keys and fields are included: the reader decides.
-                    put::entry_in_pieces(version, &entry, &mut out, &mut |out| match written {
+                    put::entry_in_pieces(recipient, &entry, &mut out, &mut |out| match written {
                         Ok(()) => written = flush(out),
                         Err(_) => out.clear(),
                     });

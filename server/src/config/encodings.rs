@@ -1,15 +1,23 @@
-//! The thresholds up to which values are kept in a compact form.
+//! The thresholds up to which values are kept in a compact form, the defaults of filters, and the
+//! form of dumps.
 //!
 //! They are settings of the groups, not of a node, because all replicas have to encode a value
 //! alike. The node proposes to all groups the thresholds that it was given at the start, by flags
 //! or the file, and those that CONFIG SET changes (`node::thresholds`).
 
-use bailiwick_keyspace::Thresholds;
+use bailiwick_keyspace::{Threshold, Thresholds};
 
 use super::parameter::{Parameter, Section, rows};
-use super::value::{COUNT, INT_MAX, Invalid, Kind, SIZE, range};
+use super::value::{COUNT, INT_MAX, Invalid, Kind, SIZE, choose, range};
 
 const PACK: Kind = range(i32::MIN as i64, INT_MAX);
+const EXPANSION: Kind = range(0, 1 << 15);
+const ERROR_RATE: Kind = Kind::Checked {
+    placeholder: "RATE",
+    expected: "a number between 0 and 1",
+    check: |text| error_rate(text).map(|rate| rate.to_string()),
+};
+const LISTPACK_FORMS: &[&str] = &["old", "new"];
 
 /// The rows.
 pub(super) static ENCODINGS: &[Parameter] = rows! {
@@ -37,6 +45,50 @@ pub(super) static ENCODINGS: &[Parameter] = rows! {
         "hll-sparse-max-bytes": SIZE, "3000", AtRunTime,
             "Bytes up to which a HyperLogLog is kept compact";
     }
+    FILTER => {
+        "bf-error-rate": ERROR_RATE, "0.01", AtRunTime,
+            "Default error rate of a new Bloom filter"
+            {
+                get: |settings, _| {
+                    let bits = settings.encodings.thresholds.get(Threshold::BloomErrorRate);
+                    f64::from_bits(bits.cast_unsigned()).to_string()
+                },
+                set: |settings, row, text| {
+                    let text = settings.encodings.usable(row, text);
+                    settings.encodings.set(row.name, error_rate(text)?.to_bits().cast_signed());
+                    Ok(())
+                },
+            };
+        "bf-initial-size": range(1, 1 << 30), "100", AtRunTime,
+            "Default capacity of a new Bloom filter";
+        "bf-expansion-factor": EXPANSION, "2", AtRunTime,
+            "Default factor by which a new Bloom filter grows; 0 for a fixed size";
+        "cf-bucket-size": range(1, 255), "2", AtRunTime,
+            "Default number of items in a bucket of a new cuckoo filter";
+        "cf-initial-size": range(2, 1 << 30), "1024", AtRunTime,
+            "Default capacity of a new cuckoo filter";
+        "cf-max-iterations": range(1, 65_535), "20", AtRunTime,
+            "Default number of items that a new cuckoo filter moves before it grows";
+        "cf-expansion-factor": EXPANSION, "1", AtRunTime,
+            "Default factor by which a new cuckoo filter grows; 0 for a fixed size";
+        "cf-max-expansions": range(1, 65_536), "32", AtRunTime,
+            "Number of tables at which a cuckoo filter refuses further items";
+    }
+    THRESHOLD => {
+        "rdb-listpack-form": Kind::Choice(LISTPACK_FORMS), "old", AtRunTime,
+            "Encoding of certain streams in DUMP and RDB files: old for Redis 7.2, new for Redis 8.8 \
+             and Valkey 9.1"
+            {
+                get: |settings, _| {
+                    let is_new = settings.encodings.thresholds.get(Threshold::ListpackForm) != 0;
+                    LISTPACK_FORMS[usize::from(is_new)].to_owned()
+                },
+                set: |settings, row, text| {
+                    settings.encodings.set(row.name, choose(text, LISTPACK_FORMS)? as i64);
+                    Ok(())
+                },
+            };
+    }
 };
 
 /// What the rows have in common.
@@ -53,9 +105,26 @@ const THRESHOLD: Parameter = Parameter {
     ..Section::Encodings.row()
 };
 
+/// The same for the settings of filters.
+const FILTER: Parameter = Parameter {
+    set: |settings, row, text| {
+        let text = settings.encodings.usable(row, text);
+        (THRESHOLD.set)(settings, row, text)
+    },
+    ..THRESHOLD
+};
+
 /// Parses a threshold; a number of bytes beyond the counted range is as good as no limit.
 fn number(kind: &Kind, text: &str) -> Result<i64, Invalid> {
     Ok(kind.canonical(text)?.parse().unwrap_or(i64::MAX))
+}
+
+/// Parses an error rate. As in Redis, one above a quarter is lowered to that.
+fn error_rate(text: &str) -> Result<f64, Invalid> {
+    match text.parse::<f64>() {
+        Ok(rate) if rate > 0.0 && rate < 1.0 => Ok(rate.min(0.25)),
+        _ => Err(Invalid::Fixed("argument must be a number between 0 and 1")),
+    }
 }
 
 /// The thresholds as this node knows them.
@@ -65,9 +134,22 @@ pub struct Encodings {
     pub thresholds: Thresholds,
     /// Names of those that this node was given explicitly, even if they equal the default.
     given: Vec<&'static str>,
+    /// Names of those whose given value was invalid, and was replaced with the default.
+    pub replaced: Vec<&'static str>,
 }
 
 impl Encodings {
+    /// Replaces an invalid value with the default. Earlier releases accept such values for filters,
+    /// and their configurations must still start. CONFIG SET checks values before they get here.
+    fn usable<'a>(&mut self, row: &Parameter, text: &'a str) -> &'a str {
+        self.replaced.retain(|name| *name != row.name);
+        if row.kind.canonical(text).is_ok() {
+            return text;
+        }
+        self.replaced.push(row.name);
+        row.default
+    }
+
     fn set(&mut self, name: &'static str, value: i64) {
         let is_known = self.thresholds.set(name, value);
         debug_assert!(is_known, "{name} is no threshold");

@@ -163,16 +163,6 @@ pub(super) static ROWS: &[Parameter] = rows! {
     inert("Certificates are read again on SIGHUP and CONFIG SET") => {
         "tls-auto-reload-interval": INT, "0", AtRunTime;
     }
-    inert("Filters have Redis's defaults; BF.RESERVE and CF.RESERVE take others") => {
-        "bf-error-rate": TEXT, "0.01", AtRunTime;
-        "bf-initial-size": INT, "100", AtRunTime;
-        "bf-expansion-factor": INT, "2", AtRunTime;
-        "cf-bucket-size": INT, "2", AtRunTime;
-        "cf-initial-size": INT, "1024", AtRunTime;
-        "cf-max-iterations": INT, "20", AtRunTime;
-        "cf-expansion-factor": INT, "1", AtRunTime;
-        "cf-max-expansions": INT, "32", AtRunTime;
-    }
     inert("Modules cannot be loaded") => {
         "enable-module-command": DEBUG_ACCESS, "no", AtStart;
     }

@@ -350,6 +350,10 @@ impl Store {
             return Ok(Vec::new());
         }
         for (row, name, value) in &changes {
+            if Thresholds::is_extended(row.name) {
+                let checked = row.kind.canonical(&String::from_utf8_lossy(value));
+                checked.map_err(|reason| failed(name, &reason.to_string()))?;
+            }
             row.apply_bytes(&mut settings, value)
                 .map_err(|reason| failed(name, &reason.to_string()))?;
         }

@@ -180,7 +180,7 @@ impl MasterSession<'_> {
                 return fail(OWN_ADDRESS);
             }
             if info.contains("redis_version:8") {
-                warn_of_filter_settings(link)?;
+                warn_of_filter_settings(link, &self.host.settings())?;
             }
         }
         link.call(&[
@@ -382,19 +382,22 @@ impl MasterSession<'_> {
     }
 }
 
-/// A filter that the stream creates by its first item has the default size here, whatever it has there.
-fn warn_of_filter_settings(link: &mut MasterLink<'_>) -> Result<()> {
+/// A filter that the stream creates takes its defaults from this node's settings, not the master's.
+fn warn_of_filter_settings(
+    link: &mut MasterLink<'_>,
+    settings: &crate::config::Settings,
+) -> Result<()> {
     let Resp2Frame::Array(words) = link.call(&[b"CONFIG", b"GET", b"bf-*", b"cf-*"])? else {
         return Ok(());
     };
     for pair in words.chunks(2) {
         if let [Resp2Frame::BulkString(name), Resp2Frame::BulkString(value)] = pair
             && let Some((row, _)) = crate::config::find(&String::from_utf8_lossy(name))
-            && row.default.as_bytes() != value
+            && row.value(settings).as_bytes() != value
         {
             tracing::warn!(
                 setting = row.name,
-                "the master's setting has no effect here; create new filters with BF.RESERVE or CF.RESERVE"
+                "the master's setting differs from this node's, so new filters will differ; change it with CONFIG SET"
             );
         }
     }

@@ -12,7 +12,7 @@ use std::collections::HashSet;
 
 use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::{self, Value, stream};
+use bailiwick_keyspace::rdb::{self, Value, portable, stream};
 use bailiwick_keyspace::{Entry, Layout, NewValue, Stamp};
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -180,6 +180,7 @@ impl Export<'_> {
         if value.is_empty() {
             return Ok(());
         }
+        self.out.check_form(key, &value, &mut self.progress);
         let mut entry = Vec::with_capacity(key.len() + value.len() + 32);
         put::entry(key, &value, expires_at_ms, &mut entry);
         self.keys += 1;
@@ -260,13 +261,14 @@ fn page_of(reply: Resp2Frame) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
 /// Dumps of a later Redis are decoded and encoded again. Empty if all fields have expired.
 fn writable(dump: &[u8], out: &mut ExportFile) -> Option<Vec<u8>> {
     let value = rdb::without_footer(dump).ok()?;
-    if rdb::is_written(*value.first()?) {
+    let form = portable::form_in(value);
+    if rdb::is_written(*value.first()?) && form.is_none() {
         return Some(value.to_vec());
     }
     match rdb::restore(dump, &Layout::new(0)).ok()? {
         Value::Stream(held) => {
             let mut value = vec![rdb::STREAM_TYPE];
-            stream::put(&held, &mut value);
+            stream::put(&held, form.unwrap_or_default(), &mut value);
             Some(value)
         }
         Value::Object(object) => {

@@ -12,12 +12,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bailiwick_keyspace::Entry;
 use bailiwick_keyspace::rdb::file::put;
-use bailiwick_keyspace::rdb::{self, Crc};
+use bailiwick_keyspace::rdb::portable::{self, Recipient};
+use bailiwick_keyspace::rdb::{self, Crc, ListpackForm};
 use bailiwick_replication::durable;
 use bailiwick_state_machine::commands::{Scripts, dump_libraries};
 
-use super::Error;
 use super::progress::Progress;
+use super::{Error, shown_key};
+
+/// Maximum number of keys that are named in warnings.
+const SHOWN_WARNINGS: u64 = 20;
 
 /// A file that is written under a temporary name.
 pub(super) struct ExportFile {
@@ -29,6 +33,10 @@ pub(super) struct ExportFile {
     /// The version that was asked for.
     version: Option<u16>,
     has_expiring_fields: bool,
+    /// The source's setting `rdb-listpack-form`.
+    pub(super) form: ListpackForm,
+    /// Number of streams that depend on the form.
+    ambiguous: u64,
     is_done: bool,
 }
 
@@ -46,6 +54,8 @@ impl ExportFile {
             len: 0,
             version,
             has_expiring_fields: false,
+            form: ListpackForm::default(),
+            ambiguous: 0,
             is_done: false,
         })
     }
@@ -60,17 +70,32 @@ impl ExportFile {
 
     /// Returns type and value of an entry as this file is to hold them; nothing if it has expired.
     pub(super) fn value_of(&mut self, entry: &Entry, now_ms: i64) -> Vec<u8> {
-        let mut value = Vec::new();
-        if !entry.is_expired(now_ms) {
-            self.has_expiring_fields |= entry.next_field_expiry_ms().is_some();
-            rdb::put_value_in(
-                self.version.unwrap_or(rdb::FIELD_EXPIRY_VERSION),
-                entry,
-                now_ms,
-                &mut value,
-            );
+        if entry.is_expired(now_ms) {
+            return Vec::new();
         }
-        value
+        self.has_expiring_fields |= entry.next_field_expiry_ms().is_some();
+        let recipient = Recipient {
+            version: self.version.unwrap_or(rdb::FIELD_EXPIRY_VERSION),
+            form: Some(self.form),
+        };
+        recipient.value(entry, now_ms)
+    }
+
+    /// Warns if not every server can read this serialized value.
+    pub(super) fn check_form(&mut self, key: &[u8], value: &[u8], progress: &mut Progress) {
+        let (servers, other) = match portable::form_in(value) {
+            None => return,
+            Some(ListpackForm::Old) => ("Redis 8.8, Valkey 9.1 and later", "new"),
+            Some(ListpackForm::New) => ("Redis 7.2 and other releases before May 2026", "old"),
+        };
+        self.ambiguous += 1;
+        if self.ambiguous <= SHOWN_WARNINGS {
+            progress.say(&format!(
+                "warning: the stream {} has a field or value of a length that {servers} cannot read \
+                 from this file; for them, export from a node with rdb-listpack-form {other}",
+                shown_key(key)
+            ));
+        }
     }
 
     /// Writes and finishes the file, and returns the number of keys. They come by database.
@@ -92,6 +117,7 @@ impl ExportFile {
             if value.is_empty() {
                 continue;
             }
+            self.check_form(entry.key(), &value, progress);
             bytes.clear();
             if selected.replace(database) != Some(database) {
                 put::select(database as u64, &mut bytes);

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use bailiwick_cluster::group::read_states;
 use bailiwick_cluster::open;
+use bailiwick_keyspace::rdb::ListpackForm;
 use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange};
 use bailiwick_state_machine::authority::Authority;
 
@@ -36,6 +37,9 @@ pub(super) fn run(args: &ExportArgs, data: &Path) -> Result<Completion, Error> {
         ));
     }
     let mut out = ExportFile::create(&args.file, args.rdb_version)?;
+    if let Some((_, state)) = states.first() {
+        out.form = ListpackForm::of(&state.keyspace.thresholds);
+    }
     // All groups have the same libraries.
     let scripts = states.first().filter(|_| args.pattern.is_none());
     let databases = states.iter().map(|(_, state)| state.keyspace.databases());

@@ -2,6 +2,7 @@
 
 use bailiwick_backup::Repository;
 use bailiwick_backup::catalog::Catalog;
+use bailiwick_keyspace::rdb::ListpackForm;
 
 use super::capture::{capture, plan_of};
 use super::export_file::ExportFile;
@@ -48,6 +49,7 @@ pub(super) fn export(
     };
     let keys = image.keys().filter(|it| args.wants(it.0, it.1.key()));
     let scripts = pattern.is_none().then(|| &image.root().scripts);
+    file.form = ListpackForm::of(&image.root().keyspace.thresholds);
     let count = file.write_whole(scripts, keys, image.at.0, &mut reading.progress)?;
     reading.conclude(&format!(
         "{count} keys exported to {} ({})",

@@ -10,7 +10,8 @@ use std::path::{Path, PathBuf};
 
 use bailiwick_keyspace::rdb::Crc;
 use bailiwick_keyspace::rdb::file::{
-    CHECKSUM_BYTES, CHECKSUM_VERSION, FileError, HEAD_BYTES, Item, key_of, take_item, version,
+    CHECKSUM_BYTES, CHECKSUM_VERSION, FileError, HEAD_BYTES, Item, Templates, key_of,
+    take_item_with, version,
 };
 
 use super::{Error, shown_key};
@@ -29,6 +30,7 @@ pub(crate) struct Source {
     offset: u64,
     len: u64,
     version: u16,
+    templates: Templates,
     crc: Crc,
     item_max_bytes: usize,
 }
@@ -46,6 +48,7 @@ impl Source {
             offset: 0,
             len,
             version: 0,
+            templates: Templates::default(),
             crc: Crc::default(),
             item_max_bytes: usize::MAX,
         };
@@ -69,7 +72,7 @@ impl Source {
         visit: impl FnOnce(Item<'_>, u64) -> R,
     ) -> Result<Option<R>, Error> {
         loop {
-            let found = take_item(&self.buffer[self.taken..], self.version);
+            let found = take_item_with(&self.buffer[self.taken..], self.version, &self.templates);
             let found = found.map(|found| found.map(|(item, used)| (item == Item::End, used)));
             let found = found.map_err(|what| self.content(what))?;
             let len = found.map_or(self.buffer.len() - self.taken, |(_, used)| used);
@@ -93,11 +96,22 @@ impl Source {
             };
             let (from, offset) = (self.taken, self.offset);
             self.take(used);
-            let item = take_item(&self.buffer[from..self.taken], self.version);
+            let item = take_item_with(
+                &self.buffer[from..self.taken],
+                self.version,
+                &self.templates,
+            );
             let Ok(Some((item, _))) = item else {
                 unreachable!("the same bytes have just been an item");
             };
-            return Ok(Some(visit(item, offset)));
+            return match self.templates.resolve(item, &self.buffer[from..self.taken]) {
+                Ok(item) => Ok(Some(visit(item, offset))),
+                Err(what) => Err(Error::Content {
+                    file: self.path.clone(),
+                    offset,
+                    what,
+                }),
+            };
         }
     }
 

@@ -8,6 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use bailiwick_cluster::thresholds::set;
+use bailiwick_keyspace::Thresholds;
+use bailiwick_replication::Level;
 
 use super::Node;
 
@@ -18,12 +20,20 @@ const RETRY: Duration = Duration::from_secs(2);
 /// without asking.
 pub fn refresh(node: &Node) {
     let group_replicas = node.core.group_replicas.all();
-    let state = group_replicas
-        .values()
-        .find_map(|group| group.readable(true));
-    if let Some(state) = state {
-        let thresholds = state.keyspace.thresholds;
-        drop(state);
+    let serving = || {
+        group_replicas
+            .values()
+            .filter(|group| group.standing().serves())
+    };
+    let current = serving().find_map(|group| Some(group.readable(true)?.keyspace.thresholds));
+    // A member that is not yet known to have caught up shows what it has applied.
+    let applied = || {
+        serving().find_map(|group| {
+            let state = group.state_unless_held()?;
+            (state.keyspace.databases() > 0).then_some(state.keyspace.thresholds)
+        })
+    };
+    if let Some(thresholds) = current.or_else(applied) {
         node.settings.note_thresholds(thresholds);
     }
 }
@@ -31,28 +41,46 @@ pub fn refresh(node: &Node) {
 /// Proposes the thresholds that the node was given at its start, if others are in force. A node
 /// without a cluster does so before it serves clients, others when the groups can be reached.
 pub fn propose_given(node: &Arc<Node>) {
+    warn_of_invalid(node);
     let given: Vec<_> = node.settings.load().encodings.given().collect();
     if given.is_empty() {
         return refresh(node);
     }
-    if node.core.host().is_none() {
-        if let Err(error) = set(&node.core, &given) {
+    // A held upgrade delays only the settings that need the new level.
+    let (extended, basic): (Vec<_>, Vec<_>) = given
+        .into_iter()
+        .partition(|(name, _)| Thresholds::is_extended(name));
+    for (pairs, level) in [(basic, Level::V5), (extended, Level::V8)] {
+        if pairs.is_empty() {
+            continue;
+        }
+        let is_alone = node.core.host().is_none();
+        if !is_alone || node.core.lasting_level() < level {
+            propose_until_set(node, pairs, level);
+        } else if let Err(error) = set(&node.core, &pairs) {
             tracing::warn!(%error, "the thresholds of encodings stay as they were");
         }
-        return refresh(node);
+        if is_alone {
+            refresh(node);
+        }
     }
+}
+
+fn propose_until_set(node: &Arc<Node>, given: Vec<(&'static str, i64)>, level: Level) {
     let node = Arc::downgrade(node);
     thread::spawn(move || {
         let mut is_told = false;
         while let Some(node) = node.upgrade() {
+            // Below the level, a default is accepted without asking the groups.
+            let has_level = node.core.lasting_level() >= level;
             match set(&node.core, &given) {
-                Ok(()) => return refresh(&node),
+                Ok(()) if has_level => return refresh(&node),
                 Err(error) if !is_told => tracing::warn!(
                     %error,
                     "the thresholds of encodings given to this node are not in force yet; it goes on \
                      trying"
                 ),
-                Err(_) => {}
+                _ => {}
             }
             is_told = true;
             drop(node);
@@ -63,6 +91,7 @@ pub fn propose_given(node: &Arc<Node>) {
 
 /// Proposes those of the changed settings that are thresholds. Blocks until all groups have them.
 pub fn propose(node: &Node, changed: &[&'static str]) {
+    warn_of_invalid(node);
     let settings = node.settings.load_full();
     let given = settings.encodings.given();
     let pairs: Vec<_> = given.filter(|(name, _)| changed.contains(name)).collect();
@@ -73,4 +102,10 @@ pub fn propose(node: &Node, changed: &[&'static str]) {
         tracing::warn!(%error, "the thresholds of encodings stay as they were");
     }
     refresh(node);
+}
+
+fn warn_of_invalid(node: &Node) {
+    for &setting in &node.settings.load().encodings.replaced {
+        tracing::warn!(setting, "the value is invalid, so the default is used");
+    }
 }

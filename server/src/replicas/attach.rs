@@ -15,19 +15,25 @@ use bailiwick_state_machine::policy::{Policies, Within};
 use bailiwick_state_machine::state::State;
 
 use super::feed::{Shares, verdict};
-use super::{Feed, FeedReader, ReplicaOptions, ReplicaProgress, Replicas};
+use super::{Feed, FeedReader, ReplicaOptions, ReplicaProgress, Replicas, Supplement};
 use crate::backup::{Snapshot, at_one_instant, catch_up, check_open_keys, own_groups};
 use crate::config::Settings;
+use crate::random::random_id;
 
 /// With this code, Redis tries again without falling back to SYNC.
 const MOVING: CommandError =
     CommandError::text("NOMASTERLINK A prefix or a group is changing hands; try again in a moment");
 
+/// Replicas report 0 before they have anything.
+const FIRST_OFFSET: u64 = 1;
+/// More than the length of any supplement.
+const HIGH_FIRST_OFFSET: u64 = 1 << 48;
+
 /// The beginning of a full synchronisation.
 pub struct SyncStart {
     pub snapshot: Snapshot,
-    /// The same again, if the client must be told its length first.
-    pub measured: Option<Snapshot>,
+    /// The commands that complete it.
+    pub supplement: Supplement,
     /// The changes after it, if they are wanted.
     pub reader: Option<FeedReader>,
 }
@@ -57,11 +63,44 @@ impl Replicas {
         reader
     }
 
-    /// Takes a snapshot, and attaches the replica behind it. A new feed gets `new_id`. Blocks.
+    /// Takes a snapshot, and attaches the replica behind it. Blocks.
     ///
     /// # Errors
-    /// The node lacks some keys, or a group has no leader.
+    /// The node lacks some keys or cannot read them, or a group has no leader.
     pub fn attach(
+        &self,
+        node: (&NodeCore, &Settings),
+        options: &ReplicaOptions,
+        progress: &ReplicaProgress,
+    ) -> Result<SyncStart, CommandError> {
+        let unreadable = |error| CommandError::composed(format!("IOERR {error}"));
+        loop {
+            let new_id = random_id().map_err(unreadable)?;
+            let mut start = self.take_snapshot(node, options, progress.clone(), new_id)?;
+            // A client of SYNC may be a backup job, which keeps only the snapshot.
+            if let Some(reader) = start.reader.as_mut().filter(|_| progress.acknowledges) {
+                // A search of many streams is not the replica's silence.
+                start.supplement =
+                    Supplement::split_off(&mut start.snapshot, || reader.note(|_| ()))
+                        .map_err(unreadable)?;
+                if start.supplement.bytes >= reader.start {
+                    self.needs_high_offsets.store(true, Ordering::Relaxed);
+                    reader
+                        .feed
+                        .end("the synchronisation starts again with higher offsets");
+                    continue;
+                }
+                if start.supplement.bytes > 0 {
+                    reader.reserve_earlier_offsets();
+                }
+            }
+            self.full_syncs.fetch_add(1, Ordering::Relaxed);
+            return Ok(start);
+        }
+    }
+
+    /// A new feed gets `new_id`.
+    fn take_snapshot(
         &self,
         (core, settings): (&NodeCore, &Settings),
         options: &ReplicaOptions,
@@ -91,17 +130,17 @@ impl Replicas {
             }
             let mut reader = None;
             if !options.snapshot_only {
-                let feed = self.feed_of(states, Feed::new(new_id, shares, settings));
+                let first_offset = match self.needs_high_offsets.load(Ordering::Relaxed) {
+                    true => HIGH_FIRST_OFFSET,
+                    false => FIRST_OFFSET,
+                };
+                let feed = self.feed_of(states, Feed::new(new_id, first_offset, shares, settings));
                 reader = Some(feed.reader(None, progress).ok_or(None)?);
             }
-            let take = || {
-                Snapshot::of(states, version)
-                    .without(options.without_keys, options.without_functions)
-            };
-            self.full_syncs.fetch_add(1, Ordering::Relaxed);
             Ok(SyncStart {
-                snapshot: take(),
-                measured: (!options.takes_mark).then(take),
+                snapshot: Snapshot::of(states, version)
+                    .without(options.without_keys, options.without_functions),
+                supplement: Supplement::default(),
                 reader,
             })
         })?;

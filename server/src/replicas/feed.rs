@@ -23,8 +23,6 @@ use crate::config::{BufferLimit, Settings};
 
 /// Limit of a replica's unsent bytes if `client-output-buffer-limit` has none.
 const MAX_UNSENT_BYTES: u64 = 4 << 30;
-/// Replicas report 0 before they have anything.
-const FIRST_OFFSET: u64 = 1;
 
 /// The prefixes that each group of a feed serves.
 pub(super) type Shares = BTreeMap<GroupId, Share>;
@@ -46,6 +44,8 @@ struct FeedState {
     /// Offsets after the last change, and after the last request for acknowledgements.
     changed: u64,
     asked: u64,
+    /// A replica with a lower offset may be in the middle of a supplement, not of the backlog.
+    resumable_from: u64,
     pinged_at: Instant,
     /// When the last replica left, and the offset then.
     left: (Instant, u64),
@@ -72,6 +72,8 @@ pub struct FeedReader {
     pub feed: Arc<Feed>,
     /// Offset at which it began.
     pub start: u64,
+    /// Offset at which the supplement ends; 0 without one.
+    complete_at: u64,
     signals: Arc<ReaderSignals>,
 }
 
@@ -81,16 +83,17 @@ pub(super) fn verdict(shares: &Shares) -> ListingVerdict {
 }
 
 impl Feed {
-    pub(super) fn new(id: String, shares: Shares, settings: &Settings) -> Self {
+    pub(super) fn new(id: String, first_offset: u64, shares: Shares, settings: &Settings) -> Self {
         let state = Mutex::new(FeedState {
-            backlog: Backlog::starting_at(FIRST_OFFSET),
+            backlog: Backlog::starting_at(first_offset),
             cursors: Vec::new(),
             shares,
             selected: None,
-            changed: FIRST_OFFSET,
-            asked: FIRST_OFFSET,
+            changed: first_offset,
+            asked: first_offset,
+            resumable_from: first_offset,
             pinged_at: Instant::now(),
-            left: (Instant::now(), FIRST_OFFSET),
+            left: (Instant::now(), first_offset),
             backlog_bytes: settings.repl_backlog_bytes,
             limit: settings.client_output_buffer_limit.replica,
             has_ended: false,
@@ -106,7 +109,8 @@ impl Feed {
     ) -> Option<FeedReader> {
         let mut state = self.state.lock();
         let start = offset.unwrap_or(state.backlog.end());
-        if state.has_ended || !(state.backlog.start()..=state.backlog.end()).contains(&start) {
+        let oldest = state.backlog.start().max(state.resumable_from);
+        if state.has_ended || !(oldest..=state.backlog.end()).contains(&start) {
             return None;
         }
         state.selected = None;
@@ -120,6 +124,7 @@ impl Feed {
         Some(FeedReader {
             feed,
             start,
+            complete_at: 0,
             signals,
         })
     }
@@ -297,12 +302,36 @@ impl FeedReader {
         }
     }
 
+    /// Records that the replica uses offsets below its start for a supplement.
+    pub(super) fn reserve_earlier_offsets(&mut self) {
+        self.complete_at = self.start;
+        let mut state = self.feed.state.lock();
+        state.resumable_from = state.resumable_from.max(self.start);
+    }
+
+    /// Whether the replica has loaded its snapshot.
+    #[must_use]
+    pub fn is_online(&self) -> bool {
+        let cursors = &self.feed.state.lock().cursors;
+        cursors
+            .iter()
+            .any(|cursor| self.owns(cursor) && cursor.progress.is_online)
+    }
+
     /// Records a sign of life, and what it tells.
     pub fn note(&self, update: impl FnOnce(&mut ReplicaProgress)) {
         let cursors = &mut self.feed.state.lock().cursors;
         if let Some(cursor) = cursors.iter_mut().find(|cursor| self.owns(cursor)) {
             cursor.progress.heard_at = Instant::now();
-            update(&mut cursor.progress);
+            let progress = &mut cursor.progress;
+            update(progress);
+            // Before the end of its supplement, a replica may lack writes of any age.
+            if progress.executed < self.complete_at {
+                progress.executed = 0;
+            }
+            progress.synced = progress
+                .synced
+                .map(|it| if it < self.complete_at { 0 } else { it });
         }
     }
 

@@ -15,9 +15,10 @@ mod attach;
 mod backlog;
 mod feed;
 mod replica;
+mod supplement;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bailiwick_cluster::NodeCore;
 use parking_lot::Mutex;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 pub use attach::SyncStart;
 pub use feed::{Feed, FeedReader};
 pub use replica::{ReplicaOptions, ReplicaProgress};
+pub use supplement::{PieceSink, Supplement};
 
 use crate::config::Settings;
 
@@ -33,6 +35,9 @@ use crate::config::Settings;
 pub struct Replicas {
     /// Groups record effects as long as this exists.
     feed: Mutex<Option<Arc<Feed>>>,
+    /// True once a supplement was longer than the offset of its snapshot. Later feeds begin at a high
+    /// offset.
+    needs_high_offsets: AtomicBool,
     /// Number of snapshots that were requested.
     pub full_syncs: AtomicU64,
     /// Number of replicas that continued from the backlog.

@@ -3,6 +3,7 @@
 
 mod alone;
 mod cluster;
+mod filters;
 
 use bailiwick_harness::lines::Lines;
 

@@ -72,3 +72,37 @@ fn an_export_has_the_oldest_version_that_holds_the_data_unless_another_is_asked_
         assert_eq!(client.call("HPEXPIRETIME h FIELDS 3 a b c"), times);
     }
 }
+
+#[test]
+fn hash_templates_and_binary_documents_are_imported() {
+    let items: [&[u8]; 7] = [
+        b"REDIS0015",
+        b"\xf2\x05\x02\x03age\x04name",
+        b"\xf2\x00\x01\xc0\x07",
+        b"\x1e\x06packed\x10\x10\0\0\0\x03\0\x05\x01\x2a\x01\x83Ann\x04\xff",
+        b"\xfc\x01\x40\x94\x52\xa3\x03\0\0\x20\x05array\x00\x03Bob",
+        b"\x07\x03doc\x81\x45\xe2\x52\x38\xdf\x91\x2c\x04\x05\x08\xa1\x61n\xd8\x48\x42\x01\xff\0",
+        b"\xff\0\0\0\0\0\0\0\0",
+    ];
+    let (node, file) = (bailiwick(), tempfile::NamedTempFile::new().unwrap());
+    std::fs::write(&file, items.concat()).unwrap();
+    let text = said(&run("import", file.path(), &node, &[]));
+    assert!(text.contains("3 keys imported"), "{text}");
+    let mut client = node.lines();
+    assert_eq!(client.call("HMGET packed age name"), "*2|$2|42|$3|Ann");
+    assert_eq!(client.call("HGETALL array"), "*2|$1|7|$3|Bob");
+    assert_eq!(client.call("PEXPIRETIME array"), ":4000000000001");
+    assert_eq!(client.call("JSON.GET doc"), r#"$12|{"n":[1,-1]}"#);
+
+    for template in [1, 2] {
+        let mut items = items.to_vec();
+        items.remove(template);
+        std::fs::write(&file, items.concat()).unwrap();
+        let output = run("import", file.path(), &node, &["--replace"]);
+        assert!(
+            !output.status.success() && said(&output).contains("malformed"),
+            "{}",
+            said(&output)
+        );
+    }
+}

@@ -116,8 +116,11 @@ fn constants() -> Vec<(String, String)> {
     let mut found = Vec::new();
     for file in CRATES.iter().flat_map(|name| sources(&source_folder(name))) {
         let path = file.to_str().unwrap();
-        // These formats are Redis's.
-        if path.contains("keyspace/src/rdb/") || path.ends_with("/payload.rs") {
+        // These formats are Redis's or Valkey's.
+        if path.contains("keyspace/src/rdb/")
+            || path.ends_with("/valkey.rs")
+            || path.ends_with("/payload.rs")
+        {
             continue;
         }
         let module = path.trim_end_matches("/mod.rs").trim_end_matches(".rs");

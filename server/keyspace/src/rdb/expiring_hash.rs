@@ -50,7 +50,7 @@ pub(super) fn take(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Result<H
             }
         }
         _ => {
-            for parts in elements(&input.string()?)?.chunks(3) {
+            for parts in elements(&input.string()?, input.edition)?.chunks(3) {
                 let &[name, value, Element::Int(at_ms)] = parts else {
                     return Err(Stop::Malformed);
                 };

@@ -2,12 +2,14 @@
 //!
 //! [`take_item`] parses one item at the start of the bytes read so far, or reports that more are
 //! needed. It copies nothing; a value is returned as the first bytes of its dump, which
-//! [`super::put_footer`] completes.
+//! [`super::put_footer`] completes. The items of a file pass through [`Templates::resolve`] first.
 
 use std::borrow::Cow;
 
 use super::input::{Input, Length, Stop};
 use super::skip::skip_value;
+use super::template::TEMPLATES_MAX_BYTES;
+pub use super::template::Templates;
 use super::{VALKEY_VERSION, kind, module};
 
 /// Start of a file, followed by four digits of the version.
@@ -25,6 +27,7 @@ pub const CHECKSUM_BYTES: usize = 8;
 /// The first version whose files end with a checksum.
 pub const CHECKSUM_VERSION: u16 = 5;
 
+pub(super) const HASH_TEMPLATE: u8 = 242;
 const KEY_META: u8 = 243;
 const SLOT_INFO: u8 = 244;
 const FUNCTION_2: u8 = 245;
@@ -63,7 +66,7 @@ pub enum Item<'a> {
     /// Data of a module that belong to no key, or belong to the next key in addition to its value;
     /// contains the name of their type, or is empty if that is unknown.
     ModuleData(String),
-    /// A hint that only helps Redis to load the file.
+    /// A hint that only helps Redis to load the file, or a hash template.
     Hint,
     /// A key, with type and value as in a dump without its footer.
     Entry {
@@ -106,6 +109,9 @@ pub enum FileError {
     /// Valkey wrote the file while it had only a part of the keys of some slots.
     #[error("Valkey was importing slots: finish or cancel that migration, and save again")]
     SlotImport,
+    /// The field names that hashes share do not fit into memory.
+    #[error("the hash templates take more than {} MiB", TEMPLATES_MAX_BYTES >> 20)]
+    TooManyTemplates,
     /// The bytes are invalid.
     #[error("malformed bytes")]
     Malformed,
@@ -132,6 +138,18 @@ pub fn version(head: &[u8]) -> Result<u16, FileError> {
 /// # Errors
 /// Fails if the item cannot be read.
 pub fn take_item(bytes: &[u8], version: u16) -> Result<Option<(Item<'_>, usize)>, FileError> {
+    take_item_with(bytes, version, &Templates::default())
+}
+
+/// Like [`take_item`], for a file that may have hash templates.
+///
+/// # Errors
+/// Fails if the item cannot be read.
+pub fn take_item_with<'a>(
+    bytes: &'a [u8],
+    version: u16,
+    templates: &Templates,
+) -> Result<Option<(Item<'a>, usize)>, FileError> {
     let Some(&opcode) = bytes.first() else {
         return Ok(None);
     };
@@ -140,9 +158,10 @@ pub fn take_item(bytes: &[u8], version: u16) -> Result<Option<(Item<'_>, usize)>
         kind::MODULE => return Err(FileError::ModuleOfPreview),
         FUNCTION_OF_PREVIEW => return Err(FileError::FunctionOfPreview),
         KEY_META if version >= VALKEY_VERSION => return Err(FileError::SlotImport),
-        KEY_META.. => take(opcode, bytes, &mut input),
+        HASH_TEMPLATE if version >= VALKEY_VERSION => return Err(FileError::Unknown(opcode)),
+        HASH_TEMPLATE.. => take(opcode, bytes, &mut input, templates),
         ..=TYPE_MAX => match kind::of(opcode, version) {
-            Some(kind) => take(kind, bytes, &mut input),
+            Some(kind) => take(kind, bytes, &mut input, templates),
             None => match input.string() {
                 Ok(key) => {
                     let key = key.escape_ascii().to_string();
@@ -167,8 +186,18 @@ pub fn key_of(bytes: &[u8]) -> Option<Vec<u8>> {
     Some(Input::new(rest).string().ok()?.into_owned())
 }
 
-fn take<'a>(opcode: u8, bytes: &'a [u8], input: &mut Input<'a>) -> Result<Item<'a>, Stop> {
+fn take<'a>(
+    opcode: u8,
+    bytes: &'a [u8],
+    input: &mut Input<'a>,
+    templates: &Templates,
+) -> Result<Item<'a>, Stop> {
     Ok(match opcode {
+        HASH_TEMPLATE => {
+            let (_id, count) = (input.length()?, input.length()?);
+            input.skip_strings(count)?;
+            Item::Hint
+        }
         KEY_META => take_key_data(input)?,
         SLOT_INFO => {
             for _ in 0..3 {
@@ -199,7 +228,11 @@ fn take<'a>(opcode: u8, bytes: &'a [u8], input: &mut Input<'a>) -> Result<Item<'
         kind => {
             let key = input.string()?;
             let start = bytes.len() - input.len();
-            skip_value(kind, input)?;
+            match kind {
+                kind::TEMPLATE_LISTPACK_REFERENCE => input.skip_string()?,
+                kind::TEMPLATE_ARRAY_REFERENCE => templates.skip_array_reference(input)?,
+                _ => skip_value(kind, input)?,
+            }
             let value = &bytes[start..bytes.len() - input.len()];
             Item::Entry { key, kind, value }
         }
@@ -219,8 +252,9 @@ fn take_key_data<'a>(input: &mut Input<'_>) -> Result<Item<'a>, Stop> {
 /// Functions that write the items of a file.
 pub mod put {
     use super::super::output::{put_bytes, put_length, put_string};
+    use super::super::portable::Recipient;
     use super::super::sink::KeySink;
-    use super::super::{Crc, VALKEY_VERSION, WRITE_VERSION, write_value_in};
+    use super::super::{Crc, VALKEY_VERSION, WRITE_VERSION};
     use super::{AUX, END, EXPIRE_TIME_MS, SELECT_DB};
     use crate::Entry;
 
@@ -260,17 +294,17 @@ pub mod put {
         out.extend_from_slice(&value[1..]);
     }
 
-    /// Writes a key of the keyspace into a file of this version, with its expired fields. Whenever
+    /// Writes a key of the keyspace into a file, with its expired fields. Whenever
     /// `out` has a few hundred kilobytes, `flush` must empty it; so no value is held as a whole.
     pub fn entry_in_pieces(
-        version: u16,
+        recipient: Recipient,
         entry: &Entry,
         out: &mut Vec<u8>,
         flush: &mut dyn FnMut(&mut Vec<u8>),
     ) {
         expiry(entry.expires_at_ms(), out);
         let key = entry.key();
-        write_value_in(version, entry, 0, &mut KeySink { key, out, flush });
+        recipient.put(entry, 0, &mut KeySink { key, out, flush });
     }
 
     fn expiry(expires_at_ms: Option<i64>, out: &mut Vec<u8>) {

@@ -10,7 +10,7 @@
 
 use std::borrow::Cow;
 
-use super::lzf;
+use super::{Edition, lzf};
 
 /// Maximum length of a string in bytes, also after decompression. Redis's own limit is half of it.
 const STRING_MAX_BYTES: u64 = 1 << 30;
@@ -45,6 +45,7 @@ pub(super) struct Input<'a> {
     rest: &'a [u8],
     /// Number of bytes that compressed strings may still produce.
     room: u64,
+    pub(super) edition: Edition,
 }
 
 /// A length, or a code in its place.
@@ -64,6 +65,7 @@ impl<'a> Input<'a> {
         Self {
             rest: bytes,
             room: DECOMPRESSED_MAX_BYTES,
+            edition: Edition::LATEST,
         }
     }
 
@@ -161,6 +163,13 @@ impl<'a> Input<'a> {
             return Err(Stop::Malformed);
         }
         self.bytes(len).map(|_| ())
+    }
+
+    /// Skips strings, and returns their serialization.
+    pub(super) fn skip_strings(&mut self, count: u64) -> Result<&'a [u8], Stop> {
+        let start = self.rest;
+        (0..count).try_for_each(|_| self.skip_string())?;
+        Ok(&start[..start.len() - self.rest.len()])
     }
 
     /// Parses a score as written by Redis before version 8: as text, with three special lengths for

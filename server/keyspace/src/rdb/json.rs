@@ -1,6 +1,7 @@
 //! JSON documents in the formats of Redis's module.
 //!
 //! ```text
+//! version 4 = CBOR
 //! version 3 = text
 //! version 2 = text | 0, or 1 and two strings about a search index
 //! version 0 = node
@@ -15,7 +16,9 @@ use super::module::{self, PartReader};
 use super::sink::Sink;
 use crate::json::JSON_TYPE;
 
+/// The version that is written, which Redis and Valkey both read.
 const VERSION: u16 = 3;
+pub(super) const CBOR_VERSION: u16 = 4;
 
 /// The types of nodes in version 0.
 const NULL: u64 = 1;
@@ -39,6 +42,10 @@ pub(super) fn take(version: u16, parts: &mut PartReader<'_, '_>) -> Result<Docum
             let mut json = Vec::new();
             take_node(parts, 0, &mut json)?;
             json.into()
+        }
+        CBOR_VERSION => {
+            let text = Text::from_cbor(&parts.take_string()?);
+            return text.map(Document::from).ok_or(Stop::Malformed);
         }
         2 | VERSION => parts.take_string()?,
         _ => return Err(Stop::Malformed),
@@ -127,7 +134,7 @@ mod tests {
         });
         assert_eq!(text.unwrap(), b"[1]");
         assert_eq!(restored(3, |it| it.put_string(b"[1")), None);
-        assert_eq!(restored(4, |it| it.put_string(b"1")), None);
+        assert_eq!(restored(5, |it| it.put_string(b"1")), None);
         assert_eq!(
             restored(0, |it| (0..1_000_000).for_each(|_| it.put_unsigned(ARRAY))),
             None

@@ -8,6 +8,7 @@
 //! Values can be read in every encoding that Redis wrote up to [`READ_VERSION`], and Valkey up to
 //! [`VALKEY_VERSION`]; [`newer`] sorts out those of types that do not exist here. They are written
 //! in the oldest version that can hold them: small values as listpacks, others element by element.
+//! Values for other servers go through [`portable`].
 //!
 //! The input comes from clients and files, so it is not trusted. Memory is allocated only for
 //! lengths that the input can contain; counts, order, ends and uniqueness are checked for each
@@ -21,6 +22,7 @@
 //! Not supported: compressing strings when writing, and reading values of unknown modules.
 
 mod crc;
+mod edition;
 mod expiring_hash;
 pub mod file;
 mod input;
@@ -31,26 +33,34 @@ mod module;
 pub mod newer;
 mod old;
 mod output;
+pub mod portable;
 mod read;
 mod sink;
 mod sketch;
 mod skip;
 pub mod stream;
+mod stream_tail;
 pub mod stream_value;
+mod template;
 #[cfg(test)]
 mod tests;
 mod write;
 
 pub use crc::Crc;
+pub use edition::Edition;
 pub use input::{Malformed, Stop};
+pub use listpack::ListpackForm;
 pub use lzf::decompress;
 pub use output::{put_length, put_string};
+pub use stream_tail::StreamTail;
 
 use crate::{Entry, Layout, Object, ObjectRef, ValueRef};
 use input::Input;
 
-/// Newest version whose dumps can be read: that of Redis 8.8.
-pub const READ_VERSION: u16 = 14;
+/// Newest version whose dumps can be read: that of Redis 8.10.
+pub const READ_VERSION: u16 = 15;
+
+const VERSION_OF_8_8: u16 = 14;
 
 /// Version of Redis 7.4, the first with expiring hash fields.
 pub const FIELD_EXPIRY_VERSION: u16 = 12;
@@ -104,6 +114,11 @@ mod kind {
     pub(super) const STREAM_4: u8 = 26;
     pub(super) const STREAM_5: u8 = 27;
     pub(super) const ARRAY: u8 = 28;
+    // Hashes that share their field names. References exist only in files.
+    pub(super) const TEMPLATE_LISTPACK: u8 = 29;
+    pub(super) const TEMPLATE_LISTPACK_REFERENCE: u8 = 30;
+    pub(super) const TEMPLATE_ARRAY: u8 = 31;
+    pub(super) const TEMPLATE_ARRAY_REFERENCE: u8 = 32;
     /// Valkey's hash with expiring fields. This number is only used in memory: Valkey has reused
     /// that of [`HASH_EXPIRING_PREVIEW`].
     pub(super) const HASH_OF_VALKEY: u8 = 128;
@@ -112,9 +127,8 @@ mod kind {
     pub(super) fn of(code: u8, version: u16) -> Option<u8> {
         match (code, version >= super::VALKEY_VERSION) {
             (HASH_EXPIRING_PREVIEW, true) => Some(HASH_OF_VALKEY),
-            (..=MODULE_2 | HASH_ZIPMAP..=STREAM_3, _) | (HASH_EXPIRING_PREVIEW..=ARRAY, false) => {
-                Some(code)
-            }
+            (..=MODULE_2 | HASH_ZIPMAP..=STREAM_3, _)
+            | (HASH_EXPIRING_PREVIEW..=TEMPLATE_ARRAY_REFERENCE, false) => Some(code),
             _ => None,
         }
     }
@@ -142,7 +156,8 @@ pub enum RestoreError {
     Value,
 }
 
-/// Returns the dump of an entry's value, without its expiry.
+/// Returns the dump of an entry's value, without its expiry, for another node. Log entries depend on
+/// these bytes, so they must not change.
 #[must_use]
 pub fn dump(entry: &Entry) -> Vec<u8> {
     let mut out = Vec::new();
@@ -155,38 +170,10 @@ pub fn dump(entry: &Entry) -> Vec<u8> {
 /// consumer last received an entry.
 #[must_use]
 pub fn dump_with_active_times(entry: &Entry) -> Vec<u8> {
-    let ValueRef::Object(ObjectRef::Stream(value)) = entry.value() else {
-        return dump(entry);
-    };
-    let mut consumers = value.groups().flat_map(|(_, group)| group.consumers());
-    if consumers.all(|consumer| consumer.active_ms == Some(consumer.seen_ms)) {
-        return dump(entry);
+    match entry.value() {
+        ValueRef::Object(ObjectRef::Stream(value)) => stream_value::dump(value, ListpackForm::Old),
+        _ => dump(entry),
     }
-    let mut out = vec![kind::STREAM_3];
-    stream_value::put(value, true, &mut out);
-    put_footer(&mut out);
-    out
-}
-
-/// Appends type and value of an entry that has not expired at `now_ms`, as in a file of this version.
-/// Expired fields are left out. Below [`FIELD_EXPIRY_VERSION`], the others lose their expiries.
-pub fn put_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut Vec<u8>) {
-    write_value_in(version, entry, now_ms, out);
-}
-
-fn write_value_in(version: u16, entry: &Entry, now_ms: i64, out: &mut impl sink::Sink) {
-    match entry.as_hash() {
-        Some(hash) if hash.next_expiry_ms().is_some() => {
-            expiring_hash::put(hash, version, now_ms, out)
-        }
-        _ => write::put_value(entry.value(), out),
-    }
-}
-
-/// Whether dumps of this version can be read.
-#[must_use]
-pub fn is_readable(version: u16) -> bool {
-    version <= READ_VERSION || version == VALKEY_VERSION
 }
 
 /// Returns the type and the value of an object, as in a dump without its footer.
@@ -208,7 +195,8 @@ pub fn put_footer(value: &mut Vec<u8>) {
     let version = match value.first() {
         None | Some(..kind::SET_LISTPACK) => WRITE_VERSION,
         Some(kind::HASH_EXPIRING_PREVIEW..=kind::HASH_LISTPACK_EXPIRING) => FIELD_EXPIRY_VERSION,
-        Some(kind::STREAM_4..=kind::ARRAY) => READ_VERSION,
+        Some(kind::STREAM_4..=kind::ARRAY) => VERSION_OF_8_8,
+        Some(&(kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY)) => READ_VERSION,
         Some(&kind::HASH_OF_VALKEY) => {
             value[0] = kind::HASH_EXPIRING_PREVIEW;
             VALKEY_VERSION
@@ -225,40 +213,22 @@ pub fn put_footer(value: &mut Vec<u8>) {
 /// # Errors
 /// Fails with [`RestoreError::Footer`].
 pub fn without_footer(dump: &[u8]) -> Result<&[u8], RestoreError> {
+    checked_value(Edition::LATEST, dump)
+}
+
+fn checked_value(edition: Edition, dump: &[u8]) -> Result<&[u8], RestoreError> {
     let at = dump.len().checked_sub(FOOTER_BYTES);
     let (value, footer) = dump.split_at(at.ok_or(RestoreError::Footer)?);
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let crc = Crc::of(&dump[..value.len() + 2]).to_le_bytes();
-    if !is_readable(version) || footer[2..] != crc {
+    // Redis 8 omits the checksum in some RESTORE commands for its replicas, such as for HIMPORT.
+    let is_omitted = footer[2..] == [0; 8]
+        && edition >= Edition::Templates
+        && (FIELD_EXPIRY_VERSION..=READ_VERSION).contains(&version);
+    if !edition.has_version(version) || (footer[2..] != crc && !is_omitted) {
         return Err(RestoreError::Footer);
     }
     Ok(value)
-}
-
-/// Like [`restore`], but refuses the types that Redis has in modules.
-///
-/// # Errors
-/// Also fails for these.
-pub fn restore_without_modules(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
-    match dump.first() {
-        Some(&kind::MODULE_2) => without_footer(dump).and(Err(RestoreError::Value)),
-        _ => restore(dump, layout),
-    }
-}
-
-/// Like [`restore`], but refuses all that Redis 7.2 does not know.
-///
-/// # Errors
-/// Also fails for later versions and types.
-pub fn restore_as_7_2(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
-    let value = without_footer(dump)?;
-    if version_behind(value, dump) > VALUE_VERSION {
-        return Err(RestoreError::Footer);
-    }
-    if value.first() > Some(&kind::STREAM_3) {
-        return Err(RestoreError::Value);
-    }
-    restore_without_modules(dump, layout)
 }
 
 /// Deserializes a dump. `layout` is that of the keyspace that receives the value.
@@ -266,10 +236,20 @@ pub fn restore_as_7_2(dump: &[u8], layout: &Layout) -> Result<Value, RestoreErro
 /// # Errors
 /// Fails if the dump is invalid, or holds anything but a value that Redis could have written.
 pub fn restore(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
-    let value = without_footer(dump)?;
+    restore_as(Edition::LATEST, dump, layout)
+}
+
+/// Like [`restore`], but accepts only the formats of an edition.
+///
+/// # Errors
+/// Also fails for later versions and types.
+pub fn restore_as(edition: Edition, dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
+    let value = checked_value(edition, dump)?;
     let (&code, rest) = value.split_first().ok_or(RestoreError::Value)?;
-    let kind = kind::of(code, version_behind(value, dump)).ok_or(RestoreError::Value)?;
+    let kind = kind::of(code, version_behind(value, dump)).filter(|&it| edition.has_kind(it));
+    let kind = kind.ok_or(RestoreError::Value)?;
     let mut input = Input::new(rest);
+    input.edition = edition;
     let value = read::take_value(kind, &mut input, layout).map_err(|_| RestoreError::Value)?;
     if !input.is_empty() {
         return Err(RestoreError::Value);
@@ -279,12 +259,14 @@ pub fn restore(dump: &[u8], layout: &Layout) -> Result<Value, RestoreError> {
 
 /// Returns the size that the compressed strings in a dump claim to have, as far as it is valid.
 #[must_use]
-pub fn decompressed_bytes(dump: &[u8]) -> usize {
-    let Ok(value @ [code, rest @ ..]) = without_footer(dump) else {
+pub fn decompressed_bytes(edition: Edition, dump: &[u8]) -> usize {
+    let Ok(value @ [code, rest @ ..]) = checked_value(edition, dump) else {
         return 0;
     };
     let mut input = Input::new(rest);
-    if let Some(kind) = kind::of(*code, version_behind(value, dump)) {
+    if let Some(kind) =
+        kind::of(*code, version_behind(value, dump)).filter(|&it| edition.has_kind(it))
+    {
         let _ = skip::skip_value(kind, &mut input);
     }
     usize::try_from(input.decompressed_bytes()).unwrap_or(usize::MAX)

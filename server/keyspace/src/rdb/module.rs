@@ -9,12 +9,12 @@
 
 use std::borrow::Cow;
 
-use bailiwick_sketch::Sketch;
+use bailiwick_sketch::{Bloom, Sketch};
 
 use super::input::{Input, Stop};
 use super::output::put_length;
 use super::sink::Sink;
-use super::{json, kind, sketch};
+use super::{Edition, json, kind, sketch};
 use crate::Object;
 use crate::json::JSON_TYPE;
 
@@ -59,8 +59,11 @@ pub(super) fn name_of(id: u64) -> String {
 pub(super) fn take_value(input: &mut Input<'_>) -> Result<Object, Stop> {
     let id = input.length()?;
     let version = (id % (1 << VERSION_BITS)) as u16;
+    let is_early = input.edition < Edition::Templates;
     let mut parts = PartReader(input);
     let object = match name_of(id).as_str() {
+        JSON_TYPE if is_early && version == json::CBOR_VERSION => return Err(Stop::Malformed),
+        Bloom::VALKEY_NAME if is_early => return Err(Stop::Malformed),
         JSON_TYPE => Object::Json(json::take(version, &mut parts)?),
         name if Sketch::NAMES.contains(&name) => {
             Object::Sketch(sketch::take(name, version, &mut parts)?)

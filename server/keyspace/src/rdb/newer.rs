@@ -72,7 +72,7 @@ mod tests {
             id << 6 | number as u64
         });
         let mut value = Vec::new();
-        put_length(id << 10 | 4, &mut value);
+        put_length(id << 10 | 5, &mut value);
         let kept = keep(kind::MODULE_2, &value, NOW_MS);
         assert_eq!(kept, Ok(Converted::OfModule("ReJSON-RL".to_owned())));
     }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use super::input::{Input, Stop};
 use super::listpack::{self, elements};
 use super::old::{intset, ziplist, zipmap};
-use super::{Value, expiring_hash, kind, module, stream};
+use super::{Value, expiring_hash, kind, module, stream, template};
 use crate::list::{Element, End, PackLimit};
 use crate::{Aggregate, Hash, Layout, List, Member, Set, SortedSet};
 
@@ -31,7 +31,10 @@ pub(super) fn take_value(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Re
         kind::LIST_QUICKLIST_2 => whole(take_nodes(input, limit)?),
         kind::SET => whole(take_set(input, layout)?),
         kind::SET_INTSET => whole(set_of_ints(&intset(&input.string()?)?, layout)?),
-        kind::SET_LISTPACK => whole(packed_set(&elements(&input.string()?)?, layout)?),
+        kind::SET_LISTPACK => whole(packed_set(
+            &elements(&input.string()?, input.edition)?,
+            layout,
+        )?),
         kind::HASH => whole(take_hash(input, layout)?),
         kind::HASH_ZIPMAP => whole(hash_of(
             &zipmap(&input.string()?)?,
@@ -40,12 +43,22 @@ pub(super) fn take_value(kind: u8, input: &mut Input<'_>, layout: &Layout) -> Re
                 with(part);
             },
         )?),
+        kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY => {
+            let plain = template::take_as_unpacked_hash(kind, input)?;
+            whole(take_hash(&mut Input::new(&plain), layout)?)
+        }
         kind::HASH_ZIPLIST => whole(packed_hash(&ziplist(&input.string()?)?, layout)?),
-        kind::HASH_LISTPACK => whole(packed_hash(&elements(&input.string()?)?, layout)?),
+        kind::HASH_LISTPACK => whole(packed_hash(
+            &elements(&input.string()?, input.edition)?,
+            layout,
+        )?),
         kind::ZSET => whole(take_sorted_set(input, layout, 2, Input::text_double)?),
         kind::ZSET_2 => whole(take_sorted_set(input, layout, 9, Input::binary_double)?),
         kind::ZSET_ZIPLIST => whole(packed_sorted_set(&ziplist(&input.string()?)?, layout)?),
-        kind::ZSET_LISTPACK => whole(packed_sorted_set(&elements(&input.string()?)?, layout)?),
+        kind::ZSET_LISTPACK => whole(packed_sorted_set(
+            &elements(&input.string()?, input.edition)?,
+            layout,
+        )?),
         kind::MODULE_2 => module::take_value(input).map(Value::Object),
         kind::STREAM => stream::take(input, 1).map(Value::Stream),
         kind::STREAM_2 => stream::take(input, 2).map(Value::Stream),
@@ -95,13 +108,13 @@ fn take_nodes(input: &mut Input<'_>, limit: PackLimit) -> Result<List, Stop> {
                 writer.push_bytes(&block);
                 blocks.push(Cow::Owned(writer.finish()));
             }
-            NODE_PACKED if elements(&block)?.is_empty() => {}
+            NODE_PACKED if elements(&block, input.edition)?.is_empty() => {}
             NODE_PACKED => blocks.push(block),
             _ => return Err(Stop::Malformed),
         }
     }
     let is_small = |block: &[u8]| {
-        let len = elements(block).map_or(0, |elements| elements.len());
+        let len = elements(block, input.edition).map_or(0, |elements| elements.len());
         limit.allows(block.len(), len)
     };
     let is_chunked = blocks.len() != 1 || !is_small(&blocks[0]);
@@ -111,7 +124,7 @@ fn take_nodes(input: &mut Input<'_>, limit: PackLimit) -> Result<List, Stop> {
     }
     let mut list = List::new();
     for block in &blocks {
-        push_all(&mut list, &elements(block)?, limit);
+        push_all(&mut list, &elements(block, input.edition)?, limit);
     }
     Ok(list)
 }

@@ -58,6 +58,7 @@ impl Sink for KeySink<'_> {
 #[cfg(test)]
 mod tests {
     use super::super::file::put;
+    use super::super::portable::Recipient;
     use super::super::{WRITE_VERSION, write};
     use super::*;
     use crate::samples::objects;
@@ -74,7 +75,11 @@ mod tests {
             assert!(expected.len() > 4 * PIECE_BYTES);
 
             let (mut out, mut file) = (Vec::new(), Vec::new());
-            put::entry_in_pieces(WRITE_VERSION, &entry, &mut out, &mut |out| file.append(out));
+            let recipient = Recipient {
+                version: WRITE_VERSION,
+                form: None,
+            };
+            put::entry_in_pieces(recipient, &entry, &mut out, &mut |out| file.append(out));
             assert!(out.capacity() <= 4 * PIECE_BYTES, "{}", out.capacity());
             file.append(&mut out);
             assert!(file == expected, "{}", entry.value().type_name());

@@ -49,7 +49,10 @@ impl<S: Sink> PartSink for PartWriter<'_, S> {
         self.put_string(bytes);
     }
 
-    fn array(&mut self, array: &Pages) {
-        self.put_pieces(array.bytes(), array.iter());
+    fn prefixed_array(&mut self, prefix: &[u8], array: &Pages) {
+        self.put_pieces(
+            prefix.len() + array.bytes(),
+            [prefix].into_iter().chain(array.iter()),
+        );
     }
 }

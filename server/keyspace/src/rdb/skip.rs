@@ -1,7 +1,7 @@
 //! Finds the length of a serialized value without decoding it.
 
 use super::input::{Input, Stop};
-use super::{kind, module};
+use super::{kind, module, template};
 
 /// Structure of a serialized value.
 enum ValueShape {
@@ -59,6 +59,7 @@ pub(super) fn skip_value(kind: u8, input: &mut Input<'_>) -> Result<(), Stop> {
         kind::STREAM_4 => ValueShape::Stream(4),
         kind::STREAM_5 => ValueShape::Stream(5),
         kind::HASH_OF_VALKEY => return repeat(input, skip_field_of_valkey),
+        kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY => return template::skip(kind, input),
         kind::ARRAY => return skip_array(input),
         kind::MODULE_2 => ValueShape::Module,
         _ => return Err(Stop::Malformed),

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::input::{Input, Stop};
-use super::listpack::{Writer, elements};
+use super::listpack::{ListpackForm, Writer, elements};
 use super::output::{put_bytes, put_length};
 use crate::list::Element;
 
@@ -96,7 +96,7 @@ pub(super) fn take(input: &mut Input<'_>, version: u8) -> Result<RdbStream, Stop
     for _ in 0..input.count(2)? {
         let (id, block) = (input.string()?, input.string()?);
         let id = id.as_ref().try_into().map_err(|_| Stop::Malformed)?;
-        let node = take_node(id_of(id), &elements(&block)?)?;
+        let node = take_node(id_of(id), &elements(&block, input.edition)?)?;
         for entry in &node {
             ascend(&mut last, entry.id)?;
         }
@@ -360,19 +360,19 @@ fn id_of(bytes: [u8; 16]) -> Id {
 
 /// Writes a stream in the second version of the format, which Redis 7.0 reads, without its type.
 /// This version does not include when consumers last received an entry.
-pub fn put(stream: &RdbStream, out: &mut Vec<u8>) {
+pub fn put(stream: &RdbStream, form: ListpackForm, out: &mut Vec<u8>) {
     put_length(stream.nodes.len() as u64, out);
     for node in &stream.nodes {
-        put_node(node, out);
+        put_node(node, form, out);
     }
     let len = stream.nodes.iter().map(Vec::len).sum();
     let first = stream.nodes.first().map(|node| node[0].id);
     put_rest(stream, (len, first), false, out);
 }
 
-pub(super) fn put_node(node: &[RdbStreamEntry], out: &mut Vec<u8>) {
+pub(super) fn put_node(node: &[RdbStreamEntry], form: ListpackForm, out: &mut Vec<u8>) {
     put_bytes(&id_bytes(node[0].id), out);
-    put_bytes(&node_block(node), out);
+    put_bytes(&node_block(node, form), out);
 }
 
 /// Writes what follows the nodes, which had `len` entries beginning with `first`.
@@ -423,8 +423,8 @@ fn put_group(group: &RdbGroup, with_active: bool, out: &mut Vec<u8>) {
     }
 }
 
-fn node_block(node: &[RdbStreamEntry]) -> Vec<u8> {
-    let (first, mut writer) = (&node[0], Writer::default());
+fn node_block(node: &[RdbStreamEntry], form: ListpackForm) -> Vec<u8> {
+    let (first, mut writer) = (&node[0], Writer::in_form(form));
     writer.push_int(node.len() as i64);
     writer.push_int(0);
     writer.push_int(first.fields.len() as i64);

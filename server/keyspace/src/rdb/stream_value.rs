@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use super::output::put_length;
 use super::sink::Sink;
 use super::stream::{self, Id};
+use super::{ListpackForm, kind, put_footer};
 use crate::Thresholds;
 use crate::stream::{Group, Pending, Stream, StreamId};
 
@@ -69,32 +70,59 @@ fn group_from_rdb(rdb: &stream::RdbGroup) -> Option<Group> {
     Some(group)
 }
 
-/// Writes a stream like [`stream::put`], with one node in its plain form at a time.
-pub(super) fn put(value: &Stream, with_active: bool, out: &mut impl Sink) {
-    put_length(value.len().div_ceil(NODE_ENTRIES) as u64, out.buffer());
-    let mut first = None;
-    for node in rdb_nodes(value) {
-        first.get_or_insert(node[0].id);
-        stream::put_node(&node, out.buffer());
-    }
-    stream::put_rest(
-        &without_nodes(value),
-        (value.len(), first),
-        with_active,
-        out.buffer(),
-    );
+/// Returns a dump in the oldest version that keeps the time when each consumer last received an
+/// entry.
+pub(super) fn dump(value: &Stream, form: ListpackForm) -> Vec<u8> {
+    let mut consumers = value.groups().flat_map(|(_, group)| group.consumers());
+    let with_active = consumers.any(|consumer| consumer.active_ms != Some(consumer.seen_ms));
+    let mut out = Vec::new();
+    put(value, value.len(), with_active, form, &mut out);
+    put_footer(&mut out);
+    out
 }
 
-fn rdb_nodes(value: &Stream) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
-    let mut entries = value.range(StreamId::MIN, StreamId::MAX).map(|entry| {
-        let pairs = entry.pairs();
-        stream::RdbStreamEntry {
-            id: rdb_id(entry.id),
-            fields: pairs
-                .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
-                .collect(),
-        }
+/// Writes the type, the first `len` entries and all consumer groups, with one node in its plain form
+/// at a time. Entries that are left out can be appended with XADD.
+pub(super) fn put(
+    value: &Stream,
+    len: usize,
+    with_active: bool,
+    form: ListpackForm,
+    out: &mut impl Sink,
+) {
+    out.kind(if with_active {
+        kind::STREAM_3
+    } else {
+        kind::STREAM_2
     });
+    put_length(len.div_ceil(NODE_ENTRIES) as u64, out.buffer());
+    let (mut first, mut last) = (None, Id::default());
+    for node in rdb_nodes(value, len) {
+        first.get_or_insert(node[0].id);
+        last = node[node.len() - 1].id;
+        stream::put_node(&node, form, out.buffer());
+    }
+    let mut rest = without_nodes(value);
+    if len < value.len() {
+        rest.last_id = last;
+        rest.max_deleted_id = Id::default();
+    }
+    stream::put_rest(&rest, (len, first), with_active, out.buffer());
+}
+
+fn rdb_nodes(value: &Stream, len: usize) -> impl Iterator<Item = Vec<stream::RdbStreamEntry>> {
+    let mut entries = value
+        .range(StreamId::MIN, StreamId::MAX)
+        .take(len)
+        .map(|entry| {
+            let pairs = entry.pairs();
+            stream::RdbStreamEntry {
+                id: rdb_id(entry.id),
+                fields: pairs
+                    .map(|(name, field)| (name.to_vec().into(), field.to_vec().into()))
+                    .collect(),
+            }
+        });
     std::iter::from_fn(move || {
         let node: Vec<_> = entries.by_ref().take(NODE_ENTRIES).collect();
         (!node.is_empty()).then_some(node)

@@ -3,7 +3,9 @@
 use proptest::prelude::*;
 
 use super::input::Input;
-use super::{RestoreError, Value, dump, kind, put_footer, read, restore, skip, stream};
+use super::{
+    ListpackForm, RestoreError, Value, dump, kind, put_footer, read, restore, skip, stream,
+};
 use crate::list::{End, PackLimit};
 use crate::{
     Aggregate, Elements, Entry, Hash, Layout, List, Member, NewValue, Object, ObjectRef, Set,
@@ -439,7 +441,7 @@ fn sample_stream() -> stream::RdbStream {
 fn a_stream_comes_back_as_it_was() {
     for sample in [sample_stream(), stream::RdbStream::default()] {
         let mut bytes = vec![kind::STREAM_2];
-        stream::put(&sample, &mut bytes);
+        stream::put(&sample, ListpackForm::Old, &mut bytes);
         let mut input = Input::new(&bytes);
         let Ok(Value::Stream(back)) = read::take_value(input.byte().unwrap(), &mut input, &LAYOUT)
         else {
@@ -468,7 +470,7 @@ proptest! {
             Some(entry) => super::without_footer(&dump(entry)).unwrap().to_vec(),
             None => {
                 let mut bytes = vec![kind::STREAM_2];
-                stream::put(&sample_stream(), &mut bytes);
+                stream::put(&sample_stream(), ListpackForm::Old, &mut bytes);
                 bytes
             }
         };
@@ -516,7 +518,7 @@ fn what_the_first_version_does_not_say_of_a_group_is_estimated() {
         ..Default::default()
     };
     let mut bytes = vec![kind::STREAM];
-    stream::put(&sample, &mut bytes);
+    stream::put(&sample, ListpackForm::Old, &mut bytes);
     // Removes first id, highest deleted id, number of entries ever added, and number of groups,
     // each number of which takes one byte.
     bytes.truncate(bytes.len() - 6);

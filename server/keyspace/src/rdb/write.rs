@@ -1,6 +1,6 @@
 //! Serialization of values in the format of Redis 7.0 and later.
 
-use super::listpack::{self, Writer};
+use super::listpack::{self, ListpackForm, Writer};
 use super::output::{put_bytes, put_length};
 use super::sink::Sink;
 use super::{FIELD_EXPIRY_VERSION, expiring_hash, json, kind, old, sketch, stream_value};
@@ -39,8 +39,7 @@ pub(super) fn put_value(value: ValueRef<'_>, out: &mut impl Sink) {
         ValueRef::Object(ObjectRef::Sketch(value)) => sketch::put(value, out),
         ValueRef::Object(ObjectRef::Json(value)) => json::put(value, out),
         ValueRef::Object(ObjectRef::Stream(value)) => {
-            out.kind(kind::STREAM_2);
-            stream_value::put(value, false, out);
+            stream_value::put(value, value.len(), false, ListpackForm::Old, out);
         }
     }
 }
@@ -51,6 +50,14 @@ fn put_list(list: &List, out: &mut impl Sink) {
     for entries in list.packs() {
         put_length(NODE_PACKED, out.buffer());
         put_bytes(&listpack::around(entries), out.buffer());
+    }
+}
+
+pub(super) fn put_unpacked_list(list: &List, out: &mut impl Sink) {
+    out.kind(kind::LIST);
+    put_length(list.len() as u64, out.buffer());
+    for element in list.iter(0) {
+        element.with_bytes(|bytes| out.string(bytes));
     }
 }
 
@@ -88,6 +95,10 @@ fn put_hash(hash: HashRef<'_>, out: &mut impl Sink) {
         put_bytes(&writer.finish(), out.buffer());
         return;
     }
+    put_unpacked_hash(hash, out);
+}
+
+pub(super) fn put_unpacked_hash(hash: HashRef<'_>, out: &mut impl Sink) {
     out.kind(kind::HASH);
     put_length(hash.len() as u64, out.buffer());
     hash.visit(0, hash.len(), &mut |part| out.string(part));
@@ -104,6 +115,10 @@ fn put_sorted_set(set: SortedSetRef<'_>, out: &mut impl Sink) {
         put_bytes(&writer.finish(), out.buffer());
         return;
     }
+    put_unpacked_sorted_set(set, out);
+}
+
+pub(super) fn put_unpacked_sorted_set(set: SortedSetRef<'_>, out: &mut impl Sink) {
     out.kind(kind::ZSET_2);
     put_length(set.len() as u64, out.buffer());
     // Redis loads sorted sets faster if they start with the highest score.

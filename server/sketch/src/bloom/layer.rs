@@ -1,5 +1,6 @@
 //! The size of one layer of a Bloom filter, and the bits of an item in it.
 
+use super::valkey;
 use crate::room::{MAX_BYTES, Refusal, require};
 
 #[expect(
@@ -54,24 +55,35 @@ impl Layer {
         })
     }
 
-    pub(super) fn is_valid(&self) -> bool {
+    pub(super) fn is_valid(&self, is_valkey: bool) -> bool {
         self.error_rate > 0.0
             && self.error_rate < 1.0
             && self.bits.is_multiple_of(8)
             && self.bits.checked_ilog2() >= Some(self.exponent.into())
             && (1..=MAX_HASHES).contains(&self.hashes)
-            && self.hashes == best_hashes(self.bits_per_item)
+            && match is_valkey {
+                true => self.exponent == 0 && self.capacity > 0,
+                false => self.hashes == best_hashes(self.bits_per_item),
+            }
             && self.capacity.max(self.items) <= MAX_ITEMS
     }
 
     /// Returns byte and mask of each bit of an item, by double hashing.
-    pub(super) fn positions(&self, [start, step]: [u64; 2]) -> impl Iterator<Item = (usize, u8)> {
+    pub(super) fn positions(
+        &self,
+        [start, step]: [u64; 2],
+        is_valkey: bool,
+    ) -> impl Iterator<Item = (usize, u8)> {
         let used = match self.exponent {
             0 => self.bits,
             exponent => 1 << exponent,
         };
         (0..u64::from(self.hashes)).map(move |nth| {
-            let bit = start.wrapping_add(step.wrapping_mul(nth)) % used;
+            let hash = match is_valkey {
+                true => valkey::nth_hash([start, step], nth),
+                false => start.wrapping_add(step.wrapping_mul(nth)),
+            };
+            let bit = hash % used;
             ((bit / 8) as usize, 1 << (bit % 8))
         })
     }

@@ -1,11 +1,14 @@
 //! A scalable Bloom filter: layers of bits, of which only the last takes new items.
 //!
 //! Each layer has half the error rate of the one before, so their sum stays below twice the first.
+//! Valkey's filters may have another ratio.
 
 mod layer;
 mod stored;
+mod valkey;
 
 pub use layer::Layer;
+pub use valkey::ValkeyOptions;
 
 use crate::format::Stored;
 use crate::murmur::{FACTOR_64, hash32, hash64};
@@ -16,6 +19,8 @@ use crate::room::{Refusal, Room, require};
 const EXACT_SIZES: u32 = 1;
 const WIDE_HASHES: u32 = 4;
 const FIXED: u32 = 8;
+/// Our own flag: the header has [`ValkeyOptions`].
+const VALKEY: u32 = 1 << 31;
 
 const NARROW_SEED: u32 = 0x9747_b28c;
 
@@ -31,6 +36,8 @@ pub struct BloomOptions {
     pub expansion: u32,
     /// False if the filter never gets a second layer.
     pub scales: bool,
+    /// Selects Valkey's kind of filter.
+    pub valkey: Option<ValkeyOptions>,
 }
 
 impl Default for BloomOptions {
@@ -40,6 +47,7 @@ impl Default for BloomOptions {
             error_rate: 0.01,
             expansion: 2,
             scales: true,
+            valkey: None,
         }
     }
 }
@@ -51,13 +59,17 @@ impl Default for BloomOptions {
 pub struct Bloom {
     flags: u32,
     expansion: u32,
-    layers: Vec<Layer>,
+    valkey: Option<Box<ValkeyOptions>>,
+    layers: Box<[Layer]>,
     arrays: Vec<Pages>,
 }
 
 impl Bloom {
     /// Creates an empty filter.
     pub fn new(options: BloomOptions, room: &mut Room) -> Result<Self, Refusal> {
+        if let Some(valkey) = options.valkey {
+            return Self::new_valkey(options, valkey, room);
+        }
         let (fixed, error_rate) = match options.scales && options.expansion > 0 {
             true => (0, options.error_rate / 2.0),
             false => (FIXED, options.error_rate),
@@ -83,10 +95,11 @@ impl Bloom {
         if newest.items >= newest.capacity {
             let expansion = self.expansion().ok_or(Refusal::Full)?;
             let capacity = newest.capacity.saturating_mul(expansion.into());
-            self.grow(capacity, newest.error_rate / 2.0, room)?;
+            let tightening = self.valkey.as_ref().map_or(0.5, |it| it.tightening);
+            self.grow(capacity, newest.error_rate * tightening, room)?;
         }
         let last = self.layers.len() - 1;
-        for (at, mask) in self.layers[last].positions(hashes) {
+        for (at, mask) in self.layers[last].positions(hashes, self.is_valkey()) {
             let [byte] = self.arrays[last].cell(at);
             if byte & mask == 0 {
                 self.arrays[last].set_cell(at, [byte | mask]);
@@ -135,25 +148,32 @@ impl Bloom {
         Ok(Self {
             flags,
             expansion,
-            layers: Vec::with_capacity(1),
+            valkey: None,
+            layers: Box::default(),
             arrays: Vec::with_capacity(1),
         })
     }
 
     fn grow(&mut self, capacity: u64, error_rate: f64, room: &mut Room) -> Result<(), Refusal> {
-        let layer = Layer::new(capacity, error_rate, self.flags & EXACT_SIZES != 0)?;
+        let layer = match self.is_valkey() {
+            true => valkey::new_layer(capacity, error_rate)?,
+            false => Layer::new(capacity, error_rate, self.flags & EXACT_SIZES != 0)?,
+        };
         self.push(layer, room)
     }
 
     fn push(&mut self, layer: Layer, room: &mut Room) -> Result<(), Refusal> {
-        require(layer.is_valid() && self.layers.len() < MAX_LAYERS)?;
+        require(layer.is_valid(self.is_valkey()) && self.layers.len() < MAX_LAYERS)?;
         let bytes = room.take(self.array_bytes(), layer.bits / 8)?;
-        self.layers.push(layer);
+        self.layers = [&self.layers[..], &[layer]].concat().into();
         self.arrays.push(Pages::zeroed(bytes));
         Ok(())
     }
 
     fn hashes(&self, item: &[u8]) -> [u64; 2] {
+        if let Some(valkey) = &self.valkey {
+            return valkey.hashes(item);
+        }
         if self.flags & WIDE_HASHES == 0 {
             let first = hash32(item, NARROW_SEED);
             return [first, hash32(item, first)].map(u64::from);
@@ -166,7 +186,7 @@ impl Bloom {
         // The newest layer is the largest.
         let mut layers = self.layers.iter().zip(&self.arrays).rev();
         layers.any(|(layer, array)| {
-            let mut positions = layer.positions(hashes);
+            let mut positions = layer.positions(hashes, self.is_valkey());
             positions.all(|(at, mask)| array.cell::<1>(at)[0] & mask != 0)
         })
     }

@@ -1,6 +1,6 @@
 //! The formats of a Bloom filter. Its header is the first chunk of `BF.SCANDUMP`.
 
-use super::{Bloom, BloomOptions, Layer};
+use super::{Bloom, BloomOptions, Layer, VALKEY, ValkeyOptions};
 use crate::format::{Fields, PartSink, PartSource, Stored, load_array, narrow, words};
 use crate::pages::Pages;
 use crate::room::{Refusal, Room, require};
@@ -10,11 +10,26 @@ const BITS_SINCE: u16 = 1;
 const FLAGS_SINCE: u16 = 2;
 const EXPANSION_SINCE: u16 = 4;
 
+/// Offset of the flags in a header.
+const FLAGS_AT: usize = 12;
+
+impl Bloom {
+    /// Whether a header claims to be that of a filter of Valkey.
+    #[must_use]
+    pub fn is_valkey_header(header: &[u8]) -> bool {
+        let flags = Fields(header.get(FLAGS_AT..).unwrap_or_default()).u32();
+        flags.is_ok_and(|flags| flags & VALKEY != 0)
+    }
+}
+
 impl Stored for Bloom {
     fn header(&self) -> Vec<u8> {
         let mut out = words(&[self.items()]);
         for field in [self.layers.len() as u32, self.flags, self.expansion] {
             out.extend(field.to_le_bytes());
+        }
+        if let Some(valkey) = &self.valkey {
+            valkey.put(&mut out);
         }
         for layer in &self.layers {
             out.extend(words(&[layer.bits / 8, layer.bits, layer.items]));
@@ -30,7 +45,11 @@ impl Stored for Bloom {
     fn from_header(header: &[u8], room: &mut Room) -> Result<Self, Refusal> {
         let mut fields = Fields(header);
         let (items, layers) = (fields.u64()?, fields.u32()?);
-        let mut bloom = Self::without_layers(fields.u32()?, fields.u32()?)?;
+        let (flags, expansion) = (fields.u32()?, fields.u32()?);
+        let mut bloom = match flags & VALKEY {
+            0 => Self::without_layers(flags, expansion)?,
+            _ => Self::valkey_without_layers(expansion, ValkeyOptions::take(&mut fields)?)?,
+        };
         for _ in 0..layers {
             let bytes = fields.u64()?;
             let layer = Layer {
@@ -59,6 +78,9 @@ impl Stored for Bloom {
     }
 
     fn save(&self, out: &mut dyn PartSink) {
+        if let Some(valkey) = &self.valkey {
+            return self.save_valkey(valkey, out);
+        }
         out.unsigned(self.items());
         out.unsigned(self.layers.len() as u64);
         out.unsigned(self.flags.into());
@@ -90,7 +112,7 @@ impl Stored for Bloom {
             bloom.push(load_layer(version, parts)?, &mut Room::unlimited())?;
             load_array(&mut bloom.arrays[number], parts)?;
             bloom.layers[number].items = parts.unsigned()?;
-            require(bloom.layers[number].is_valid())?;
+            require(bloom.layers[number].is_valid(false))?;
         }
         require(layers > 0 && items == bloom.items())?;
         Ok(bloom)

@@ -8,7 +8,7 @@ const BUILT_IN: Ignored = Ignored {
     is_deliberate: false,
 };
 const WITH_ARGUMENTS: Ignored = Ignored {
-    reason: "The commands of this module are built in, with their default settings",
+    reason: "The commands of this module are built in, and its arguments are ignored; filters take the bf-* and cf-* settings",
     is_deliberate: true,
 };
 const MISSING: Ignored = Ignored {

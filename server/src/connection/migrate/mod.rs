@@ -4,6 +4,7 @@
 //! removed. A key that changed on the way is sent again. After an error a key may be on both
 //! servers, as with Redis, but never on neither.
 
+mod ambiguous;
 mod target;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use std::rc::Rc;
 
 use bailiwick_cluster::routing::internal_request::{self, Reply};
 use bailiwick_frame::{Args, Encoder, Protocol, ReplyRef, RequestBuf};
+use bailiwick_keyspace::rdb::portable;
 use bailiwick_replication::Level;
 use bailiwick_state_machine::commands::{CommandError, MigrateOptions, lookup};
 
@@ -105,14 +107,20 @@ impl<'a> Migration<'a> {
             .ask_all(keys.iter().map(|key| vec![&b"_DUMPED"[..], key]).collect())
             .await?;
         let (mut requests, mut sent) = (Vec::new(), Vec::new());
+        let mut outcomes = Vec::new();
         for (&key, dumped) in keys.iter().zip(&dumps) {
             let parts = ReplyRef::elements(dumped).unwrap_or_default();
             let parts: Vec<_> = parts.into_iter().filter_map(ReplyRef::bulk).collect();
             if let [fingerprint, ttl, dump] = parts[..] {
                 let mut words = vec![&b"RESTORE"[..], key, ttl, dump];
                 words.extend((self.options.replace || is_repeated).then_some(&b"REPLACE"[..]));
-                requests.push(words);
-                sent.push((!self.options.copy).then_some((key, fingerprint)));
+                let removal = (!self.options.copy).then_some((key, fingerprint));
+                if portable::form_in(dump).is_some() {
+                    outcomes.push((removal, self.restore_portably(&words).await?));
+                } else {
+                    requests.push(words);
+                    sent.push(removal);
+                }
             } else if is_repeated {
                 // A deletion is a write like any other.
                 requests.push(vec![b"DEL", key]);
@@ -120,7 +128,8 @@ impl<'a> Migration<'a> {
             }
         }
         let mut arrived = Vec::new();
-        for (sent, outcome) in sent.into_iter().zip(self.send(&requests).await?) {
+        outcomes.extend(sent.into_iter().zip(self.send(&requests).await?));
+        for (sent, outcome) in outcomes {
             match outcome {
                 Ok(()) => arrived.extend(sent),
                 Err(error) => self.refusal = self.refusal.take().or(Some(error)),

@@ -89,21 +89,49 @@ impl MigrateTarget {
                 .ok_or(NOT_WRITTEN)?;
         }
         let mut outcomes = Vec::new();
-        for _ in requests {
-            let (mut line, mut limited) = (Vec::new(), (&mut self.socket).take(MAX_REPLY_BYTES));
-            within(self.timeout, limited.read_until(b'\n', &mut line))
-                .await
-                .ok_or(NOT_READ)?;
-            outcomes.push(match ReplyRef::only(&line) {
-                Some(ReplyRef::Simple(b"OK") | ReplyRef::Integer(_)) => Ok(()),
-                Some(ReplyRef::Error(text)) => Err(CommandError::composed(format!(
-                    "ERR Target instance replied with error: {}",
-                    String::from_utf8_lossy(text)
-                ))),
-                _ => return Err(NOT_READ),
+        for words in requests {
+            let line = self.read_line().await?;
+            outcomes.push(match line.strip_prefix(b"*") {
+                Some(count) if words[0] == b"EXEC" => self.read_results(count).await?,
+                _ => outcome_of(&line)?,
             });
         }
         Ok(outcomes)
+    }
+
+    /// Reads the elements of the reply to EXEC, and returns the first error among them.
+    async fn read_results(&mut self, count: &[u8]) -> Result<Outcome, CommandError> {
+        let count = String::from_utf8_lossy(count).trim_end().parse::<u32>();
+        let mut outcome = Ok(());
+        for _ in 0..count.map_err(|_| NOT_READ)? {
+            let line = self.read_line().await?;
+            if line.starts_with(b"$") {
+                // The ID that XADD returns.
+                self.read_line().await?;
+            } else {
+                outcome = outcome.and(outcome_of(&line)?);
+            }
+        }
+        Ok(outcome)
+    }
+
+    async fn read_line(&mut self) -> Result<Vec<u8>, CommandError> {
+        let (mut line, mut limited) = (Vec::new(), (&mut self.socket).take(MAX_REPLY_BYTES));
+        within(self.timeout, limited.read_until(b'\n', &mut line))
+            .await
+            .ok_or(NOT_READ)?;
+        Ok(line)
+    }
+}
+
+fn outcome_of(line: &[u8]) -> Result<Outcome, CommandError> {
+    match ReplyRef::only(line) {
+        Some(ReplyRef::Simple(b"OK" | b"QUEUED") | ReplyRef::Integer(_)) => Ok(Ok(())),
+        Some(ReplyRef::Error(text)) => Ok(Err(CommandError::composed(format!(
+            "ERR Target instance replied with error: {}",
+            String::from_utf8_lossy(text)
+        )))),
+        _ => Err(NOT_READ),
     }
 }
 

@@ -10,14 +10,14 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_frame::{Limits, Parser, Requests};
 use bailiwick_state_machine::commands::lookup;
 use tokio::sync::mpsc;
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::{JoinHandle, spawn_blocking, yield_now};
 use tokio::time::{sleep, timeout};
 
 use crate::backup::Snapshot;
 use crate::clients::{ClientFlag, bump};
 use crate::connection::{Connection, End, stream_of};
 use crate::random::random_id;
-use crate::replicas::{FeedReader, ReplicaProgress, SyncStart};
+use crate::replicas::{FeedReader, PieceSink, ReplicaProgress, SyncStart};
 use crate::worker::READ_BYTES;
 
 /// Number of pieces of the snapshot that may wait for the client.
@@ -48,13 +48,21 @@ impl Connection {
             && let Some(reader) = node.replicas.resume(args.arg(1), next, progress.clone())
         {
             let link = ReplicaLink::new(self, Some(&reader));
-            return link.run("+CONTINUE\r\n", None).await;
+            return link.run("+CONTINUE\r\n", None, false).await;
         }
-        let id = random_id()?;
-        let (new_id, settings) = (id.clone(), node.settings.load_full());
-        let attach =
-            move || (node.replicas).attach((&node.core, &settings), &options, progress, new_id);
-        let mut start = match spawn_blocking(attach).await.map_err(|_| End::Closed)? {
+        let (settings, takes_mark) = (node.settings.load_full(), options.takes_mark);
+        let attach = move || (node.replicas).attach((&node.core, &settings), &options, &progress);
+        let attaching = spawn_blocking(attach);
+        // Only real replicas skip empty lines in front of a reply, which may be a refusal.
+        let attached = match next.is_some() && takes_mark {
+            true => {
+                ReplicaLink::new(self, None)
+                    .keep_alive_during(attaching)
+                    .await?
+            }
+            false => attaching.await.map_err(|_| End::Closed)?,
+        };
+        let mut start = match attached {
             Ok(start) => start,
             Err(error) => {
                 let mut reply = Vec::new();
@@ -66,11 +74,15 @@ impl Connection {
         let reader = start.reader.take();
         let reply = match (next, &reader) {
             (None, _) => String::new(),
-            (_, None) => format!("+FULLRESYNC {id} 0\r\n"),
-            (_, Some(reader)) => format!("+FULLRESYNC {} {}\r\n", reader.feed.id, reader.start),
+            (_, None) => format!("+FULLRESYNC {} 0\r\n", random_id()?),
+            (_, Some(reader)) => format!(
+                "+FULLRESYNC {} {}\r\n",
+                reader.feed.id,
+                reader.start - start.supplement.bytes
+            ),
         };
         ReplicaLink::new(self, reader.as_ref())
-            .run(&reply, Some(start))
+            .run(&reply, Some(start), takes_mark)
             .await
     }
 }
@@ -86,9 +98,6 @@ struct ReplicaLink<'a> {
 
 impl<'a> ReplicaLink<'a> {
     fn new(connection: &'a mut Connection, reader: Option<&'a FeedReader>) -> Self {
-        let client = &connection.guard.client;
-        client.set(ClientFlag::Blocked, false);
-        client.set(ClientFlag::Replica, true);
         Self {
             connection,
             reader,
@@ -97,7 +106,15 @@ impl<'a> ReplicaLink<'a> {
         }
     }
 
-    async fn run(mut self, reply: &str, start: Option<SyncStart>) -> Result<(), End> {
+    async fn run(
+        mut self,
+        reply: &str,
+        start: Option<SyncStart>,
+        takes_mark: bool,
+    ) -> Result<(), End> {
+        let client = &self.connection.guard.client;
+        client.set(ClientFlag::Blocked, false);
+        client.set(ClientFlag::Replica, true);
         let (reader, client) = (self.reader, &self.connection.guard.client.address);
         tracing::info!(
             client,
@@ -113,7 +130,7 @@ impl<'a> ReplicaLink<'a> {
         let serve = async {
             self.send(reply.as_bytes()).await?;
             if let Some(start) = start {
-                self.send_snapshot(start).await?;
+                self.send_start(start, takes_mark).await?;
             }
             self.send_changes(reader.ok_or(End::Closed)?).await
         };
@@ -123,26 +140,64 @@ impl<'a> ReplicaLink<'a> {
         }
     }
 
-    /// Sends the snapshot behind its length, or between two copies of a mark.
-    async fn send_snapshot(&mut self, start: SyncStart) -> Result<(), End> {
-        let (head, mark) = match start.measured {
-            Some(snapshot) => (self.measure(snapshot).await?.to_string(), String::new()),
-            None => ("EOF:".to_owned(), random_id()?),
+    /// Sends the snapshot and its supplement.
+    async fn send_start(&mut self, start: SyncStart, takes_mark: bool) -> Result<(), End> {
+        let SyncStart {
+            snapshot,
+            supplement,
+            ..
+        } = start;
+        // Without a mark, a short supplement can wait in the socket while the replica loads, and is
+        // executed as soon as that is done. Writing a long one would time out.
+        let is_short = (1..=WRITE_BYTES as u64).contains(&supplement.bytes);
+        self.send_snapshot(snapshot, takes_mark && !is_short)
+            .await?;
+        let Some(reader) = self.reader.filter(|_| supplement.bytes > 0) else {
+            return Ok(());
         };
-        self.send(format!("${head}{mark}\r\n").as_bytes()).await?;
+        while !reader.is_online() {
+            self.input.reserve(READ_BYTES);
+            let (stream, input) = (stream_of(&mut self.connection.socket), &mut self.input);
+            match poll_fn(|context| stream.poll_receive(context, input)).await? {
+                0 => return Err(End::Closed),
+                _ => self.take_requests()?,
+            }
+        }
+        self.send_pieces(true, |sink| supplement.write(sink)).await
+    }
+
+    /// Sends what `write` encodes on another thread.
+    async fn send_pieces(
+        &mut self,
+        is_online: bool,
+        write: impl FnOnce(PieceSink<'_>) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), End> {
         let (sender, mut pieces) = mpsc::channel(AHEAD);
         let written = spawn_blocking(move || {
             let gone = |_| io::Error::from(io::ErrorKind::BrokenPipe);
-            (start.snapshot).write(&mut |piece| sender.blocking_send(piece.to_vec()).map_err(gone))
+            write(&mut |piece| sender.blocking_send(piece.to_vec()).map_err(gone))
         });
         while let Some(piece) = pieces.recv().await {
             for part in piece.chunks(WRITE_BYTES) {
                 self.send(part).await?;
-                self.note_alive(false);
+                self.note_alive(is_online);
             }
         }
+        Ok(written.await.map_err(|_| End::Closed)??)
+    }
+
+    /// Sends the snapshot behind its length, or between two copies of a mark.
+    async fn send_snapshot(&mut self, snapshot: Snapshot, with_mark: bool) -> Result<(), End> {
+        let (head, mark) = match with_mark {
+            false => (
+                self.measure(snapshot.clone()).await?.to_string(),
+                String::new(),
+            ),
+            true => ("EOF:".to_owned(), random_id()?),
+        };
+        self.send(format!("${head}{mark}\r\n").as_bytes()).await?;
         // Without the mark the client knows that the file is incomplete.
-        written.await.map_err(|_| End::Closed)??;
+        self.send_pieces(false, |sink| snapshot.write(sink)).await?;
         // Clients look for the mark at the end of a read, so nothing may follow it before they
         // have acknowledged it.
         self.note_alive(mark.is_empty());
@@ -151,7 +206,7 @@ impl<'a> ReplicaLink<'a> {
 
     /// Encodes a snapshot to learn its length, which needs neither memory nor disk.
     async fn measure(&mut self, snapshot: Snapshot) -> Result<usize, End> {
-        let mut measuring = spawn_blocking(move || {
+        let measuring = spawn_blocking(move || {
             let mut len = 0;
             let counted = snapshot.write(&mut |piece| {
                 len += piece.len();
@@ -159,9 +214,14 @@ impl<'a> ReplicaLink<'a> {
             });
             counted.map(|_| len)
         });
+        Ok(self.keep_alive_during(measuring).await??)
+    }
+
+    /// Sends empty lines until a task has finished.
+    async fn keep_alive_during<T>(&mut self, mut task: JoinHandle<T>) -> Result<T, End> {
         loop {
-            if let Ok(len) = timeout(KEEPALIVE, &mut measuring).await {
-                return Ok(len.map_err(|_| End::Closed)??);
+            if let Ok(result) = timeout(KEEPALIVE, &mut task).await {
+                return result.map_err(|_| End::Closed);
             }
             self.send(b"\n").await?;
             self.note_alive(false);

@@ -12,6 +12,7 @@ mod stopped;
 
 use bailiwick_backup::layout::Users;
 use bailiwick_backup::restore::Image;
+use bailiwick_keyspace::rdb::ListpackForm;
 
 use super::export_file::ExportFile;
 use super::reading::Reading;
@@ -41,6 +42,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<Completion, Error> {
             let restored = source::read(args, None, reading)?;
             let image = &restored.image;
             note_conflicts(image, reading);
+            file.form = ListpackForm::of(&image.root().keyspace.thresholds);
             let scripts = args.prefix.is_empty().then(|| &image.root().scripts);
             let keys =
                 file.write_whole(scripts, image.keys(), image.at.0, &mut reading.progress)?;

@@ -5,7 +5,7 @@
 //! eviction, and are kept as far as the node's policy records them.
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_keyspace::rdb::{self, Value, stream_value};
+use bailiwick_keyspace::rdb::{self, Edition, ListpackForm, Value, portable, stream_value};
 use bailiwick_keyspace::{Entry, Expiry, Layout, NewValue, Object, Sketch, Stamp, Thresholds};
 use bailiwick_replication::Level;
 
@@ -58,6 +58,10 @@ pub(super) static COMMANDS: &[Command] = &[
 
 fn dump(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     match ctx.get(args.arg(1)) {
+        Some(entry) if ctx.level >= Level::V8 => out.bulk(&portable::dump(
+            entry,
+            ListpackForm::of(&ctx.keyspace.thresholds),
+        )),
         Some(entry) if ctx.level >= Level::V7 => out.bulk(&rdb::dump_with_active_times(entry)),
         Some(entry) => out.bulk(&rdb::dump(entry)),
         None => out.null(),
@@ -113,17 +117,7 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         return Err(BUSY_KEY);
     }
     let ttl = u64::try_from(parse::integer(args.arg(2))?).map_err(|_| NEGATIVE_TTL)?;
-    if ctx.is_growth_limited() {
-        ctx.claim(rdb::decompressed_bytes(args.arg(3)))?;
-    }
-    // Members of an earlier level must be able to do the same.
-    let restore = match ctx.level {
-        level if level >= Level::V7 => rdb::restore,
-        Level::V6 => rdb::restore_without_modules,
-        _ => rdb::restore_as_7_2,
-    };
-    let restored = restore(args.arg(3), &ctx.layout());
-    let value = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
+    let value = decode(ctx, args.arg(3))?;
     // Its dump has only the centroids that are in use.
     if let Value::Object(Object::Sketch(digest @ Sketch::TDigest(_))) = &value {
         ctx.claim(digest.array_bytes())?;
@@ -158,6 +152,40 @@ fn restore(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     }
     out.ok();
     Ok(())
+}
+
+/// Returns the formats that all members of a group at this level can read.
+pub(super) fn edition_at(level: Level) -> Edition {
+    match level {
+        level if level >= Level::V8 => Edition::Templates,
+        Level::V7 => Edition::Modules,
+        Level::V6 => Edition::FieldExpiry,
+        _ => Edition::Basic,
+    }
+}
+
+/// Deserializes a dump, and claims the memory by which the value exceeds it.
+pub(super) fn decode(ctx: &mut WriteContext<'_>, dump: &[u8]) -> Result<Value, CommandError> {
+    let (edition, mut claimed) = (edition_at(ctx.level), 0);
+    if ctx.is_growth_limited() {
+        // The earliest levels also claim memory for types that they then refuse.
+        claimed = rdb::decompressed_bytes(edition.max(Edition::Modules), dump);
+        ctx.claim(claimed)?;
+    }
+    let restored = rdb::restore_as(edition, dump, &ctx.layout());
+    let value = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
+    // The text of a document can be several times as long as its CBOR.
+    if let Value::Object(Object::Json(document)) = &value
+        && ctx.level >= Level::V8
+    {
+        ctx.claim(
+            document
+                .view()
+                .text_len()
+                .saturating_sub(dump.len() + claimed),
+        )?;
+    }
+    Ok(value)
 }
 
 /// Returns the key that a RESTORE describes, and whether it may replace one; for open prefixes.
@@ -197,6 +225,8 @@ pub(super) fn object_of(
 
 #[cfg(test)]
 mod tests {
+    mod levels;
+
     use crate::commands::testing::{Fixture, START_MS, check, run};
 
     /// Returns a dump in the form of an argument for redis-cli.

@@ -7,7 +7,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::codec::put_varint;
-use bailiwick_keyspace::rdb::{self, Value};
+use bailiwick_keyspace::rdb::Value;
 use bailiwick_keyspace::{Expiry, NewValue};
 
 use super::dump::object_of;
@@ -224,11 +224,7 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
         0 => Expiry::None,
         at_ms => Expiry::At(at_ms),
     };
-    if ctx.is_growth_limited() {
-        ctx.claim(rdb::decompressed_bytes(payload))?;
-    }
-    let restored = rdb::restore(payload, &ctx.layout());
-    let restored = restored.map_err(|error| CommandError::composed(format!("ERR {error}")))?;
+    let restored = super::dump::decode(ctx, payload)?;
     let value = match restored {
         Value::String(ref bytes) => NewValue::from_bytes(bytes),
         other => object_of(other, &ctx.keyspace.thresholds)?,

@@ -5,6 +5,7 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Thresholds;
+use bailiwick_replication::Level;
 
 use super::flags::{INTERNAL, READONLY, WRITE};
 use super::parse;
@@ -30,7 +31,7 @@ pub(super) static COMMANDS: &[Command] = &[
 ];
 
 fn get(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let thresholds = ctx.keyspace.thresholds.iter();
+    let thresholds = ctx.keyspace.thresholds.in_use();
     let words: Vec<String> = thresholds
         .map(|(name, value)| format!("{name} {value}"))
         .collect();
@@ -43,7 +44,8 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
     for at in (1..args.len()).step_by(2) {
         let value = args.get(at + 1).ok_or(CommandError::Syntax)?;
         let name = std::str::from_utf8(args.arg(at)).unwrap_or_default();
-        if !thresholds.set(name, parse::integer(value)?) {
+        let is_known = ctx.level >= Level::V8 || !Thresholds::is_extended(name);
+        if !(thresholds.set(name, parse::integer(value)?) && is_known) {
             return Err(CommandError::Syntax);
         }
     }

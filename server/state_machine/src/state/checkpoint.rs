@@ -81,6 +81,9 @@ const SWAPS: u8 = 0x6e;
 /// First byte of the item with the number of the latest restore. No record begins with it.
 const STAGE_ID: u8 = 0x6a;
 
+/// From level 8, in place of `THRESHOLDS` if one of the extended settings is used.
+const EXTENDED_THRESHOLDS: u8 = 0x55;
+
 /// The version without origins and configuration.
 const VERSION_1: u32 = 1;
 /// The last version without authority: everything belongs to the root group.
@@ -209,8 +212,12 @@ impl FrozenState {
             out.extend_from_slice(&self.last_entry.to_number().to_le_bytes());
         }
         if self.thresholds != Thresholds::DEFAULT {
-            out.push(THRESHOLDS);
-            let thresholds = self.thresholds.iter();
+            out.push(if self.thresholds.uses_extended() {
+                EXTENDED_THRESHOLDS
+            } else {
+                THRESHOLDS
+            });
+            let thresholds = self.thresholds.in_use();
             thresholds.for_each(|(_, value)| out.extend_from_slice(&value.to_le_bytes()));
         }
         if self.upstream.exists() {
@@ -530,9 +537,12 @@ fn take_scripts(rest: &mut &[u8]) -> Result<Scripts, Stop> {
         .ok_or(Stop::Malformed)
 }
 
-fn take_thresholds(rest: &mut &[u8]) -> Result<Thresholds, Stop> {
+fn take_thresholds(rest: &mut &[u8], is_extended: bool) -> Result<Thresholds, Stop> {
     let mut thresholds = Thresholds::DEFAULT;
-    for (name, _) in Thresholds::DEFAULT.iter() {
+    for (name, _) in Thresholds::DEFAULT
+        .iter()
+        .filter(|(name, _)| is_extended || !Thresholds::is_extended(name))
+    {
         if !thresholds.set(name, i64::from_le_bytes(take(rest)?)) {
             return Err(Stop::Malformed);
         }
@@ -594,9 +604,9 @@ fn read_record(
         *staged = Some(take_bytes(rest)?.to_vec());
         return Ok(());
     }
-    if rest.first() == Some(&THRESHOLDS) {
-        let [_] = take(rest)?;
-        keyspace.thresholds = take_thresholds(rest)?;
+    if matches!(rest.first(), Some(&(THRESHOLDS | EXTENDED_THRESHOLDS))) {
+        let [kind] = take(rest)?;
+        keyspace.thresholds = take_thresholds(rest, kind == EXTENDED_THRESHOLDS)?;
         return Ok(());
     }
     if rest.first() == Some(&PARTITIONS) {

@@ -183,7 +183,7 @@ fn put_frame(out: &mut Vec<u8>, state: &State) {
     }
     // The same goes for thresholds, as long as they have their default values.
     if state.keyspace.thresholds != Thresholds::DEFAULT {
-        let thresholds = state.keyspace.thresholds.iter();
+        let thresholds = state.keyspace.thresholds.in_use();
         thresholds.for_each(|(_, value)| out.extend_from_slice(&value.to_le_bytes()));
     }
     if !state.authority.transactions.is_empty() {

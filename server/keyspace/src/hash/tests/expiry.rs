@@ -71,7 +71,7 @@ fn the_released_level_and_damaged_input_give_no_expiring_fields() {
             let mut dump = value[..len].to_vec();
             rdb::put_footer(&mut dump);
             assert_eq!(rdb::restore(&dump, &LAYOUT).is_ok(), len == value.len());
-            assert!(rdb::restore_as_7_2(&dump, &LAYOUT).is_err());
+            assert!(rdb::restore_as(rdb::Edition::Basic, &dump, &LAYOUT).is_err());
         }
     }
 }

@@ -41,6 +41,8 @@ struct Recording {
     with_functions: bool,
     /// What the running command has trimmed from a stream, which its reply does not tell.
     trimmed: Trimmed,
+    /// True if the running command has created a sketch.
+    has_new_sketch: bool,
 }
 
 /// A position within an item, to which a script that is undone returns.
@@ -93,6 +95,15 @@ impl Effects {
 
     pub(super) fn take_trim(&self) -> Trimmed {
         self.with(|recording| std::mem::take(&mut recording.trimmed))
+    }
+
+    /// Tells the rule of the running command that it has created a sketch.
+    pub(crate) fn note_new_sketch(&self) {
+        self.with(|recording| recording.has_new_sketch = true);
+    }
+
+    pub(super) fn take_new_sketch(&self) -> bool {
+        self.with(|recording| std::mem::take(&mut recording.has_new_sketch))
     }
 
     /// Records a request.

@@ -4,6 +4,8 @@
 //! and that part take. Only commands that compute a whole value send one.
 
 use bailiwick_frame::{Args, ReplyRef};
+use bailiwick_keyspace::rdb::StreamTail;
+use bailiwick_keyspace::rdb::portable::Recipient;
 use bailiwick_keyspace::{Sketch, rdb};
 
 use crate::commands::json::has_same_effect_in_redis;
@@ -24,6 +26,9 @@ impl<'a> Executed<'a> {
     /// Records its effects.
     pub(super) fn record(&self, is_ok: bool, adds_consumer: bool) {
         let command = self.command;
+        let is_new_filter = is_sketch_command(command)
+            && self.ctx.counters.effects.take_new_sketch()
+            && matches!(command.group, Group::Bloom | Group::Cuckoo);
         match (command.parent, command.name) {
             ("function", _) if is_ok => self.functions(),
             // These can change a group without counting it, even when the request goes on to wait.
@@ -38,6 +43,8 @@ impl<'a> Executed<'a> {
             _ if command.has(Flag::Internal) && command.group == Group::Cluster => {}
             ("", "_arrivals") => {}
             ("xgroup", _) if is_ok => self.group(),
+            // The replica would take the parameters from its own settings.
+            _ if is_new_filter && self.ctx.keyspace.thresholds.uses_extended() => self.all_values(),
             // As among Redis's own replicas, the estimates of top-k and t-digest may then differ.
             _ if is_ok && is_sketch_command(command) => self.unchanged(),
             _ if is_ok
@@ -114,11 +121,16 @@ impl<'a> Executed<'a> {
                 None => self.send(&[b"SET", key, value]),
             });
         }
-        let mut dump = Vec::new();
-        rdb::put_value_in(rdb::WRITE_VERSION, entry, self.ctx.now_ms, &mut dump);
-        rdb::put_footer(&mut dump);
+        let recipient = Recipient {
+            version: rdb::WRITE_VERSION,
+            form: None,
+        };
+        let dump = recipient.dump(entry, self.ctx.now_ms);
         self.send(&[b"RESTORE", key, at, &dump, b"REPLACE", b"ABSTTL"]);
         self.all_field_times(entry);
+        if let Some(tail) = StreamTail::of(entry) {
+            tail.send(|words| self.send(words));
+        }
     }
 
     /// The replica may still have an expired key at the target, and Redis cannot copy a sketch.

@@ -56,6 +56,21 @@ fn an_expired_key_is_deleted_before_a_command_could_see_it() {
     );
 }
 
+#[test]
+fn values_are_sent_where_the_replica_may_lack_a_setting_or_an_option() {
+    let mut fixture = Fixture::default();
+    assert_eq!(effects_of(&mut fixture, "BF.ADD plain x"), "BF.ADD plain x");
+    run(
+        &mut fixture,
+        "_SETTHRESHOLDS bf-initial-size 5 cf-bucket-size 4",
+    );
+    for line in ["BF.ADD b x", "CF.RESERVE c 8", "JSON.SET j $ [1] FPHA FP32"] {
+        let effects = effects_of(&mut fixture, line);
+        assert!(effects.starts_with("RESTORE"), "{effects}");
+    }
+    assert_eq!(effects_of(&mut fixture, "BF.ADD b y"), "BF.ADD b y");
+}
+
 /// Small changes of the large values of [`with_large_values`].
 const SMALL_CHANGES: &str = "APPEND k x; SETRANGE k 1 y; SETBIT k 1 1; BITFIELD k SET u8 0 1; \
     GETEX k EX 99; PERSIST k; EXPIRE l 99; COPY h h2; RENAME h2 h3; MOVE h3 1; \

@@ -148,7 +148,7 @@ fn add_states(ctx: &WriteContext<'_>, entries: &mut [FeedEntry<'_>]) {
             && (is_single || described.insert((entry.database, key)))
         {
             let stored = ctx.keyspace.entry(entry.database, key);
-            entry.state = Some(NewState::of(stored, max_bytes as usize));
+            entry.state = Some(NewState::of(ctx, stored, max_bytes as usize));
         }
     }
 }

@@ -1,8 +1,9 @@
 //! [`NewState`]: what an entry of a feed with `VALUES` says about its key.
 
 use bailiwick_keyspace::{Entry, Stamp, rdb};
+use bailiwick_replication::Level;
 
-use crate::commands::StringRef;
+use crate::commands::{StringRef, WriteContext};
 use crate::record::put_record_within;
 
 /// A record is taken to be at most this many times as long as a dump, and so many bytes more.
@@ -18,10 +19,10 @@ pub(super) struct NewState {
 }
 
 impl NewState {
-    pub(super) fn of(entry: Option<&Entry>, max_bytes: usize) -> Self {
+    pub(super) fn of(ctx: &WriteContext<'_>, entry: Option<&Entry>, max_bytes: usize) -> Self {
         let value = entry.and_then(|entry| match StringRef::of(entry) {
             Ok(string) => (string.len() <= max_bytes).then(|| ("value", string.to_vec())),
-            Err(_) => Some(("dump", dump_within(entry, max_bytes)?)),
+            Err(_) => Some(("dump", dump_within(ctx, entry, max_bytes)?)),
         });
         Self {
             kind: entry.map_or("none", |it| it.type_name()),
@@ -49,7 +50,7 @@ impl NewState {
 
 /// Gives up early on a large collection, so that a small change of it stays cheap. Its memory would
 /// tell at once, but may differ between replicas.
-fn dump_within(entry: &Entry, max_bytes: usize) -> Option<Vec<u8>> {
+fn dump_within(ctx: &WriteContext<'_>, entry: &Entry, max_bytes: usize) -> Option<Vec<u8>> {
     entry
         .value()
         .elements()
@@ -60,5 +61,13 @@ fn dump_within(entry: &Entry, max_bytes: usize) -> Option<Vec<u8>> {
         access: 0,
     };
     put_record_within(entry, (0, stamp), record_bytes, &mut Vec::new())?;
-    Some(rdb::dump(entry)).filter(|it| it.len() <= max_bytes)
+    let recipient = rdb::portable::Recipient {
+        version: rdb::FIELD_EXPIRY_VERSION,
+        form: Some(rdb::ListpackForm::of(&ctx.keyspace.thresholds)),
+    };
+    let dump = match ctx.level >= Level::V8 {
+        true => recipient.dump(entry, 0),
+        false => rdb::dump(entry),
+    };
+    Some(dump).filter(|it| it.len() <= max_bytes)
 }

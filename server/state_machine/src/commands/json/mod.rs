@@ -72,6 +72,8 @@ pub(super) fn has_same_effect_in_redis(command: &Command, args: Args<'_>) -> boo
         {
             false
         }
+        // Redis before 8.8 and Valkey lack this option.
+        "json.set" if (4..args.len()).any(|at| parse::is_option(args, at, "fpha")) => false,
         "json.arrpop" if parse::is_option(args, 2, "format") => false,
         _ => is_portable(path_at(args, 2)),
     }

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use bailiwick_frame::{Args, Encoder};
-use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Text, Work};
+use bailiwick_json::{Condition, Document, Editor, JsonError, Node, Path, Precision, Text, Work};
+use bailiwick_replication::Level;
 
 use super::{
     GROWS, GrowthRoom, NO_KEY, WRITES, WRONG_TYPE, document_of, edit, metered, path_at, reply,
@@ -16,7 +17,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         name: "json.set",
         arity: -4,
         summary: "Sets a document, or the values at a path.",
-        syntax: "key path value [NX | XX]",
+        syntax: "key path value [NX | XX] [FPHA FP16 | BF16 | FP32 | FP64]",
         handler: Handler::Write(set),
         ..GROWS
     },
@@ -69,9 +70,14 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 
 const NOT_AT_ROOT: CommandError = CommandError::text("ERR new objects must be created at the root");
 
-/// Parses the options behind the value.
-fn condition(args: Args<'_>) -> Result<Condition, CommandError> {
-    let (mut condition, mut at) = (Condition::Always, 4);
+/// The options behind the value.
+struct JsonSetOptions {
+    condition: Condition,
+    precision: Option<Precision>,
+}
+
+fn options(args: Args<'_>, takes_precision: bool) -> Result<JsonSetOptions, CommandError> {
+    let (mut condition, mut precision, mut at) = (Condition::Always, None, 4);
     while at < args.len() {
         let is = |option| is_option(args, at, option);
         match (condition, args.get(at + 1)) {
@@ -79,17 +85,31 @@ fn condition(args: Args<'_>) -> Result<Condition, CommandError> {
             (Condition::Always, _) if is("xx") => condition = Condition::IfPresent,
             (_, Some(b"JSON" | b"STRING")) if is("format") => at += 1,
             (_, Some(_)) if is("format") => return Err(CommandError::text("ERR wrong format")),
+            (_, name) if takes_precision && is("fpha") => {
+                let name = name.ok_or_else(|| CommandError::arity("json.set"))?;
+                precision = Some(
+                    Precision::named(name).ok_or(CommandError::text("ERR invalid FPHA type"))?,
+                );
+                at += 1;
+            }
             _ => return Err(CommandError::Syntax),
         }
         at += 1;
     }
-    Ok(condition)
+    Ok(JsonSetOptions {
+        condition,
+        precision,
+    })
 }
 
 fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (path, condition) = (args.arg(2), condition(args)?);
+    let options = options(args, ctx.level >= Level::V8)?;
+    let (path, condition) = (args.arg(2), options.condition);
     let exists = document_of(ctx.peek(args.arg(1)))?.is_some();
-    let value = Text::parse(args.arg(3))?;
+    let mut value = Text::parse(args.arg(3))?;
+    if let Some(precision) = options.precision {
+        value = value.with_precision(precision)?;
+    }
     if exists && !Path::is_root(path) {
         let is_set = edit(ctx, args, |it| {
             it.set(&Path::parse(path)?, &value, condition)
@@ -103,7 +123,7 @@ fn set(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 }
 
 fn merge(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    if condition(args)? != Condition::Always {
+    if options(args, false)?.condition != Condition::Always {
         return Err(CommandError::Syntax);
     }
     let exists = document_of(ctx.peek(args.arg(1)))?.is_some();

@@ -11,6 +11,7 @@ use bailiwick_keyspace::rdb::{self, Crc};
 use bailiwick_replication::Level;
 
 use crate::commands::CommandError;
+use crate::commands::dump::edition_at;
 
 /// Begins a library.
 const LIBRARY: u8 = 245;
@@ -42,7 +43,7 @@ pub(super) fn read(payload: &[u8], level: Level) -> Result<Vec<Vec<u8>>, Command
     let (checked, crc) = payload.split_last_chunk::<8>().ok_or(DAMAGED)?;
     let (mut rest, version) = checked.split_last_chunk::<2>().ok_or(DAMAGED)?;
     let version = u16::from_le_bytes(*version);
-    let is_known = version <= rdb::VALUE_VERSION || level >= Level::V6 && rdb::is_readable(version);
+    let is_known = edition_at(level).has_version(version);
     if !is_known || Crc::of(checked) != u64::from_le_bytes(*crc) {
         return Err(DAMAGED);
     }

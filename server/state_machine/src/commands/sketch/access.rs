@@ -46,6 +46,7 @@ pub(super) fn build<T>(
     let mut room = Room::new(*ctx.growth_left);
     let made = make(&mut room).map_err(|it| refused(it, error))?;
     ctx.claim(room.taken_bytes())?;
+    ctx.counters.effects.note_new_sketch();
     Ok(made)
 }
 

@@ -5,7 +5,7 @@ use bailiwick_sketch::{Bloom, BloomOptions, Refusal};
 
 use super::access::{build, create, edit_or_store, found, half_done, limit_error};
 use super::work::{self, afford};
-use super::{FILTER_EXISTS, NO_FILTER, ROW, bloom_options, chunks, info};
+use super::{FILTER_EXISTS, NO_FILTER, ROW, bloom_options, chunks, defaults, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
     Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,
@@ -57,7 +57,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         arity: -4,
         complexity: "O(K*N) for K hash functions and N items",
         summary: "Adds items to a Bloom filter, with options for creating it.",
-        syntax: "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] ITEMS item [item ...]",
+        syntax: "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] [TIGHTENING ratio] [SEED seed] ITEMS item [item ...]",
         handler: Handler::Write(insert),
         ..WRITING
     },
@@ -127,7 +127,7 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
 type Addition = Result<bool, Refusal>;
 
 fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (key, options) = (args.arg(1), bloom_options::of_reserve(args)?);
+    let (key, options) = (args.arg(1), bloom_options::of_reserve(ctx, args)?);
     if found::<Bloom>(ctx.peek(key))?.is_some() {
         return Err(FILTER_EXISTS);
     }
@@ -137,24 +137,20 @@ fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 }
 
 fn add(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let additions = add_all(
-        ctx,
-        args.arg(1),
-        Some(BloomOptions::default()),
-        args.from(2),
-    )?;
+    let options = Some(defaults::bloom(&ctx.keyspace.thresholds));
+    let additions = add_all(ctx, args.arg(1), options, args.from(2))?;
     out.boolean(additions[0].map_err(|it| CommandError::text(error_text(it)))?);
     Ok(())
 }
 
 fn madd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let options = Some(BloomOptions::default());
+    let options = Some(defaults::bloom(&ctx.keyspace.thresholds));
     write_additions(&add_all(ctx, args.arg(1), options, args.from(2))?, out);
     Ok(())
 }
 
 fn insert(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (options, items) = bloom_options::of_insert(args)?;
+    let (options, items) = bloom_options::of_insert(ctx, args)?;
     write_additions(&add_all(ctx, args.arg(1), options, items)?, out);
     Ok(())
 }

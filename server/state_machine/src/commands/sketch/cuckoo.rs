@@ -2,20 +2,16 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol};
 use bailiwick_keyspace::Entry;
-use bailiwick_sketch::{Cuckoo, CuckooOptions, Stored};
+use bailiwick_sketch::{Cuckoo, Stored};
 
 use super::access::{build, create, edit, edit_or_store, found, half_done, limit_error};
 use super::arguments::ensure;
-use super::cuckoo_options::{self, DEFAULT_CAPACITY};
 use super::work::{self, afford};
-use super::{FILTER_EXISTS, NO_FILTER, ROW, chunks, info};
+use super::{FILTER_EXISTS, NO_FILTER, ROW, chunks, cuckoo_options, defaults, info};
 use crate::commands::flags::{DENYOOM, FAST, LEVEL_7, READONLY, WRITE};
 use crate::commands::{
     Category, Command, CommandError, Group, Handler, Outcome, ReadContext, WriteContext,
 };
-
-/// A filter with so many tables takes no further request to add: Redis's `cf-max-expansions`.
-const MAX_EXPANSIONS: usize = 32;
 
 const NOT_CREATED: &str = "ERR Could not create filter";
 
@@ -168,7 +164,8 @@ enum CuckooAddition {
 }
 
 fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (key, (capacity, options)) = (args.arg(1), cuckoo_options::of_reserve(args)?);
+    let defaults = defaults::cuckoo(&ctx.keyspace.thresholds);
+    let (key, (capacity, options)) = (args.arg(1), cuckoo_options::of_reserve(args, defaults)?);
     if found::<Cuckoo>(ctx.peek(key))?.is_some() {
         return Err(FILTER_EXISTS);
     }
@@ -184,7 +181,8 @@ fn add<const ONLY_NEW: bool>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let addition = add_all::<ONLY_NEW>(ctx, args.arg(1), Some(DEFAULT_CAPACITY), args.from(2))?[0];
+    let capacity = defaults::cuckoo(&ctx.keyspace.thresholds).capacity;
+    let addition = add_all::<ONLY_NEW>(ctx, args.arg(1), Some(capacity), args.from(2))?[0];
     ensure(addition != CuckooAddition::Full, "Filter is full")?;
     out.boolean(addition == CuckooAddition::Added);
     Ok(())
@@ -195,7 +193,8 @@ fn insert<const ONLY_NEW: bool>(
     args: Args<'_>,
     out: &mut Encoder<'_>,
 ) -> Outcome {
-    let (capacity, items) = cuckoo_options::of_insert(args)?;
+    let (capacity, items) =
+        cuckoo_options::of_insert(args, defaults::cuckoo(&ctx.keyspace.thresholds))?;
     let additions = add_all::<ONLY_NEW>(ctx, args.arg(1), capacity, items)?;
     out.array(additions.len());
     for addition in additions {
@@ -214,11 +213,12 @@ fn add_all<const ONLY_NEW: bool>(
     capacity: Option<u32>,
     items: Args<'_>,
 ) -> Result<Vec<CuckooAddition>, CommandError> {
+    let defaults = defaults::cuckoo(&ctx.keyspace.thresholds);
     let new = match (found::<Cuckoo>(ctx.peek(key))?, capacity) {
-        (Some(filter), _) if filter.arrays().len() < MAX_EXPANSIONS => None,
+        (Some(filter), _) if filter.arrays().len() < defaults.max_tables => None,
         (Some(_), _) => return Err(CommandError::text("Maximum expansions reached")),
         (None, Some(capacity)) => Some(build(ctx, NOT_CREATED, |room| {
-            Cuckoo::new(capacity, CuckooOptions::default(), room)
+            Cuckoo::new(capacity, defaults.options, room)
         })?),
         (None, None) => return Err(NO_FILTER),
     };

@@ -7,9 +7,8 @@ use super::UNKNOWN_OPTION;
 use super::arguments::{
     MAX_CAPACITY, MAX_EXPANSION, ensure_arity, find_option, integer, within, wrong_arity,
 };
+use super::defaults::CuckooDefaults;
 use crate::commands::CommandError;
-
-pub(super) const DEFAULT_CAPACITY: u32 = 1024;
 
 const ITERATIONS_RANGE: &str = "MAXITERATIONS: value must be in the range [1, 65535]";
 const BUCKET_RANGE: &str = "BUCKETSIZE: value must be in the range [1, 255]";
@@ -18,14 +17,17 @@ const RESERVED_RANGE: &str = "Capacity must be in the range [2 * BUCKETSIZE, 107
 const INSERTED_RANGE: &str = "Capacity must be in the range [cf-bucket-size * 2, 1073741824]";
 
 /// Returns the capacity and the other options.
-pub(super) fn of_reserve(args: Args<'_>) -> Result<(u32, CuckooOptions), CommandError> {
+pub(super) fn of_reserve(
+    args: Args<'_>,
+    defaults: CuckooDefaults,
+) -> Result<(u32, CuckooOptions), CommandError> {
     ensure_arity(args, !args.len().is_multiple_of(2))?;
     let capacity = integer(args.arg(2), "Bad capacity")?;
     let number = |name, error| {
         let value = find_option(args, 3, name).map(|at| args.get(at + 1).unwrap_or_default());
         value.map(|it| integer(it, error)).transpose()
     };
-    let mut options = CuckooOptions::default();
+    let mut options = defaults.options;
     if let Some(number) = number("maxiterations", "Couldn't parse MAXITERATIONS")? {
         options.max_iterations = within(number, 1.., ITERATIONS_RANGE)?;
     }
@@ -42,8 +44,11 @@ pub(super) fn of_reserve(args: Args<'_>) -> Result<(u32, CuckooOptions), Command
 }
 
 /// Returns the capacity of a new filter, unless none may be created, and the items.
-pub(super) fn of_insert(args: Args<'_>) -> Result<(Option<u32>, Args<'_>), CommandError> {
-    let (mut capacity, mut creates) = (DEFAULT_CAPACITY, true);
+pub(super) fn of_insert(
+    args: Args<'_>,
+    defaults: CuckooDefaults,
+) -> Result<(Option<u32>, Args<'_>), CommandError> {
+    let (mut capacity, mut creates) = (defaults.capacity, true);
     let mut words = args.iter().skip(2);
     let mut next = || words.next().ok_or_else(|| wrong_arity(args));
     loop {
@@ -52,7 +57,7 @@ pub(super) fn of_insert(args: Args<'_>) -> Result<(Option<u32>, Args<'_>), Comma
             Some(b'i') => break,
             Some(b'c') => {
                 let number = integer(next()?, "Bad capacity")?;
-                capacity = checked_capacity(number, CuckooOptions::default(), INSERTED_RANGE)?;
+                capacity = checked_capacity(number, defaults.options, INSERTED_RANGE)?;
             }
             Some(b'n') => creates = false,
             _ => return Err(UNKNOWN_OPTION),

@@ -13,6 +13,7 @@ mod chunks;
 pub(super) mod count_min;
 pub(super) mod cuckoo;
 mod cuckoo_options;
+mod defaults;
 mod estimates;
 mod info;
 pub(super) mod t_digest;

@@ -1,0 +1,74 @@
+//! The part of a stream that only commands can bring to every server.
+
+use std::convert::Infallible;
+
+use super::listpack::is_ambiguous;
+use crate::{Entry, ObjectRef, Stream, StreamId, ValueRef};
+
+/// The entries of a stream from the first whose encoding depends on the
+/// [`ListpackForm`](super::ListpackForm). Consumer groups stay with the serialized part, because
+/// commands could not restore them exactly.
+pub struct StreamTail<'a> {
+    key: &'a [u8],
+    stream: &'a Stream,
+    /// Number of entries in front of the tail.
+    pub(super) start: usize,
+}
+
+impl<'a> StreamTail<'a> {
+    /// Returns `None` unless the value is a stream with such an entry.
+    #[must_use]
+    pub fn of(entry: &'a Entry) -> Option<Self> {
+        let ValueRef::Object(ObjectRef::Stream(stream)) = entry.value() else {
+            return None;
+        };
+        let start = stream
+            .range(StreamId::MIN, StreamId::MAX)
+            .position(|entry| {
+                entry
+                    .pairs()
+                    .any(|(name, value)| is_ambiguous(name) || is_ambiguous(value))
+            })?;
+        Some(Self {
+            key: entry.key(),
+            stream,
+            start,
+        })
+    }
+
+    /// Calls `send` with each command that is needed to complete the stream.
+    pub fn send(&self, mut send: impl FnMut(&[&[u8]])) {
+        let Ok(()) = self.try_send::<Infallible>(|words| {
+            send(words);
+            Ok(())
+        });
+    }
+
+    /// Like [`StreamTail::send`].
+    ///
+    /// # Errors
+    /// The first error of `send`.
+    pub fn try_send<E>(&self, mut send: impl FnMut(&[&[u8]]) -> Result<(), E>) -> Result<(), E> {
+        let stream = self.stream;
+        for entry in stream.range(StreamId::MIN, StreamId::MAX).skip(self.start) {
+            let id = entry.id.to_string();
+            let fields = entry
+                .pairs()
+                .flat_map(|(name, value)| [name.to_vec(), value.to_vec()]);
+            let fields: Vec<_> = fields.collect();
+            let mut words: Vec<&[u8]> = vec![b"XADD", self.key, id.as_bytes()];
+            words.extend(fields.iter().map(Vec::as_slice));
+            send(&words)?;
+        }
+        // RESTORE accepts numbers that XSETID refuses.
+        let added = stream.entries_added().min(i64::MAX.cast_unsigned());
+        let deleted = stream.max_deleted_id().min(stream.last_id());
+        let rest = format!(
+            "{} ENTRIESADDED {added} MAXDELETEDID {deleted}",
+            stream.last_id()
+        );
+        let mut words: Vec<&[u8]> = vec![b"XSETID", self.key];
+        words.extend(rest.split(' ').map(str::as_bytes));
+        send(&words)
+    }
+}
