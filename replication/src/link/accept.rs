@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::call;
 use super::dial::{ended, read_body, read_message};
+use super::duplicates::is_refused_as_copy;
 use super::handshake::{Answer, Greeting, HEAD_BYTES, Purpose, StampedNode, Verdict};
 use super::hub::{Hub, tune};
 use super::peer::PeerLink;
@@ -142,6 +143,8 @@ async fn shake_hands(
             identity.hello.level = confirm.identity.hello.level;
             identity.hello.version = confirm.identity.hello.version;
         }
+        // This reason ends the process, so it counts only from a node that this one has dialled.
+        Verdict::Refused(reason) if is_refused_as_copy(&reason) => return Ok(None),
         Verdict::Refused(reason) => {
             peer.refused(&*hub.events, &reason);
             return Ok(None);

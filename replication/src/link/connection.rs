@@ -282,9 +282,10 @@ impl<'a> ConnectionIo<'a> {
                     self.connection.peer.demand.lock().is_drained = true;
                     return self.end_if_drained();
                 }
-                let sent = Duration::from_micros(micros);
-                let round_trip = self.start.elapsed().saturating_sub(sent);
-                self.connection.peer.set_round_trip(round_trip);
+                let sent = Duration::from_micros(micros).min(self.start.elapsed());
+                self.connection
+                    .peer
+                    .note_answer((self.start + sent).into_std());
             }
             _ => {
                 let reason = "a frame that does not belong on this connection";

@@ -237,8 +237,10 @@ async fn greet(
     }
     .encode();
     let write = stream.write_all(&confirm).await;
-    if let Verdict::Refused(reason) = verdict {
-        return Err(Failure::RefusedHere(reason));
+    match verdict {
+        Verdict::Accepted => {}
+        Verdict::Refused(reason) => return Err(Failure::RefusedHere(reason)),
+        Verdict::Later(_) => return Ok(None),
     }
     write.map_err(|error| Ended::new(Cause::Closed, error))?;
     seen.extend(confirm);

@@ -282,7 +282,13 @@ impl Hub {
             peer.check_incarnation(identity.stamp())?;
             self.events.admit(hello)
         };
-        judge().map_or_else(Verdict::Refused, |()| Verdict::Accepted)
+        let verdict = judge().map_or_else(Verdict::Refused, |()| peer.judge_process(hello));
+        if matches!(verdict, Verdict::Later(_)) {
+            // Finds out quickly whether the linked process is alive, even if its link is idle.
+            self.need(peer.node);
+            peer.probe_now();
+        }
+        verdict
     }
 
     /// Adds a connection whose handshake is complete to its session; `None` if that is over, or if
@@ -297,6 +303,10 @@ impl Hub {
     ) -> Option<Connection> {
         let protection = identity.hello.protection;
         if !self.policy().keeps(policy, peer.node, protection) {
+            return None;
+        }
+        // Another process of the peer may have been linked during the handshake.
+        if peer.judge_process(&identity.hello) != Verdict::Accepted {
             return None;
         }
         let signal: Arc<Signal> = Arc::default();

@@ -23,8 +23,8 @@
 //! `key`, `gate` and `certificates`. `call` serves nodes that cannot have a link yet.
 //!
 //! **Failures.** A peer that is silent, sends malformed frames, or cannot take what is sent to it
-//! loses its link, which is counted by cause and rebuilt. Strangers are refused. Only a listener
-//! that cannot be bound is an error for the caller.
+//! loses its link, which is counted by cause and rebuilt. Strangers are refused, and so are
+//! `duplicates` of a linked peer. Only a listener that cannot be bound is an error for the caller.
 //!
 //! Out of scope: compression, the meaning of payloads, and the choice of the peers.
 
@@ -35,6 +35,7 @@ mod codec;
 mod connection;
 mod demand;
 mod dial;
+mod duplicates;
 mod gate;
 mod handshake;
 mod hub;
@@ -64,6 +65,7 @@ use parking_lot::Mutex;
 use crate::{ConfigurationId, NodeId};
 pub use call::{CallError, CallMessage, IncomingCall, call};
 pub use certificates::Certificates;
+pub use duplicates::is_refused_as_copy;
 pub use gate::{Gate, GateRules, PasswordDigest, ProofDemand};
 use hub::Hub;
 pub use key::KEY_BYTES;

@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::demand::{Demand, Need};
-use super::handshake::StampedNode;
+use super::duplicates::Duplicates;
+use super::handshake::{StampedNode, Verdict};
 use super::policy::Protection;
 use super::queue::Queue;
 use super::session::{Change, Session, Signal, Slot, Stamp};
@@ -35,6 +36,7 @@ pub(super) struct PeerLink {
 struct State {
     address: String,
     session: Session,
+    duplicates: Duplicates,
     /// The peer's identity in the present or last session.
     hello: Option<Hello>,
     label: LinkState,
@@ -72,6 +74,7 @@ impl PeerLink {
             state: Mutex::new(State {
                 address,
                 session: Session::new(epoch),
+                duplicates: Duplicates::default(),
                 hello: None,
                 label: LinkState::Connecting,
                 since: Instant::now(),
@@ -163,8 +166,8 @@ impl PeerLink {
         self.state.lock().removed
     }
 
-    /// Refuses a stamp whose incarnation is older than the newest one seen. The peer reads the
-    /// reason with [`newer_incarnation`].
+    /// Refuses a stamp whose incarnation is older than that of the last session. The peer reads
+    /// the reason with [`newer_incarnation`].
     pub(super) fn check_incarnation(&self, stamp: Stamp) -> Result<(), String> {
         match self.state.lock().session.incarnation_of(stamp.disk) {
             Some(newest) if stamp.incarnation < newest => Err(format!(
@@ -173,6 +176,13 @@ impl PeerLink {
             )),
             _ => Ok(()),
         }
+    }
+
+    /// Decides whether a process may act as this peer, while another one may be linked.
+    pub(super) fn judge_process(&self, hello: &Hello) -> Verdict {
+        let mut state = self.state.lock();
+        let linked = state.hello.filter(|_| state.session.is_up());
+        state.duplicates.judge(hello, linked, Instant::now())
     }
 
     /// Whether a connection in `slot` could enter the session now.
@@ -366,8 +376,11 @@ impl PeerLink {
         }
     }
 
-    pub(super) fn set_round_trip(&self, round_trip: Duration) {
-        self.state.lock().counters.round_trip = Some(round_trip);
+    /// Notes the answer to a probe.
+    pub(super) fn note_answer(&self, probed_at: Instant) {
+        let mut state = self.state.lock();
+        state.counters.round_trip = Some(probed_at.elapsed());
+        state.duplicates.note_alive(probed_at);
     }
 
     pub(super) fn status(&self) -> LinkStatus {
@@ -425,7 +438,7 @@ impl PeerLink {
         }
     }
 
-    fn probe_now(&self) {
+    pub(super) fn probe_now(&self) {
         if let Some(signal) = self.state.lock().session.get(Slot::Out) {
             signal.review.notify_one();
         }

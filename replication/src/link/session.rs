@@ -99,6 +99,8 @@ pub(super) struct Change {
 pub(super) struct Session {
     epoch: u64,
     peer: Option<Stamp>,
+    /// The peer's stamp in the last session that was up.
+    linked: Option<Stamp>,
     slots: [Option<Arc<Signal>>; 4],
     up: bool,
 }
@@ -109,6 +111,7 @@ impl Session {
         Session {
             epoch,
             peer: None,
+            linked: None,
             slots: [const { None }; 4],
             up: false,
         }
@@ -138,9 +141,9 @@ impl Session {
         }
     }
 
-    /// The newest incarnation seen for a disk.
+    /// The incarnation of the last session that was up, if it was with this disk.
     pub(super) fn incarnation_of(&self, disk: u64) -> Option<u64> {
-        self.peer
+        self.linked
             .filter(|peer| peer.disk == disk)
             .map(|peer| peer.incarnation)
     }
@@ -177,6 +180,9 @@ impl Session {
         let both = self.get(Slot::Out).is_some() && self.get(Slot::In).is_some();
         change.went_up = both && !self.up;
         self.up = both;
+        if both {
+            self.linked = self.peer;
+        }
         if self.up && slot.is_bulk() {
             signal.go();
         }
@@ -204,6 +210,13 @@ impl Session {
     pub(super) fn cut(&mut self) -> bool {
         if self.slots.iter().any(Option::is_some) {
             self.epoch += 1;
+        }
+        // A copy of the peer that got no session must not lock the original out by its incarnation.
+        if self
+            .peer
+            .is_some_and(|it| self.incarnation_of(it.disk) != Some(it.incarnation))
+        {
+            self.peer = self.linked;
         }
         let was_up = self.clear();
         self.check_invariants();
@@ -293,6 +306,21 @@ mod tests {
             Change::default()
         );
         assert!(session.enter(Slot::Out, &late, 11, stamp(2, 1)).entered);
+    }
+
+    #[test]
+    fn a_process_that_never_had_a_session_leaves_no_trace() {
+        let (mut session, _) = up();
+        session.cut();
+        let of_copy = Arc::default();
+        assert!(session.enter(Slot::In, &of_copy, 11, stamp(2, 1)).entered);
+        assert_eq!(session.incarnation_of(1), Some(1));
+        session.lose(&of_copy);
+        assert!(
+            session
+                .enter(Slot::In, &Arc::default(), 12, stamp(1, 6))
+                .entered
+        );
     }
 
     #[test]

@@ -14,6 +14,7 @@ use parking_lot::Condvar;
 
 mod demand;
 mod direct;
+mod duplicates;
 
 use super::*;
 use crate::{ClusterId, ConfigurationId, GroupId};

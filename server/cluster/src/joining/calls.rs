@@ -200,7 +200,12 @@ impl RosterService {
         if self.is_closed() && !is_known {
             return Err(JoinError::refused(CLOSED));
         }
-        let rows: Vec<RosterRow> = roster.rows().cloned().collect();
+        // A linked node announces its addresses over its link, and the caller may be a copy of it.
+        let is_linked = self.host.linked(sender.node).is_some() && own.row(sender.node).is_some();
+        let rows = roster
+            .rows()
+            .filter(|row| !is_linked || row.entry.id != sender.node);
+        let rows: Vec<RosterRow> = rows.cloned().collect();
         self.update(&mut |exchange| exchange.merge(&rows));
         Ok(())
     }

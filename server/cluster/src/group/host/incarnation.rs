@@ -12,7 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use bailiwick_replication::link::newer_incarnation;
+use bailiwick_replication::link::{is_refused_as_copy, newer_incarnation};
 use bailiwick_replication::{DataDir, Error, NodeId};
 use parking_lot::Mutex;
 
@@ -51,10 +51,23 @@ impl LinkRefusals {
 
     pub(super) fn note_refused(&self, peer: NodeId, reason: &str) {
         if !self.accepted_by.lock().contains(&peer) {
+            if is_refused_as_copy(reason) {
+                stop_copy(peer);
+            }
             let mut highest = self.highest.lock();
             *highest = newer_incarnation(reason).max(*highest);
         }
     }
+}
+
+/// A copy that kept running could reach a node that has no link to the original, and replace it there.
+fn stop_copy(witness: NodeId) -> ! {
+    tracing::error!(
+        peer = witness.0,
+        "this node is already running elsewhere, and this data directory is a copy; stopping. To \
+         move the node, stop the original first. To look at the data, use 'bailiwick restore --from-data'"
+    );
+    std::process::exit(1);
 }
 
 impl Host {
