@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use crate::error::Error;
+use crate::fork::Fork;
 use crate::generation::Generation;
 use crate::layout::{Head, StreamId, USERS, Users, UsersName};
 use crate::moment::Moment;
@@ -18,6 +19,8 @@ pub type Spans = Vec<RangeInclusive<Moment>>;
 
 /// What a backup has.
 pub struct Catalog {
+    /// The moments after which a stream has another history.
+    pub forks: Vec<Fork>,
     pub(crate) repositories: Vec<Repository>,
     /// The generations of each stream, the oldest first.
     pub(crate) streams: BTreeMap<StreamId, Vec<Generation>>,
@@ -30,7 +33,9 @@ impl Catalog {
     /// A target fails, has no backup or one of another database, or needs another key.
     pub fn read(repositories: &[Repository]) -> Result<Self, Error> {
         let mut streams = BTreeMap::<_, Vec<_>>::new();
+        let mut forks = Vec::new();
         for repository in repositories {
+            forks.extend(Fork::read_all(repository)?);
             for stream in repository
                 .list("")?
                 .iter()
@@ -57,6 +62,7 @@ impl Catalog {
         }
         let repositories = repositories.to_vec();
         Ok(Self {
+            forks,
             repositories,
             streams,
         })

@@ -3,6 +3,7 @@
 //! ```text
 //! OWNER                                  the database that may write here
 //! users/<moment>[-<previous>]            its users from then on; names the object before it
+//! forks/<moment>-<stream>                the stream has another history after that moment
 //! <stream>/<moment>-<random>/            a generation: a run of a log without a gap
 //!     head                               how far it is complete; the only object that is replaced
 //!     log/<last>-<first>-<moment>        entries, as an `EntryRun` has them
@@ -22,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::moment::Moment;
 
 pub(crate) const OWNER: &str = "OWNER";
+pub(crate) const FORKS: &str = "forks";
 pub(crate) const USERS: &str = "users";
 
 /// The rules of each user, as `ACL LIST` shows them.
@@ -99,6 +101,42 @@ pub struct Head {
     pub groups: BTreeMap<u32, String>,
     /// The name of the last object of users, so that its loss does not bring back older passwords.
     pub users: Moment,
+    /// `None` in a single backup, and from version 0.2.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mark: Option<Mark>,
+    /// True if a tool has written the generation, and nobody continues it yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_single: bool,
+}
+
+/// Who has written a head, and when the next one is due.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub(crate) uploader: UploaderId,
+    pub(crate) interval_ms: u64,
+    /// True if the uploader was shutting down.
+    pub(crate) is_final: bool,
+    pub(crate) replaced: Option<Predecessor>,
+}
+
+/// An uploader that was replaced because it was silent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Predecessor {
+    pub(crate) uploader: UploaderId,
+    pub(crate) until: Moment,
+}
+
+/// A process that uploads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploaderId {
+    /// Identifies its data directory until the machine reboots, and differs for every copy. The
+    /// directory is locked, so two processes with the same number never run at the same time.
+    pub directory: u64,
+    /// 0 without a cluster.
+    pub node: u64,
+    pub incarnation: u64,
+    /// Host and path, for messages.
+    pub name: String,
 }
 
 /// What a snapshot consists of. One without parts is the state before the first entry.

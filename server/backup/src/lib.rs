@@ -7,7 +7,8 @@
 //!
 //! From the bottom: `store` has objects, `object` protects each, `repository` joins the two, and
 //! `layout` names them. `writer` and `upload` add to a backup, and `retention` removes from it.
-//! `generation` and `catalog` read it, for `restore` and `verify`.
+//! `generation` and `catalog` read it, for `restore` and `verify`. A `fork` records that a copy of a
+//! node has taken over the backup.
 //!
 //! Not here: nodes. They provide a [`upload::StreamSource`], and decide who uploads.
 
@@ -15,6 +16,7 @@
 
 pub mod catalog;
 mod error;
+pub mod fork;
 mod generation;
 pub mod layout;
 pub mod moment;

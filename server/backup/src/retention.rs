@@ -6,7 +6,7 @@
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::{Head, OWNER, StreamId, USERS, UsersName, numbers};
+use crate::layout::{FORKS, Head, OWNER, StreamId, USERS, UsersName, numbers};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::GenerationWriter;
@@ -34,6 +34,12 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
             remove(generation)?;
         } else {
             trim(generation, limit)?;
+        }
+    }
+    if catalog.forks.iter().any(|it| it.until < limit) {
+        let first_kept = format!("{:020}", limit.0);
+        for repository in &catalog.repositories {
+            repository.delete_if(FORKS, |name| *name < *first_kept)?;
         }
     }
     // A snapshot from before the limit needs its users.

@@ -1,6 +1,8 @@
 //! A simulation: nodes upload one log at once, while the target fails, logs are trimmed, uploads start
 //! again and the history forks. Each entry increments a counter, so a restore shows how many it has.
 
+mod copies;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +18,11 @@ use bailiwick_state_machine::state::{
 use parking_lot::Mutex;
 
 use crate::catalog::Catalog;
-use crate::layout::{Head, StreamId, Users};
+use crate::layout::{Head, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::restore::{History, Watcher};
 use crate::store::{MemoryStore, Store};
-use crate::upload::{SnapshotJob, StreamSource, Upload};
+use crate::upload::{SnapshotJob, StreamSource, Upload, Uploaders};
 use crate::writer::SnapshotSource;
 use crate::{Error, Repository, retention, verify};
 
@@ -170,6 +172,23 @@ impl Watcher for () {
     fn avoided(&mut self, _: &Error) {}
 }
 
+/// A node that trusts only uploads from its own directory.
+struct ModelDirectory(u64);
+
+impl Uploaders for ModelDirectory {
+    fn own(&self) -> UploaderId {
+        UploaderId {
+            directory: self.0,
+            name: self.0.to_string(),
+            ..UploaderId::default()
+        }
+    }
+
+    fn knows(&self, uploader: Option<&UploaderId>) -> bool {
+        uploader.is_some_and(|it| it.directory == self.0)
+    }
+}
+
 struct World {
     store: Arc<FailingStore>,
     repository: Repository,
@@ -188,7 +207,17 @@ impl World {
     }
 
     fn upload(&self) -> Upload {
-        Upload::new(self.repository.clone(), StreamId::ROOT, Arc::new(|| Ok(())))
+        self.upload_from(0)
+    }
+
+    fn upload_from(&self, directory: u64) -> Upload {
+        let uploaders = Arc::new(ModelDirectory(directory));
+        Upload::new(
+            self.repository.clone(),
+            StreamId::ROOT,
+            Arc::new(|| Ok(())),
+            uploaders,
+        )
     }
 
     fn advance(&mut self, upload: &mut Upload) -> bool {

@@ -2,9 +2,12 @@
 //!
 //! Nothing is stored on the node. An upload goes on with the newest generation if its own log has
 //! the entry with which that ends, whichever node has written it. Otherwise it begins a new one. So two
-//! uploads at once only cost traffic, and any step may fail and be repeated.
+//! uploads at once only cost traffic, and any step may fail and be repeated. `ownership` keeps out
+//! the uploads of copies, whose logs go separate ways.
 //!
 //! *Invariant: a generation has the entries of one history, and none is missing before its head.*
+
+mod ownership;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,11 +18,13 @@ use bailiwick_replication::log_tap::{EntryRun, entries_in};
 use bailiwick_state_machine::state::decode_head;
 
 use crate::error::Error;
+use crate::fork::Fork;
 use crate::generation::Generation;
-use crate::layout::{Head, Manifest, StreamId, Users};
+use crate::layout::{Head, Manifest, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
+use ownership::Ownership;
 
 /// A restore replays at most this much log, or twice the size of the snapshot before it.
 const MIN_LOG_BYTES: u64 = 256 << 20;
@@ -57,11 +62,22 @@ pub trait StreamSource: Send {
     fn snapshot(&self) -> SnapshotJob;
 }
 
+/// What a node knows about the processes that upload.
+pub trait Uploaders: Send + Sync {
+    /// This process.
+    fn own(&self) -> UploaderId;
+
+    /// Whether a process has used this data directory, or belongs to the running cluster rather
+    /// than to a copy of it. `None` is a process of a version that writes no marks.
+    fn knows(&self, uploader: Option<&UploaderId>) -> bool;
+}
+
 /// The upload of one stream.
 pub struct Upload {
     repository: Repository,
     stream: StreamId,
     permit: Permit,
+    ownership: Ownership,
     current: Option<Current>,
     safe: Option<Moment>,
 }
@@ -84,11 +100,17 @@ struct Current {
 impl Upload {
     /// Creates an upload that has done nothing yet.
     #[must_use]
-    pub fn new(repository: Repository, stream: StreamId, permit: Permit) -> Self {
+    pub fn new(
+        repository: Repository,
+        stream: StreamId,
+        permit: Permit,
+        uploaders: Arc<dyn Uploaders>,
+    ) -> Self {
         Self {
             repository,
             stream,
             permit,
+            ownership: Ownership::new(uploaders),
             current: None,
             safe: None,
         }
@@ -98,6 +120,23 @@ impl Upload {
     #[must_use]
     pub fn safe(&self) -> Option<Moment> {
         self.safe
+    }
+
+    /// Sets what the next heads announce: the interval of uploads, or that the node shuts down.
+    pub fn set_schedule(&mut self, interval: Duration, is_final: bool) {
+        (self.ownership.interval, self.ownership.is_final) = (interval, is_final);
+    }
+
+    /// Whether a process outside this node's cluster is uploading the stream.
+    #[must_use]
+    pub fn has_rival(&self) -> bool {
+        self.ownership.rival().is_some()
+    }
+
+    /// The last fork of the stream that the target records.
+    #[must_use]
+    pub fn fork(&self) -> Option<&Fork> {
+        self.ownership.fork.as_ref()
     }
 
     /// Whether a snapshot is being written.
@@ -117,7 +156,7 @@ impl Upload {
     /// index of the head.
     ///
     /// # Errors
-    /// The source, the target or the last snapshot has failed.
+    /// The source, the target or the last snapshot has failed, or a rival owns the stream.
     pub fn advance(
         &mut self,
         source: &mut dyn StreamSource,
@@ -125,6 +164,10 @@ impl Upload {
         keep: Duration,
     ) -> Result<u64, Error> {
         let mut head = source.seal(Moment(0))?;
+        if !self.may_write(source, &head)? {
+            return Ok(head.index);
+        }
+        head.mark = Some(self.ownership.mark());
         self.review(source, &head)?;
         while self
             .current
@@ -155,6 +198,7 @@ impl Upload {
         current.tend_snapshot(source, head.sealed, keep, &self.permit);
         head.has_snapshot = current.snapshot.is_some();
         current.writer.put_head(&head)?;
+        self.ownership.written = Some(head.sealed);
         if had_snapshot || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
             self.safe = Some(head.sealed);
         }
@@ -184,6 +228,30 @@ impl Upload {
         Ok(true)
     }
 
+    /// False while it is open whether the last uploader still runs.
+    fn may_write(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<bool, Error> {
+        if self.ownership.is_certain(head.sealed) {
+            return Ok(true);
+        }
+        (self.permit)()?;
+        claim(&self.repository, head.database)?;
+        if self
+            .ownership
+            .acquire(&self.repository, self.stream, source, head)?
+        {
+            return Ok(true);
+        }
+        (self.current, self.safe) = (None, None);
+        match self.ownership.rival() {
+            None => Ok(false),
+            Some(rival) => Err(Error::Refused(format!(
+                "{} is in use by {rival}, and one of the two data directories is a copy of the other; \
+                 stop the copy, or give it another backup-to",
+                self.repository.place()
+            ))),
+        }
+    }
+
     /// Makes sure that there is a generation, and from time to time that it is the right one.
     fn review(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<(), Error> {
         let is_recent =
@@ -192,7 +260,6 @@ impl Upload {
             return Ok(());
         }
         (self.permit)()?;
-        claim(&self.repository, head.database)?;
         let mut folders = Generation::folders(&self.repository, self.stream)?;
         while let Some(folder) = folders.pop() {
             let generation = Generation::read(&self.repository, folder)?;
@@ -204,6 +271,12 @@ impl Upload {
             {
                 own.reviewed = head.sealed;
                 return Ok(());
+            }
+            if !self.ownership.may_continue(&generation.head) {
+                match self.current {
+                    Some(_) => continue,
+                    None => break,
+                }
             }
             self.safe = self.safe.max(generation.span().map(|it| *it.end()));
             match resume(&generation, source) {
@@ -225,7 +298,11 @@ impl Upload {
     }
 
     fn begin(&self, source: &mut dyn StreamSource, head: &Head) -> Result<Current, Error> {
-        let born = source.time_of(1).map(Moment);
+        // After a fork, the earlier moments belong to the other history.
+        let born = source
+            .time_of(1)
+            .map(Moment)
+            .filter(|_| self.fork().is_none());
         let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG && source.read(1).is_some());
         let writer = GenerationWriter::begin(&self.repository, self.stream, head)?;
         let mut current = Current::new(writer, head.index + 1, head.sealed);

@@ -28,6 +28,7 @@ pub(super) fn run(args: &BackupArgs) -> Result<Completion, Error> {
 fn list(place: &BackupPlace) -> Result<Completion, Error> {
     let (catalog, mut reading) = (Catalog::read(&open_targets(place)?)?, Reading::start());
     catalog.damage().for_each(|it| reading.warn(it));
+    catalog.forks.iter().for_each(|it| reading.warn(it));
     show(&catalog, &catalog.spans())?;
     Ok(reading.completion())
 }
@@ -37,6 +38,7 @@ fn check(place: &BackupPlace) -> Result<Completion, Error> {
     let found = verify::verify(&catalog, &mut reading)?;
     reading.progress.clear();
     found.damage.iter().for_each(|it| reading.warn(it));
+    catalog.forks.iter().for_each(|it| reading.warn(it));
     let last = show(&catalog, &found.spans)?;
     let keys = reading.restore(&catalog, last, b"", false)?.keys().count();
     reading.progress.clear();

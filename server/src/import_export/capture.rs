@@ -93,7 +93,11 @@ pub(super) fn capture(
             id,
             number,
             capture.position,
-            Head { sealed: at, ..head },
+            Head {
+                sealed: at,
+                is_single: true,
+                ..head
+            },
             repository,
         ));
     }

@@ -15,6 +15,11 @@ static STREAMS: &[Metric<StreamReport>] = &[
         "1 while this node tries to upload it, and cannot.",
         |it| Some(it.error.is_some().into()),
     ),
+    (
+        "bailiwick_backup_forked",
+        "1 while the target has two histories of it.",
+        |it| Some(it.fork.is_some().into()),
+    ),
 ];
 
 static TOTALS: &[Metric<BackupReport>] = &[(

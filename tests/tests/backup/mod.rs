@@ -6,6 +6,7 @@
 mod alone;
 mod bank;
 mod cluster;
+mod copies;
 mod format;
 mod lost_root;
 mod s3;

@@ -5,6 +5,7 @@
 //!
 //! *Invariant: no thread that clients or groups need ever waits for a target.*
 
+mod identity;
 mod peers;
 mod supervisor;
 mod uploader;
@@ -45,6 +46,8 @@ pub(crate) struct BackupReport {
     /// The age from which a stream is late.
     pub(crate) late_after_ms: u64,
     pub(crate) written_bytes: u64,
+    /// Identifies the node's data directory in the heads that it writes.
+    pub(crate) directory: Option<u64>,
     pub(crate) streams: Vec<StreamReport>,
 }
 
@@ -60,6 +63,8 @@ pub(crate) struct StreamReport {
     pub(crate) age_ms: u64,
     /// What keeps this node from uploading it.
     pub(crate) error: Option<String>,
+    /// Describes the two histories that the target has of it.
+    pub(crate) fork: Option<String>,
 }
 
 impl Backups {

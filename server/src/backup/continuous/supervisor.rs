@@ -38,6 +38,8 @@ pub(super) struct BackupSupervisor {
     setup: Option<Result<Arc<UploadSetup>, Error>>,
     streams: BTreeMap<StreamId, WatchedStream>,
     peers: PeerReports,
+    /// True if this node may be a copy, which must neither add streams to the target nor prune it.
+    has_rival: bool,
     pruning: (Instant, Option<JoinHandle<()>>),
 }
 
@@ -48,6 +50,7 @@ struct WatchedStream {
     uploader: Option<Uploader>,
     /// The error that was logged last.
     error: Option<String>,
+    fork: Option<String>,
 }
 
 impl BackupSupervisor {
@@ -59,6 +62,7 @@ impl BackupSupervisor {
             setup: None,
             streams: BTreeMap::new(),
             peers: PeerReports::default(),
+            has_rival: false,
             pruning: (Instant::now(), None),
         }
     }
@@ -84,6 +88,8 @@ impl BackupSupervisor {
         if !self.core.attention.has(Condition::Loading) {
             let streams = LocalStream::all(&self.core);
             self.streams.retain(|id, _| streams.contains_key(id));
+            let mut uploaders = self.streams.values().filter_map(|it| it.uploader.as_ref());
+            self.has_rival = uploaders.any(|it| it.outcome().has_rival);
             report.streams = (streams
                 .iter()
                 .map(|(id, it)| self.tend(*id, it, &setup, &report.targets)))
@@ -92,6 +98,7 @@ impl BackupSupervisor {
         if let Ok(setup) = &setup {
             setup.settings.lock().clone_from(settings);
             report.written_bytes = setup.repositories().map(Repository::written_bytes).sum();
+            report.directory = Some(setup.identity.directory);
             self.prune_if_due(setup);
         }
         self.setup = Some(setup);
@@ -122,6 +129,7 @@ impl BackupSupervisor {
             safe: None,
             uploader: None,
             error: None,
+            fork: None,
         });
         let mut is_due = true;
         for (node, is_before) in others {
@@ -129,6 +137,11 @@ impl BackupSupervisor {
                 .peers
                 .of(&self.core, node)
                 .filter(|it| it.1.targets == targets);
+            if let (Ok(setup), Some(directory)) =
+                (setup, report.as_ref().and_then(|it| it.1.directory))
+            {
+                setup.identity.members.lock().insert(node, directory);
+            }
             let row = report
                 .as_ref()
                 .and_then(|(age, it)| Some((*age, it.streams.iter().find(|it| it.id == id)?)));
@@ -142,7 +155,9 @@ impl BackupSupervisor {
         }
         watched.uploader.take_if(|it| it.has_ended());
         let mut error = setup.as_ref().err().map(Error::to_string);
-        if let (None, Ok(setup), true) = (&watched.uploader, setup, is_due) {
+        if self.has_rival && is_due && watched.uploader.is_none() {
+            error = Some("another process with this database is using the target".to_owned());
+        } else if let (None, Ok(setup), true) = (&watched.uploader, setup, is_due) {
             match Uploader::start(setup.clone(), id, stream.clone()) {
                 Ok(uploader) => watched.uploader = Some(uploader),
                 Err(failure) => error = Some(failure.to_string()),
@@ -157,6 +172,14 @@ impl BackupSupervisor {
                 watched.safe.max(outcome.safe)
             };
             error = outcome.error;
+            if let Some(fork) = outcome
+                .fork
+                .as_ref()
+                .filter(|_| outcome.fork != watched.fork)
+            {
+                tracing::error!("{fork}");
+            }
+            watched.fork = outcome.fork;
         }
         match &error {
             _ if error == watched.error => {}
@@ -175,6 +198,7 @@ impl BackupSupervisor {
             is_restorable: watched.safe.is_some(),
             age_ms: watched.safe.unwrap_or(watched.since).elapsed().as_millis() as u64,
             error,
+            fork: watched.fork.clone().filter(|_| watched.uploader.is_some()),
         }
     }
 
@@ -201,7 +225,8 @@ impl BackupSupervisor {
 
     fn prune_if_due(&mut self, setup: &Arc<UploadSetup>) {
         let keep = self.settings.keep;
-        if self.pruning.0.elapsed() < PRUNE_EVERY.min(keep / 4)
+        if self.has_rival
+            || self.pruning.0.elapsed() < PRUNE_EVERY.min(keep / 4)
             || self.pruning.1.as_ref().is_some_and(|it| !it.is_finished())
         {
             return;

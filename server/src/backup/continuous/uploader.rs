@@ -15,6 +15,7 @@ use bailiwick_backup::{Error, Repository};
 use bailiwick_cluster::{NodeCore, threads};
 use parking_lot::Mutex;
 
+use super::identity::UploaderIdentity;
 use crate::acl::Users;
 use crate::backup::content::refused;
 use crate::backup::key_file::read_key;
@@ -34,6 +35,7 @@ const SPARED_BYTES: u64 = 64 << 20;
 pub(super) struct UploadSetup {
     core: Arc<NodeCore>,
     users: Arc<Users>,
+    pub(super) identity: Arc<UploaderIdentity>,
     targets: Vec<Target>,
     repositories: Vec<Result<Repository, Error>>,
     pub(super) settings: Mutex<BackupSettings>,
@@ -48,6 +50,9 @@ pub(super) struct UploadOutcome {
     /// True if the target is known to have nothing that could be restored.
     pub(super) is_starting_over: bool,
     pub(super) error: Option<String>,
+    /// True if a process outside this cluster uploads the stream.
+    pub(super) has_rival: bool,
+    pub(super) fork: Option<String>,
     /// The start of the step that is under way.
     busy_since: Option<Instant>,
 }
@@ -88,6 +93,7 @@ impl UploadSetup {
         Ok(Self {
             core: core.clone(),
             users: users.clone(),
+            identity: Arc::new(UploaderIdentity::new(core)),
             targets: settings.targets.clone(),
             repositories: settings
                 .targets
@@ -195,7 +201,7 @@ impl UploadLoop {
                 self.flags.is_finishing.load(Ordering::Acquire),
             );
             self.flags.outcome.lock().busy_since = Some(began);
-            let outcome = self.advance();
+            let outcome = self.advance(is_last);
             self.publish(outcome.as_ref().err());
             // A shutdown waits for a first snapshot, without which the log is of no use.
             let awaits_snapshot = outcome.is_ok() && self.flags.outcome.lock().is_starting_over;
@@ -225,18 +231,20 @@ impl UploadLoop {
             || matches!(&self.stream, LocalStream::Open(it) if it.position().is_none())
     }
 
-    fn advance(&mut self) -> Result<u64, Error> {
+    fn advance(&mut self, is_last: bool) -> Result<u64, Error> {
         let setup = self.setup.clone();
         let target = choose(&setup.targets, &self.stream.confinement(&setup.core))?;
-        let upload = match self.upload.take().filter(|it| it.0 == target) {
+        let mut upload = match self.upload.take().filter(|it| it.0 == target) {
             Some((_, upload)) => upload,
             None => Upload::new(
                 setup.repositories[target].clone()?,
                 self.id,
                 self.permit(target),
+                setup.identity.clone(),
             ),
         };
         let users = (self.id == StreamId::ROOT).then(|| setup.users.definitions());
+        upload.set_schedule(setup.settings.lock().interval, is_last);
         let keep = setup.settings.lock().keep;
         self.upload
             .insert((target, upload))
@@ -264,7 +272,8 @@ impl UploadLoop {
     }
 
     fn publish(&self, error: Option<&Error>) {
-        let moment = self.upload.as_ref().and_then(|it| it.1.safe());
+        let upload = self.upload.as_ref().map(|it| &it.1);
+        let moment = upload.and_then(Upload::safe);
         let now = Moment(match &self.stream {
             LocalStream::Group(group) => group.now_ms(),
             LocalStream::Open(copies) => copies.position().map_or(i64::MAX, |it| it.1),
@@ -274,6 +283,8 @@ impl UploadLoop {
             safe: moment.and_then(|it| Instant::now().checked_sub(now.since(it))),
             is_starting_over: moment.is_none() && error.is_none(),
             error: error.map(Error::to_string),
+            has_rival: upload.is_some_and(Upload::has_rival),
+            fork: upload.and_then(Upload::fork).map(ToString::to_string),
             busy_since: None,
         };
     }

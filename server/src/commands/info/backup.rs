@@ -22,6 +22,10 @@ pub(super) fn section(node: &Node, lines: &mut Lines) {
     lines.field("backup_status", status);
     lines.field("backup_age_ms", age_ms);
     lines.field("backup_written_bytes", report.written_bytes);
+    lines.field(
+        "backup_forks",
+        streams.iter().filter(|it| it.fork.is_some()).count(),
+    );
     // Clients take a value with these for a list of fields.
     let plain =
         |text: &str| text.replace(|it: char| it.is_control() || it == ',' || it == '=', " ");

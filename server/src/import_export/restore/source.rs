@@ -50,6 +50,12 @@ pub(super) fn read(
         .at
         .map_or_else(|| latest(&catalog, args.accepts_gaps, reading), Ok)?;
     let at = announce(at, reading);
+    for fork in &catalog.forks {
+        match at > fork.until {
+            true => reading.warn(fork),
+            false => reading.progress.say(&format!("note: {fork}")),
+        }
+    }
     let image = reading.restore(&catalog, at, &args.prefix, args.accepts_gaps);
     let image = image.map_err(|error| explain(error, &catalog, at, args.accepts_gaps, reading))?;
     let users = match catalog.users(at) {

@@ -92,7 +92,15 @@ pub(super) fn problems(status: &ClusterStatus) -> Vec<Problem> {
                 "The backup of {title} has no complete snapshot yet."
             ))),
         });
-    failures.chain(delays).collect()
+    let forks = reports(status)
+        .flat_map(|it| &it.1.streams)
+        .filter_map(|it| it.fork.as_ref());
+    let forks = BTreeSet::from_iter(forks).into_iter().map(|fork| {
+        Severity::Warning.says(format!(
+            "The {fork}. If the second is the right one, delete the folder forks in the target."
+        ))
+    });
+    failures.chain(forks).chain(delays).collect()
 }
 
 fn span(ms: u64) -> String {
