@@ -159,6 +159,10 @@ impl Registrar {
             (Move, _, None) => order("_LEAVE").number(epoch).group(to).ask(self.from),
             (Founding, 2, Some(Ok(_))) => settle(true),
             (Vacating, 2, Some(Ok(Reply::Integer(is_served)))) => settle(is_served != 0),
+            (Vacating, 2, Some(Ok(Reply::Simple(fence)))) => {
+                let order = order("_ENDCHILD").number(epoch);
+                order.bytes(fence.into_bytes()).ask(self.own)
+            }
             // A source that has handed the child over may have forgotten it, or be gone.
             (Move, 2, Some(_)) => order("_OWNS").ask(to),
             (Move, 3, Some(Ok(Reply::Integer(owned)))) if owned as u64 >= epoch => settle(true),

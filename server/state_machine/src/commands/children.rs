@@ -6,8 +6,10 @@ use std::collections::BTreeSet;
 use super::key_change::ChangeKind;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
+use bailiwick_replication::Level;
 
 use super::authority::{MALFORMED, apply_effect, carry_out, drain_locks, group_at, number};
+use super::flags::{INTERNAL, LEVEL_8, WRITE};
 use super::{
     Command, DEFAULT, Flag, Handler, Outcome, ReadContext, ReadHandler, WriteContext, WriteHandler,
     spread,
@@ -36,6 +38,11 @@ pub(super) static COMMANDS: &[Command] = &[
     write("_vacate", 3, vacate),
     // child epoch is-served -> OK.
     write("_settlechild", 4, settle),
+    // child epoch fence -> OK. Settles a child that its home has released with this fencing counter.
+    Command {
+        flags: INTERNAL | WRITE | LEVEL_8,
+        ..write("_endchild", 4, end)
+    },
     // head group -> the floor.
     read("_floorof", 3, floor_of),
     // head first count -> (child | epoch | group)*.
@@ -44,7 +51,8 @@ pub(super) static COMMANDS: &[Command] = &[
     read("_family", 2, family),
     // For the home: child epoch policies -> OK.
     write("_adopt", 4, adopt),
-    // child epoch -> 1 if it is still served, else 0.
+    // child epoch -> 1 if it is still served. Otherwise the fencing counter as a simple string, or 0
+    // below level 8.
     write("_releasechild", 3, release),
     // child epoch -> OK. It was reclaimed, and its keys are dropped.
     write("_yieldchild", 3, yield_child),
@@ -195,8 +203,22 @@ fn vacate(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
 }
 
 fn settle(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (child, is_served) = (args.arg(1), args.arg(3) != b"0");
-    let effect = (ctx.authority).settle_child(child, number(args, 2)?, is_served)?;
+    settle_change(ctx, args.arg(1), number(args, 2)?, args.arg(3) != b"0")?;
+    out.ok();
+    Ok(())
+}
+
+fn end(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let (epoch, fence) = (number(args, 2)?, number(args, 3)?);
+    settle_change(ctx, args.arg(1), epoch, false)?;
+    // The next home of the child takes its counter from this group.
+    ctx.keyspace.raise_fence(fence);
+    out.ok();
+    Ok(())
+}
+
+fn settle_change(ctx: &mut WriteContext<'_>, child: &[u8], epoch: u64, is_served: bool) -> Outcome {
+    let effect = ctx.authority.settle_child(child, epoch, is_served)?;
     if !is_served
         && ctx.authority.home_of(child) == Ok(ChildHome::None)
         && let Some(parent) = ctx.keyspace.partition_above(child)
@@ -205,7 +227,6 @@ fn settle(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         ctx.keyspace.note_arrival(parent);
     }
     apply_effect(ctx, child, effect);
-    out.ok();
     Ok(())
 }
 
@@ -252,7 +273,7 @@ fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         .adopt(args.arg(1), Adoption { epoch, policies })?;
     if effect != Effect::None {
         ctx.keyspace.drop_old_copies(args.arg(1));
-        // The epoch tells the parent's fencing counter, which a restore may have raised.
+        // The epoch encodes the parent's fencing counter, which covers all earlier homes.
         ctx.keyspace
             .raise_fence(epoch.saturating_sub(CHILD_EPOCHS) / 2);
     }
@@ -275,7 +296,10 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         .authority
         .domain(child)
         .is_some_and(|it| it.owned.is_some());
-    out.integer(is_served.into());
+    match is_served || ctx.level < Level::V8 {
+        true => out.integer(is_served.into()),
+        false => out.simple(&ctx.keyspace.fence().to_string()),
+    }
     Ok(())
 }
 

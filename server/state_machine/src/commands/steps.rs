@@ -8,6 +8,7 @@
 
 use bailiwick_frame::{Args, Encoder, Protocol, RequestBuf};
 use bailiwick_keyspace::codec::{Reader, put_bytes};
+use bailiwick_replication::Level;
 
 use super::authority::{MALFORMED, number};
 use super::{
@@ -51,9 +52,8 @@ pub fn carrier_of(step: &[u8]) -> Option<&'static [u8]> {
         b"_HOMEOF" | b"_OWNS" | b"_STATUS" => b"_QUESTIONS",
         b"_CLAIM" | b"_ADOPT" | b"_RECEIVE" => b"_ARRIVALS",
         b"_MOVE" | b"_DROP" | b"_VACATE" | b"_RELEASECHILD" | b"_SETTLECHILD" | b"_LEAVE"
-        | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" | b"_YIELDCHILD" => {
-            b"_STEPS"
-        }
+        | b"_FREEZE" | b"_THAW" | b"_ABORT" | b"_DEPART" | b"_RECLAIM" | b"_YIELDCHILD"
+        | b"_ENDCHILD" => b"_STEPS",
         _ => return None,
     })
 }
@@ -72,20 +72,21 @@ pub fn step_replies(bytes: &[u8]) -> Option<Vec<Result<&[u8], NotServed>>> {
 }
 
 fn write_steps(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    run_steps(args, out, |handler, step, out| match handler {
+    run_steps(ctx.level, args, out, |handler, step, out| match handler {
         Handler::Write(handler) => handler(ctx, step, out),
         _ => Err(MALFORMED),
     })
 }
 
 fn read_steps(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    run_steps(args, out, |handler, step, out| match handler {
+    run_steps(ctx.level, args, out, |handler, step, out| match handler {
         Handler::Read(handler) => handler(ctx, step, out),
         _ => Err(MALFORMED),
     })
 }
 
 fn run_steps(
+    level: Level,
     args: Args<'_>,
     out: &mut Encoder<'_>,
     mut run: impl FnMut(Handler, Args<'_>, &mut Encoder<'_>) -> Outcome,
@@ -95,6 +96,11 @@ fn run_steps(
         let words: usize = number(args, at)?;
         let fits = (1..args.len() - at).contains(&words);
         if !fits || carrier_of(args.arg(at + 1)) != Some(args.arg(0)) {
+            return Err(MALFORMED);
+        }
+        // No leader has examined the steps, and members of an older build reject unknown ones.
+        let step = lookup_logged(args.from(at + 1).before(words));
+        if step.is_ok_and(|it| it.since() > level.max(Level::V7)) {
             return Err(MALFORMED);
         }
         steps.push((at + 1, words));
@@ -120,4 +126,23 @@ fn run_steps(
     }
     out.bulk(&replies);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::testing::{Fixture, run};
+
+    #[test]
+    fn a_step_runs_only_in_an_entry_of_its_level() {
+        for (level, fence) in [(Level::V7, 0), (Level::V8, 99)] {
+            let mut fixture = Fixture {
+                level,
+                ..Fixture::default()
+            };
+            let reply = run(&mut fixture, "_STEPS 4 _ENDCHILD room:1: 2 99");
+            assert_eq!(reply.contains("malformed"), level == Level::V7, "{reply}");
+            assert_eq!(fixture.keyspace.fence(), fence);
+        }
+    }
 }

@@ -162,6 +162,7 @@ impl World {
     pub(super) fn count_children(&mut self, command: &[Vec<u8>]) {
         match command.get(2).map(Vec::as_slice) {
             Some(b"_RECEIVE") => self.counts.small_moves += 1,
+            Some(b"_ENDCHILD") => self.counts.vacated += 1,
             Some(b"_SETTLECHILD") if command[5] == b"0" => self.counts.vacated += 1,
             _ => {}
         }

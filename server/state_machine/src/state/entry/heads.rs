@@ -138,7 +138,7 @@ const ORDERS: &[&[u8]] = &[
 
 /// Commands by which the owner of a parent keeps its records of children. None takes a key away or
 /// brings one, and every first write of a child waits for them.
-const CHILD_RECORDS: &[&[u8]] = &[b"_CLAIM", b"_SETTLECHILD", b"_VACATE"];
+const CHILD_RECORDS: &[&[u8]] = &[b"_CLAIM", b"_ENDCHILD", b"_SETTLECHILD", b"_VACATE"];
 
 /// Whether other groups may rely on this entry, as on one by which a prefix is taken over: the old
 /// owner removes the keys afterwards. May be true for other entries as well.
