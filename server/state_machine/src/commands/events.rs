@@ -10,6 +10,9 @@ use bailiwick_frame::Args;
 use super::key_change::{ChangeKind, KeyChange, KeyChanges, class};
 use super::{Category, Command, is_option};
 
+/// Added to the class of an event that is reported after the `expire` of its change, as by MSETEX.
+pub(super) const AFTER_EXPIRY: u32 = 1 << 30;
+
 /// Sets the event names of a command, whose changes begin at number `from`. Existing names are
 /// kept.
 #[inline]
@@ -26,10 +29,15 @@ pub fn of(change: &KeyChange) -> impl Iterator<Item = (u32, &str)> {
         _ => (false, false),
     };
     let event = change.event.as_ref();
-    let event = event.map(|(class, name)| (*class, &**name));
+    let is_after_expiry = event.is_some_and(|(class, _)| class & AFTER_EXPIRY != 0);
+    let event = event.map(|(class, name)| (class & !AFTER_EXPIRY, &**name));
     let created = is_new.then_some((class::NEW, "new"));
     let expiry = expires.then_some((class::GENERIC, "expire"));
-    created.into_iter().chain(event).chain(expiry)
+    let ordered = match is_after_expiry {
+        true => [created, expiry, event],
+        false => [created, event, expiry],
+    };
+    ordered.into_iter().flatten()
 }
 
 fn name_all(command: &Command, args: Args<'_>, list: &mut Vec<KeyChange>, from: usize) {
@@ -249,11 +257,11 @@ mod tests {
     fn events(fixture: &Fixture) -> String {
         let key_changes = fixture.counters.key_changes.take();
         let told = key_changes.iter().flat_map(|change| {
-            of(change).map(|(_, name)| format!("{name}:{}", change.key.escape_ascii()))
+            of(change)
+                .filter(|(class, _)| *class != 0)
+                .map(|(_, name)| format!("{name}:{}", change.key.escape_ascii()))
         });
-        told.filter(|event| event != ":")
-            .collect::<Vec<_>>()
-            .join(" ")
+        told.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
@@ -292,10 +300,36 @@ mod tests {
             ),
             ("RPUSH left x", "new:left rpush:left"),
             ("LMPOP 1 left RIGHT", "rpop:left del:left"),
+            (
+                "MSETEX 2 a 1 m 2 EX 10",
+                "new:a expire:a set:a overwritten:m expire:m set:m",
+            ),
+            ("MSETEX 1 a 1 KEEPTTL", "overwritten:a set:a"),
+            ("PFADD p x", "new:p pfadd:p"),
+            ("PFCOUNT p", ""),
+            ("PFCOUNT nope", "keymiss:nope"),
+            ("PFCOUNT p nope", "keymiss:nope"),
+            ("PFMERGE q p", "keymiss:q new:q pfadd:q"),
+            ("PFDEBUG TODENSE p", ""),
         ] {
             run(&mut fixture, line);
             assert_eq!(events(&fixture), expected, "{line}");
         }
+    }
+
+    /// Feeds and prepared transactions store events, so all members must record the same.
+    #[test]
+    fn entries_of_level_7_keep_their_events() {
+        let mut fixture = Fixture {
+            level: bailiwick_replication::Level::V7,
+            ..Fixture::default()
+        };
+        run(&mut fixture, "PFADD p x");
+        fixture.counters.key_changes.switch_on();
+        for line in ["PFCOUNT p", "PFCOUNT nope", "MSETEX 1 a 1 EX 10"] {
+            run(&mut fixture, line);
+        }
+        assert_eq!(events(&fixture), "pfcount:p new:a set:a expire:a");
     }
 
     #[test]

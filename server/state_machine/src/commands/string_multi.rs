@@ -2,8 +2,11 @@
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Expiry, NewValue};
+use bailiwick_replication::Level;
 
+use super::events::AFTER_EXPIRY;
 use super::flags::{DENYOOM, FAST, LEVEL_6, READONLY, WRITE};
+use super::key_change::class;
 use super::parse::int32;
 use super::set_options::{Condition, SetOptions, Setter};
 use super::string::write_value;
@@ -134,6 +137,10 @@ fn msetex(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     if is_allowed {
         for at in keys {
             ctx.set(args.arg(at), NewValue::from_arg(args, at + 1), expiry);
+            if ctx.level >= Level::V8 {
+                let event = (class::STRING | AFTER_EXPIRY, "set");
+                ctx.counters.key_changes.name_last(args.arg(at), event);
+            }
         }
     }
     out.integer(is_allowed.into());

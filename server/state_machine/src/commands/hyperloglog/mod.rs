@@ -11,6 +11,7 @@ mod sketch;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::Threshold;
+use bailiwick_replication::Level;
 use registers::Corrupted;
 use sketch::Values;
 
@@ -19,6 +20,7 @@ use super::{
     StringRef, WriteContext,
 };
 use crate::commands::flags::{DENYOOM, FAST, READONLY, WRITE};
+use crate::commands::key_change::ChangeKind;
 use crate::commands::key_uses;
 
 /// Number of registers of a sketch.
@@ -124,6 +126,23 @@ fn find<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<&'c [u8]>, C
     }
 }
 
+/// Like [`find`], but publishes an event if the key is absent.
+fn read<'c>(ctx: &'c WriteContext<'_>, key: &[u8]) -> Result<Option<&'c [u8]>, CommandError> {
+    let found = find(ctx, key)?;
+    if found.is_none() && ctx.level >= Level::V8 {
+        ctx.note(ctx.database, key, ChangeKind::Missed);
+    }
+    Ok(found)
+}
+
+/// Publishes no event for the change just made, which has left the registers as they were. As in
+/// Redis, WATCH and client tracking still notice it.
+fn suppress_event(ctx: &WriteContext<'_>, key: &[u8]) {
+    if ctx.level >= Level::V8 {
+        ctx.counters.key_changes.name_last(key, (0, ""));
+    }
+}
+
 fn pfadd(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let key = args.arg(1);
     let elements = args.from(2);
@@ -165,7 +184,7 @@ fn pfcount(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         return Ok(());
     }
     let key = args.arg(1);
-    let (cached, count) = match find(ctx, key)? {
+    let (cached, count) = match read(ctx, key)? {
         None => (true, 0),
         Some(bytes) => match sketch::cached(bytes) {
             Some(count) => (true, count),
@@ -174,6 +193,7 @@ fn pfcount(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     };
     if !cached {
         ctx.edit_string(key, |bytes| (sketch::set_cached(bytes, count), true))?;
+        suppress_event(ctx, key);
     }
     out.integer(count as i64);
     Ok(())
@@ -183,7 +203,7 @@ fn pfcount(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 fn merge(ctx: &WriteContext<'_>, keys: Args<'_>) -> Result<(Box<Values>, bool), CommandError> {
     let (mut values, mut is_dense) = (Box::new([0; REGISTERS]), false);
     for key in keys.iter() {
-        if let Some(bytes) = find(ctx, key)? {
+        if let Some(bytes) = read(ctx, key)? {
             is_dense |= sketch::is_dense(bytes);
             sketch::merge_into(&mut values, bytes)?;
         }
@@ -260,6 +280,7 @@ fn pfdebug(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
 
 fn make_dense(ctx: &mut WriteContext<'_>, key: &[u8]) -> Outcome {
     ctx.edit_string(key, |bytes| (sketch::make_dense(bytes), true))??;
+    suppress_event(ctx, key);
     Ok(())
 }
 
