@@ -80,6 +80,10 @@ pub trait ColdStore: Send + Sync {
     /// It is damaged, or the disk fails.
     fn load(&self, stub: &Entry, value: Locator) -> Result<Entry, Unreadable>;
 
+    /// Whether each cold key keeps its own access clock. Checkpoints below level 8 have only one for
+    /// each segment.
+    fn keeps_access_clocks(&self) -> bool;
+
     /// Notes a change in the memory of stubs, which no table counts.
     fn count_memory(&self, bytes: isize);
 

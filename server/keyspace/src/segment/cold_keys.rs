@@ -14,7 +14,7 @@ use crate::{Entry, KeyHash, NewValue, Object, Stamp};
 pub struct ColdKeys {
     store: Arc<dyn ColdStore>,
     records: ColdRecords,
-    /// The access clock of the key that came last. It stands for all.
+    /// The access clock to which the offsets of the records are added.
     access: u32,
     /// The stubs that lookups have made. Readers append to it, so it is a list.
     lent: LentList,
@@ -92,6 +92,12 @@ impl ColdKeys {
     #[must_use]
     pub fn shared_prefix(&self) -> &[u8] {
         self.records.shared()
+    }
+
+    /// Whether any key has an access clock of its own.
+    #[must_use]
+    pub fn has_access_clocks(&self) -> bool {
+        self.records.iter().any(|it| it.access_offset != 0)
     }
 
     /// Where their values are.
@@ -204,11 +210,35 @@ impl ColdKeys {
     /// Adds the key of an entry whose value is at `locator`.
     pub(super) fn insert(&mut self, entry: &Entry, locator: Locator) {
         self.store.retain(&mut [locator].into_iter());
-        self.access = entry.access();
+        if self.is_empty() || !self.store.keeps_access_clocks() {
+            self.access = entry.access();
+        }
+        self.insert_record(entry, locator);
+    }
+
+    /// Drops the stub that a lookup has made. Its record takes over the accesses that it has counted.
+    pub(super) fn drop_lent(&mut self, hash: KeyHash, key: &[u8]) {
+        if let Some(stub) = self.take_lent(hash, key)
+            && self.store.keeps_access_clocks()
+            && let Some((place, record)) = self.records.find(key)
+            && self.access_of(record) != stub.access()
+        {
+            let locator = record.locator;
+            self.records.remove(place);
+            self.insert_record(&stub, locator);
+        }
+    }
+
+    fn access_of(&self, record: ColdRecord<'_>) -> u32 {
+        self.access.wrapping_add_signed(record.access_offset)
+    }
+
+    fn insert_record(&mut self, entry: &Entry, locator: Locator) {
         self.records.insert(ColdRecord {
             key: [&[], entry.key()],
             version: entry.version(),
             expires_at_ms: entry.expires_at_ms(),
+            access_offset: entry.access().wrapping_sub(self.access).cast_signed(),
             locator,
         });
     }
@@ -223,7 +253,7 @@ impl ColdKeys {
         Some(stub)
     }
 
-    pub(super) fn take_lent(&mut self, hash: KeyHash, key: &[u8]) -> Option<Entry> {
+    fn take_lent(&mut self, hash: KeyHash, key: &[u8]) -> Option<Entry> {
         let mut list = &mut self.lent;
         while list
             .get()
@@ -287,7 +317,7 @@ impl ColdKeys {
         let value = Object::Cold(ColdValue::new(self.store.clone(), record.locator));
         let stamp = Stamp {
             version: record.version,
-            access: self.access,
+            access: self.access_of(record),
         };
         Entry::new(
             &record.whole_key(),

@@ -3,7 +3,7 @@
 //! ```text
 //! records = what all keys begin with | record*
 //! record  = rest of the key | flags u8 | fingerprint u8 | version u32 | id u32 | size u16 or u32
-//!         | [expiry i64]
+//!         | [expiry i64] | [access offset i8, i16 or i32]
 //! ```
 //!
 //! Strings follow their length in LEB128. A search reads the block from its start, which takes far
@@ -14,7 +14,12 @@ use std::ops::Range;
 use crate::codec::{Reader, put_bytes};
 use crate::cold::{Locator, TYPE_NAMES};
 
-const TYPE_MASK: u8 = 0x3f;
+const TYPE_MASK: u8 = 0x0f;
+const _: () = assert!(TYPE_NAMES.len() <= TYPE_MASK as usize + 1);
+/// The two bits of the flags from here on select one of [`OFFSET_WIDTHS`].
+const OFFSET_SHIFT: u8 = 4;
+/// The sizes of an access offset in bytes.
+const OFFSET_WIDTHS: [usize; 4] = [0, 1, 2, 4];
 const LARGE: u8 = 0x40;
 const EXPIRES: u8 = 0x80;
 
@@ -31,6 +36,8 @@ pub(super) struct ColdRecord<'a> {
     pub(super) key: [&'a [u8]; 2],
     pub(super) version: u32,
     pub(super) expires_at_ms: Option<i64>,
+    /// Its access clock minus that of the block. Keys go to disk at similar ages, so this is small.
+    pub(super) access_offset: i32,
     pub(super) locator: Locator,
 }
 
@@ -124,8 +131,14 @@ impl ColdRecords {
             let flags = tail.first()?;
             let has = |flag: u8| usize::from(flags & flag != 0);
             start += bytes.len() - tail.len() + 12 + 2 * has(LARGE) + 8 * has(EXPIRES);
+            start += offset_width(*flags);
         }
     }
+}
+
+#[inline(always)]
+fn offset_width(flags: u8) -> usize {
+    OFFSET_WIDTHS[usize::from(flags >> OFFSET_SHIFT) % OFFSET_WIDTHS.len()]
 }
 
 /// Splits off the string with which a record begins.
@@ -159,17 +172,23 @@ impl<'a> ColdRecord<'a> {
         } else {
             (0, 2)
         };
+        let offset_size: u8 = match self.access_offset {
+            0 => 0,
+            offset if i8::try_from(offset).is_ok() => 1,
+            offset if i16::try_from(offset).is_ok() => 2,
+            _ => 3,
+        };
+        let expires = self.expires_at_ms.map_or(0, |_| EXPIRES);
+        let flags = type_number | (offset_size << OFFSET_SHIFT) | large | expires;
         put_bytes(out, &self.whole_key()[shared_len..]);
-        out.extend([
-            type_number | large | self.expires_at_ms.map_or(0, |_| EXPIRES),
-            fingerprint,
-        ]);
+        out.extend([flags, fingerprint]);
         out.extend_from_slice(&self.version.to_le_bytes());
         out.extend_from_slice(&id.to_le_bytes());
         out.extend_from_slice(&bytes.to_le_bytes()[..width]);
         if let Some(at_ms) = self.expires_at_ms {
             out.extend_from_slice(&at_ms.to_le_bytes());
         }
+        out.extend_from_slice(&self.access_offset.to_le_bytes()[..offset_width(flags)]);
     }
 
     #[inline(always)]
@@ -186,6 +205,12 @@ impl<'a> ColdRecord<'a> {
             0 => None,
             _ => Some(i64::from_le_bytes(reader.array().ok()?)),
         };
+        let access_offset = match offset_width(flags) {
+            0 => 0,
+            1 => i8::from_le_bytes(reader.array().ok()?).into(),
+            2 => i16::from_le_bytes(reader.array().ok()?).into(),
+            _ => i32::from_le_bytes(reader.array().ok()?),
+        };
         let type_number =
             Some(flags & TYPE_MASK).filter(|it| usize::from(*it) < TYPE_NAMES.len())?;
         let locator = Locator {
@@ -198,6 +223,7 @@ impl<'a> ColdRecord<'a> {
             key,
             version,
             expires_at_ms,
+            access_offset,
             locator,
         })
     }

@@ -63,9 +63,7 @@ impl Segment {
 
     /// Drops the stub that a lookup has made.
     pub(crate) fn drop_lent(&mut self, hash: KeyHash, key: &[u8]) {
-        self.cold
-            .iter_mut()
-            .for_each(|it| drop(it.take_lent(hash, key)));
+        self.cold.iter_mut().for_each(|it| it.drop_lent(hash, key));
     }
 
     /// Leaves few more buckets than the resident entries need.

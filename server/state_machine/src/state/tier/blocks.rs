@@ -64,6 +64,9 @@ impl Tier {
     ) -> Option<()> {
         self.seed.store(keyspace.seed(), Relaxed);
         self.read_block(block, |database, depth, keys| {
+            if !self.keeps_access_clocks.load(Relaxed) && keys.has_access_clocks() {
+                self.keeps_access_clocks.store(true, Relaxed);
+            }
             keyspace.restore_cold(staged, database, depth, keys)
         })
     }

@@ -78,6 +78,8 @@ pub struct Tier {
     stub_bytes: Arc<AtomicI64>,
     /// Set when a stub is made or reads its value.
     has_new_stubs: AtomicBool,
+    /// Set once the group is known to have level 8.
+    keeps_access_clocks: AtomicBool,
     /// True if keys without a rule may go to disk, too.
     takes_all_keys: bool,
     /// The memory of a state that is being loaded, above which it spills.
@@ -109,6 +111,7 @@ impl Tier {
             seed: AtomicU64::new(0),
             stub_bytes,
             has_new_stubs: AtomicBool::new(false),
+            keeps_access_clocks: AtomicBool::new(false),
             takes_all_keys,
             loading_bytes: u64::MAX.into(),
         }))
@@ -248,6 +251,10 @@ impl ColdStore for Tier {
     fn load(&self, stub: &Entry, value: Locator) -> Result<Entry, Unreadable> {
         self.read(stub.key(), value)
             .or_else(|cause| self.repair(stub, value, cause))
+    }
+
+    fn keeps_access_clocks(&self) -> bool {
+        self.keeps_access_clocks.load(Relaxed)
     }
 
     fn count_memory(&self, bytes: isize) {

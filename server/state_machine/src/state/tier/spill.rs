@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bailiwick_keyspace::{
     AccessClock, AccessPolicy, ColdValue, Entry, Keyspace, Segment, SegmentCursor, TierMove,
 };
+use bailiwick_replication::Level;
 
 use super::Tier;
 use crate::state::State;
@@ -94,6 +95,7 @@ impl SpillWalk {
     /// Chooses the next moves.
     pub fn plan(&mut self, tier: &Arc<Tier>, state: &State, goal: SpillGoal<'_>) -> SpillStep {
         tier.seed.store(state.keyspace.seed(), Relaxed);
+        (tier.keeps_access_clocks).store(state.level >= Level::V8, Relaxed);
         let (mut step, mut candidates, mut looks) = (SpillStep::default(), Vec::new(), 0);
         let policies = state.authority.policies();
         let is_tiered = |key: &[u8]| policies.stores_on_disk(key).unwrap_or(tier.takes_all_keys);
@@ -238,7 +240,7 @@ impl State {
     pub fn may_spill(&self) -> bool {
         let has_keys = |it: &Tier| it.takes_all_keys || self.authority.policies().has_disk_rules();
         // An older build could not read the checkpoints.
-        self.tier.as_deref().is_some_and(has_keys) && self.level >= bailiwick_replication::Level::V7
+        self.tier.as_deref().is_some_and(has_keys) && self.level >= Level::V7
     }
 
     /// Keeps a state that serves nobody yet within [`Tier::limit_loading`], as far as it can.

@@ -295,3 +295,47 @@ fn commands_that_are_not_fetched_for_need_no_value_and_damage_is_named() {
         }
     }
 }
+
+#[test]
+fn cold_keys_keep_their_access_clocks_from_level_8() {
+    const ACCESSES: [u32; 6] = [70_000, 70_000, 69_990, 71_000, 3, u32::MAX];
+    let accesses = |state: &State| {
+        let access = |at: usize| {
+            state
+                .keyspace
+                .entry(0, at.to_string().as_bytes())
+                .unwrap()
+                .access()
+        };
+        Vec::from_iter((0..ACCESSES.len()).map(access))
+    };
+    for level in [Level::V7, Level::V8] {
+        let mut replica = TieredReplica::new();
+        for (at, access) in ACCESSES.into_iter().enumerate() {
+            replica.run(&format!("SET {at} value"));
+            let entry = replica.state.keyspace.entry(0, at.to_string().as_bytes());
+            entry.unwrap().set_access(access);
+        }
+        replica.state.level = level;
+        replica.spill_all();
+        if level == Level::V7 {
+            let found = accesses(&replica.state);
+            assert!(found.iter().all(|it| *it == found[0]), "{found:?}");
+            continue;
+        }
+        assert_eq!(accesses(&replica.state), ACCESSES);
+        replica
+            .state
+            .keyspace
+            .entry(0, b"0")
+            .unwrap()
+            .set_access(80_000);
+        replica.spill_all();
+        replica.save();
+        replica.crash();
+        assert_eq!(
+            accesses(&replica.state),
+            [&[80_000], &ACCESSES[1..]].concat()
+        );
+    }
+}
