@@ -155,6 +155,27 @@ fn the_checkers_find_bugs_of_transactions() {
 }
 
 #[test]
+fn power_cuts_leave_only_whole_transactions() {
+    let total = run(Scenario::PowerCuts(GROUPS), seeds(8, 5000));
+    let counts = [
+        total.power_cuts,
+        total.bank_transfers,
+        total.audits,
+        total.handoffs,
+    ];
+    assert!(!counts.contains(&0), "{total}");
+}
+
+#[test]
+fn the_checkers_find_steps_that_are_not_synced() {
+    find(
+        Scenario::PowerCuts(GROUPS),
+        &InjectedBug::OF_POWER_CUTS,
+        FOUND_WITHIN,
+    );
+}
+
+#[test]
 fn the_same_seed_of_several_groups_does_the_same_again() {
     for scenario in [Scenario::Groups(GROUPS), Scenario::Transactions(GROUPS)] {
         let runs = [(); 2].map(|()| run(scenario, 5..6).to_string());

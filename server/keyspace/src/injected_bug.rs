@@ -96,6 +96,12 @@ pub enum InjectedBug {
     FrozenWhileLocked,
     /// A coordinator aborts an attempt whose decider has not answered.
     AbortedWhenUncertain,
+    /// A participant's locks and writes are only synced as `fsync` says.
+    PrepareNotSynced,
+    /// The same for the decider's commit.
+    DecisionNotSynced,
+    /// The same for the entry in which a participant applies its verdict.
+    ReleaseNotSynced,
     /// A reader counts its age from the arrival of an update.
     AgeFromArrival,
     /// A reader takes its clock to be exact.

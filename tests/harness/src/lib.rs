@@ -31,4 +31,5 @@ pub mod server;
 pub mod slots;
 pub mod slow_disk;
 mod tap;
+pub mod unsynced_log;
 pub mod wrong_clock;

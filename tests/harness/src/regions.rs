@@ -7,6 +7,7 @@
 //!
 //! Failures: a state that is not reached within the deadline is an error with each node's report.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::thread;
 use std::time::Instant;
@@ -37,6 +38,8 @@ pub struct Layout {
     pub http: bool,
     /// Additional arguments for each node.
     pub arguments: Vec<String>,
+    /// The words to put before the programs of some nodes.
+    pub through: BTreeMap<u32, Vec<String>>,
 }
 
 impl Layout {
@@ -52,6 +55,7 @@ impl Layout {
             redirects: false,
             redirects_by_flag: false,
             http: false,
+            through: BTreeMap::new(),
             arguments: ["--threads", "1"].map(str::to_owned).to_vec(),
         }
     }
@@ -87,6 +91,7 @@ impl Layout {
         let mut options = Options::relayed(count);
         options.arguments.clone_from(&self.arguments);
         options.redirects = self.redirects;
+        options.through.clone_from(&self.through);
         options.http = self.http;
         options.redirects_by_flag = self.redirects_by_flag;
         for (at, region) in self.regions.iter().enumerate() {

@@ -44,6 +44,9 @@ struct Arguments {
     /// Let clients make transactions across groups: a bank, and lists; with three groups at least
     #[arg(long, conflicts_with_all = ["joined", "mixed_levels", "alone", "open", "planner", "spread"])]
     transactions: bool,
+    /// With --transactions: run without fsync always, and cut the power of random sets of nodes
+    #[arg(long, requires = "transactions", conflicts_with = "children")]
+    power_cuts: bool,
     /// Simulate a node without a cluster
     #[arg(long, conflicts_with_all = ["groups", "joined", "mixed_levels"])]
     alone: bool,
@@ -83,6 +86,9 @@ impl Arguments {
     fn scenario(&self) -> Scenario {
         match self {
             Self { alone: true, .. } => Scenario::Alone,
+            Self {
+                power_cuts: true, ..
+            } => Scenario::PowerCuts(self.groups.max(3)),
             Self { planner: true, .. } => Scenario::Planned(self.groups.max(2)),
             Self {
                 children: true,

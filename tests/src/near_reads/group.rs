@@ -146,7 +146,7 @@ impl ModelGroup {
         if state.applied == self.latest.applied {
             member.confirmed_ns = clock_ns;
         }
-        let is_barrier = |entry: &Vec<u8>| bailiwick_state_machine::state::may_bind_groups(entry);
+        let is_barrier = |entry: &Vec<u8>| bailiwick_state_machine::state::may_move_keys(entry);
         let unapplied = self.decided[state.applied.0 as usize..].iter();
         if unapplied
             .chain(self.in_flight.iter().map(|it| &it.1))

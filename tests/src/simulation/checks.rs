@@ -22,6 +22,9 @@ impl<C: Case> Simulation<C> {
     /// Checks a group replica after it has applied entries.
     pub(super) fn compare(&mut self, id: u64, group: GroupId) {
         self.check_state_level(id, group);
+        if self.plan.has_outages {
+            return self.compare_despite_outages(id, group);
+        }
         let node = self.nodes.get_mut(&id);
         let Some(replica) = node.and_then(|node| node.group_replica_mut(group)) else {
             return;

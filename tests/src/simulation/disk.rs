@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bailiwick_cluster::group::{CheckpointPiece, CheckpointStore, Fsync, Shared};
 use bailiwick_replication::LogIndex;
 use bailiwick_replication::consensus::{LogSource, LogWrite};
-use bailiwick_state_machine::state::{FrozenState, Origins, Restorer, State, is_seal};
+use bailiwick_state_machine::state::{Durability, FrozenState, Origins, Restorer, State};
 use bytes::Bytes;
 
 use super::injected_bug::InjectedBug;
@@ -66,7 +66,10 @@ impl Disk {
     pub(super) fn take(&self, write: &LogWrite, plan: &Plan) {
         let is_synced = plan.fsync == Fsync::Always
             || write.is_binding
-            || write.entries.iter().any(|entry| is_seal(entry));
+            || write
+                .entries
+                .iter()
+                .any(|entry| Durability::of(entry) != Durability::Configured);
         let mut files = self.files();
         if is_synced || (plan.fsync == Fsync::Interval && files.unsynced.len() > UNSYNCED) {
             files.unsynced.clear();

@@ -141,6 +141,13 @@ impl InjectedBug {
         ),
     ];
 
+    /// Bugs that power cuts during transactions show soon, with their names.
+    pub const OF_POWER_CUTS: [(&str, Self); 3] = [
+        ("prepare-not-synced", Self::Server(Rule::PrepareNotSynced)),
+        ("decision-not-synced", Self::Server(Rule::DecisionNotSynced)),
+        ("release-not-synced", Self::Server(Rule::ReleaseNotSynced)),
+    ];
+
     /// Bugs that a node alone shows soon, with their names.
     pub const OF_NODE_ALONE: [(&str, Self); 1] = [(
         "refused-entry-applied",
@@ -172,6 +179,7 @@ impl InjectedBug {
             .chain(Self::OF_SPREADING)
             .chain(Self::OF_CHILDREN)
             .chain(Self::OF_TRANSACTIONS)
+            .chain(Self::OF_POWER_CUTS)
             .chain(Self::OF_MIXED_LEVELS);
         let mut all = all.chain(Self::OF_SEVERAL_GROUPS).chain([Self::RARE]);
         all.find(|(known, _)| *known == name).map(|(_, bug)| bug)

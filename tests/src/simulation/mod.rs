@@ -42,6 +42,7 @@ mod network;
 mod node;
 mod one_group;
 mod orders;
+mod outages;
 mod plan;
 mod power;
 mod queues;
@@ -116,6 +117,8 @@ pub enum Scenario {
     Transactions(u32),
     /// The same with children in place of nested prefixes.
     ChildTransactions(u32),
+    /// Transactions, moves, ranges and children without `fsync always`, while machines lose power.
+    PowerCuts(u32),
 }
 
 /// Runs a seed, with or without a bug.
@@ -144,6 +147,9 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>) -> Result<Su
         }
         Scenario::ChildTransactions(groups) => Simulation::<Several>::run(seed, |rng| {
             several::plan::draw_transacting_children(rng, seed, groups)
+        }),
+        Scenario::PowerCuts(groups) => Simulation::<Several>::run(seed, |rng| {
+            several::plan::draw_power_cuts(rng, seed, groups, bug.is_some())
         }),
         Scenario::Spread(groups) => {
             Simulation::<Several>::run(seed, |rng| draw_spread(rng, groups))
@@ -194,6 +200,8 @@ struct Simulation<C: Case> {
     history: History,
     /// Digest of the state after each entry of a group, and the first node that had it.
     digests: HashMap<(GroupId, u64), (u64, u64)>,
+    /// The digests of a run with outages, in which an index may be used again.
+    outage_digests: BTreeMap<(GroupId, outages::EntryPosition), u64>,
     /// Hash of each entry of a group, and the first node that had it.
     entries: HashMap<(GroupId, u64), (u64, u64)>,
     /// The random number of the newest data directory.
@@ -241,6 +249,7 @@ impl<C: Case> Simulation<C> {
             orders: Vec::new(),
             history: History::default(),
             digests: HashMap::new(),
+            outage_digests: BTreeMap::new(),
             entries: HashMap::new(),
             last_disk: 1000,
             faults: true,
@@ -334,6 +343,7 @@ impl<C: Case> Simulation<C> {
             Event::Expire(node) => self.expire(node),
             Event::Heartbeats(node) => self.send_heartbeats(node),
             Event::Fault => self.cause_fault(),
+            Event::PowerCut if self.plan.has_outages => self.begin_outage(),
             Event::PowerCut => self.cut_power(),
             Event::Own(event) => C::happen(self, event),
         }

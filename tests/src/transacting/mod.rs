@@ -85,6 +85,7 @@ pub struct Workload {
     /// Relative frequencies of transfers, audits, jobs on lists or flushes, and jobs on flags.
     weights: [u32; 4],
     has_flushes: bool,
+    has_losses: bool,
     pub tally: Tally,
 }
 
@@ -98,6 +99,7 @@ impl Workload {
             flags: Flags::new(homes),
             weights: [16, 6, [24, 24, 200][rng.usize(..3)], 4].map(|most| rng.u32(1..=most)),
             has_flushes: false,
+            has_losses: false,
             tally: Tally::default(),
         }
     }
@@ -106,6 +108,15 @@ impl Workload {
     pub fn flush_instead_of_lists(&mut self) {
         self.has_flushes = true;
         self.weights[2] = self.weights[0].div_ceil(4);
+    }
+
+    /// Expects that acknowledged requests are lost, but only as a whole: the accounts still add up and
+    /// the flags stay equal. Lists are not used, since their check needs the complete history.
+    pub fn allow_losses(&mut self) {
+        self.has_losses = true;
+        if !self.has_flushes {
+            self.weights[2] = 0;
+        }
     }
 
     /// Begins a job of a client.
@@ -188,7 +199,8 @@ impl Workload {
             _ if !is_done => {}
             Purpose::Audit | Purpose::LastAudit => {
                 self.tally.audits += 1;
-                let is_last = matches!(purpose, Purpose::LastAudit) && !self.has_flushes;
+                let is_last =
+                    matches!(purpose, Purpose::LastAudit) && !self.has_flushes && !self.has_losses;
                 self.bank.check_audit(reply, is_last)?;
             }
             Purpose::Flags => self.flags.check(reply)?,

@@ -12,6 +12,7 @@ mod flush;
 mod observers;
 mod operating;
 mod order;
+mod power_cuts;
 mod staging;
 
 use bailiwick_harness::lines::Lines;

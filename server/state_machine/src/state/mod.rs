@@ -16,6 +16,7 @@ mod accounts;
 mod applier;
 mod checkpoint;
 mod digest;
+mod durability;
 mod entry;
 mod entry_name;
 mod examine;
@@ -45,11 +46,12 @@ pub use crate::record::MovedKey;
 pub use bailiwick_replication::consensus::Member;
 pub use checkpoint::{CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, Restorer};
 pub use digest::{ASK_FOR_DIGEST, DIGEST_EVERY, REMEMBERED_DIGESTS};
+pub use durability::Durability;
 pub use entry::{
     ENTRY_VERSION, EntryBytes, EntryHead, EntryWriter, MAX_PENDING_PROPOSALS, Origin,
     PROPOSAL_HEAD_BYTES, PROXIED, PipelineHead, ProposalHead, ProposalWriter, Proposals,
-    ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    may_move_keys, moment_of, proposals_of, split_proposals,
+    ProxiedStep, Watched, decode_head, decode_proposal_head, is_seal, may_move_keys, moment_of,
+    proposals_of, split_proposals,
 };
 pub(crate) use entry::{ItemReader, LoggedItem, LoggedStep};
 pub use entry_name::{EntryName, commands_of};
@@ -80,7 +82,7 @@ use digest::Digests;
 use execute::Suspension;
 
 /// Maximum number of logical databases that a log may begin with.
-pub const MAX_DATABASES: usize = 1024;
+pub const MAX_DATABASES: usize = Keyspace::MAX_DATABASES;
 
 /// The result of applying a group's log.
 ///

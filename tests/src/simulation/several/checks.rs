@@ -11,6 +11,7 @@ use super::{DecidedState, World};
 use crate::history::Operation;
 use crate::simulation::SECOND;
 use crate::simulation::end::RECOVERY_NS;
+use crate::simulation::outages::EntryPosition;
 use crate::simulation::replica::REQUEST_TIMEOUT_NS;
 
 /// Maximum time for directories to agree: two that found nothing new in each other do not talk for
@@ -24,9 +25,9 @@ impl World {
             return;
         };
         let state = replica.shared.state();
-        let applied = state.applied.0;
+        let (applied, position) = (state.applied.0, EntryPosition::of(&state));
         let known = self.case.truth.get(&group);
-        if known.is_some_and(|known| applied <= known.applied) {
+        if known.is_some_and(|known| position <= known.position) {
             return;
         }
         let is_changed =
@@ -42,14 +43,20 @@ impl World {
                 });
                 format!("group {group} at {applied}:{}", shown.collect::<String>())
             });
-            self.case
-                .truth
-                .insert(group, DecidedState { applied, authority });
+            self.case.truth.insert(
+                group,
+                DecidedState {
+                    applied,
+                    position,
+                    authority,
+                },
+            );
             self.check_servers(group);
         } else if let Some(known) = self.case.truth.get_mut(&group) {
             // The digest of an authority leaves these out.
             transactions.check_invariants();
-            (known.applied, known.authority.transactions) = (applied, transactions);
+            known.applied = applied;
+            (known.position, known.authority.transactions) = (position, transactions);
         }
         self.check_locks(group);
     }

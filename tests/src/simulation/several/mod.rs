@@ -61,6 +61,7 @@ use bailiwick_state_machine::authority::Authority;
 
 use super::case::Case;
 use super::network::Links;
+use super::outages::EntryPosition;
 use super::{MS, Simulation, agenda};
 use clients::Client;
 use cluster_node::Delivery;
@@ -117,6 +118,8 @@ pub(super) enum ClusterEvent {
 /// The decided state of a group, as far as any of its replicas has applied it.
 struct DecidedState {
     applied: u64,
+    /// Orders states even if a power cut has replaced entries.
+    position: EntryPosition,
     authority: Authority,
 }
 
@@ -218,7 +221,10 @@ impl Case for Several {
 
     fn check_applied(world: &mut World, node: u64, group: GroupId) {
         world.check_authority(node, group);
-        world.check_residency(node, group);
+        // That check identifies entries by their index.
+        if !world.plan.has_outages {
+            world.check_residency(node, group);
+        }
     }
 
     fn knows(world: &World, node: u64, other: u64) -> bool {

@@ -1,5 +1,6 @@
 //! The plans for clusters with several groups.
 
+use bailiwick_cluster::group::Fsync;
 use fastrand::Rng;
 
 use crate::simulation::plan::{Plan, Weights, draw_distance, draw_lull};
@@ -83,6 +84,41 @@ pub(in crate::simulation) fn draw_transacting_children(
         spreads: false,
         operate_ns: plan.operate_ns / 2,
         flushes: seed.is_multiple_of(2),
+        ..plan
+    }
+}
+
+/// Draws a plan with transactions in which power cuts lose writes. A [focused](focus) one has no
+/// other faults, and a node for each group.
+pub(in crate::simulation) fn draw_power_cuts(
+    rng: &mut Rng,
+    seed: u64,
+    groups: u32,
+    is_focused: bool,
+) -> Plan {
+    let mut plan = match seed % 3 {
+        _ if is_focused => Plan {
+            nodes: groups.into(),
+            groups: (1..=u64::from(groups)).map(|node| vec![node]).collect(),
+            // Under more load, the next transaction would soon sync what an earlier one has not.
+            transacting_clients: 2,
+            think_ns: 100 * MS,
+            mishap_one_in: 0,
+            ..focus(draw_transacting(rng, seed, groups), seed)
+        },
+        _ if seed % 4 == 1 => focus(draw_transacting(rng, seed, groups), seed),
+        0 => draw_transacting_children(rng, seed, groups),
+        _ => draw_transacting(rng, seed, groups),
+    };
+    // The checks order entries by their times.
+    plan.weights.clock_jump = 0;
+    // A member that has lost its directory and one that has lost power may be a majority.
+    plan.weights.wipe = 0;
+    Plan {
+        fsync: [Fsync::Interval, Fsync::Never][rng.usize(..2)],
+        has_outages: true,
+        power_cut_at: rng.u64(SECOND..3 * SECOND),
+        duration_ns: plan.duration_ns + 3 * SECOND,
         ..plan
     }
 }

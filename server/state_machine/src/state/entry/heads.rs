@@ -140,13 +140,6 @@ const ORDERS: &[&[u8]] = &[
 /// brings one, and every first write of a child waits for them.
 const CHILD_RECORDS: &[&[u8]] = &[b"_CLAIM", b"_ENDCHILD", b"_SETTLECHILD", b"_VACATE"];
 
-/// Whether other groups may rely on this entry, as on one by which a prefix is taken over: the old
-/// owner removes the keys afterwards. May be true for other entries as well.
-#[must_use]
-pub fn may_bind_groups(entry: &[u8]) -> bool {
-    names_in(entry).any(|it| begins_with_any(it, ORDERS) || begins_with_any(it, CHILD_RECORDS))
-}
-
 /// Whether this entry may change which keys the group has, or under which rules. May be true for
 /// other entries as well.
 #[must_use]

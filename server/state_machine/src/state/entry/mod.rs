@@ -69,8 +69,8 @@ mod tests;
 mod write;
 
 pub use heads::{
-    ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_bind_groups,
-    may_move_keys, moment_of, proposals_of, split_proposals,
+    ProposalHead, Proposals, decode_head, decode_proposal_head, is_seal, may_move_keys, moment_of,
+    proposals_of, split_proposals,
 };
 pub(crate) use read::{ItemReader, LoggedCall, LoggedItem, LoggedStep, LoggedTransaction};
 pub use write::{EntryWriter, ProposalWriter};

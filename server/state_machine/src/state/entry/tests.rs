@@ -206,7 +206,7 @@ fn an_entry_that_ends_a_configuration_is_told_by_its_first_item() {
 }
 
 #[test]
-fn an_entry_that_other_groups_rely_on_is_told_by_its_commands() {
+fn an_entry_that_moves_keys_is_recognized_by_its_commands() {
     let entry = |word: &str| {
         let mut entry = Vec::new();
         let mut writer = EntryWriter::new(&mut entry, head());
@@ -219,8 +219,8 @@ fn an_entry_that_other_groups_rely_on_is_told_by_its_commands() {
         proposal.finish();
         entry
     };
-    assert!(may_bind_groups(&entry("_COMMIT")));
-    assert!(!may_bind_groups(&entry("SET_")));
+    assert!(may_move_keys(&entry("_COMMIT")));
+    assert!(!may_move_keys(&entry("SET_")));
     for step in [
         "_SETTLE",
         "_ADOPT",
@@ -228,16 +228,10 @@ fn an_entry_that_other_groups_rely_on_is_told_by_its_commands() {
         "_RELEASECHILD",
         "_YIELDCHILD",
     ] {
-        assert!(
-            may_bind_groups(&entry(step)) && may_move_keys(&entry(step)),
-            "{step}"
-        );
+        assert!(may_move_keys(&entry(step)), "{step}");
     }
     for record in ["_CLAIM", "_VACATE", "_SETTLECHILD"] {
-        assert!(
-            may_bind_groups(&entry(record)) && !may_move_keys(&entry(record)),
-            "{record}"
-        );
+        assert!(!may_move_keys(&entry(record)), "{record}");
     }
 }
 

@@ -29,6 +29,8 @@ impl World {
         }
         self.demand("the keys cannot be read at the end", |_| has_read);
         self.catch_up();
+        self.run_until(RECOVERY_NS, Self::has_one_history);
+        self.demand("members end with different entries", Self::has_one_history);
     }
 
     fn wait_for_transactions(&mut self) {

@@ -63,6 +63,9 @@ impl World {
         if self.plan.flushes {
             workload.flush_instead_of_lists();
         }
+        if self.plan.has_outages {
+            workload.allow_losses();
+        }
         self.case.transacting.workload.replace(workload);
         for client in 0..self.plan.transacting_clients as usize {
             self.plan_transacting(200 * MS, TransactionEvent::Act(client));

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use bailiwick_replication::consensus::{Contradiction, LogWrite, Meta, Outgoing};
 use bailiwick_replication::link::{Frame, Links};
 use bailiwick_replication::{GroupId, LogIndex, NodeId, Wal, WalError};
-use bailiwick_state_machine::state::{is_seal, may_bind_groups};
+use bailiwick_state_machine::state::Durability;
 use parking_lot::MutexGuard;
 
 use super::inbox::{Event, Inbox};
@@ -53,6 +53,7 @@ pub(crate) struct Runtime {
     id: GroupId,
     pub(crate) member: Member,
     inbox: Arc<Inbox>,
+    host: Arc<Host>,
     links: Links,
     wal: Arc<Wal>,
     shared: Arc<Shared>,
@@ -98,6 +99,7 @@ impl Runtime {
             patience: periods.min(request_timeout / 2),
             member,
             inbox,
+            host: host.clone(),
             links: host.links.clone(),
             traces: WriteTraces::new(host.clone(), shared.clone()),
             wal,
@@ -388,16 +390,24 @@ impl Runtime {
         }
     }
 
+    /// Whether a write is synced. What other members or groups rely on is, whatever `fsync` says.
+    fn must_sync(&self, write: &LogWrite) -> bool {
+        self.shared.tuning.load().fsync == Fsync::Always
+            || write.is_binding
+            || write
+                .entries
+                .iter()
+                .any(|entry| match Durability::of(entry) {
+                    Durability::Configured => false,
+                    Durability::Ordered => self.host.cluster().nodes.len() > 1,
+                    Durability::Synced => true,
+                })
+    }
+
     /// Writes to the log, without the lock; false if there was no room.
     fn write(this: &mut MutexGuard<'_, Self>, shared: &Shared, wal: &Wal, write: LogWrite) -> bool {
         let bytes: usize = write.entries.iter().map(|entry| entry.len()).sum();
-        // Promises, members and the ownership of prefixes are synced even if other writes may be
-        // lost: other nodes rely on them.
-        let is_always = shared.tuning.load().fsync == Fsync::Always;
-        let mut entries = write.entries.iter();
-        let sync = is_always
-            || write.is_binding
-            || entries.any(|entry| is_seal(entry) || may_bind_groups(entry));
+        let sync = this.must_sync(&write);
         // Trimming frees space, and is written with or behind these entries.
         let frees_room = this.member.replica().trimmed() > this.trimmed;
         let uses_reserve = frees_room || this.member.may_use_reserve();

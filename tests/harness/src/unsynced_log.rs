@@ -1,0 +1,56 @@
+//! Removes the unsynced end of a node's log, as a power cut may. A preloaded library tracks it.
+
+use std::fs::{self, File};
+
+use anyhow::{Context, Result};
+use tempfile::TempDir;
+
+use crate::preload;
+
+/// The unsynced records of a node that is started [through](UnsyncedLog::through) it.
+pub struct UnsyncedLog {
+    library: TempDir,
+    notes: TempDir,
+}
+
+impl UnsyncedLog {
+    /// Builds the library below `parent`, where programs must be allowed to run.
+    ///
+    /// # Errors
+    /// There is no C compiler.
+    pub fn new(parent: &str) -> Result<Self> {
+        Ok(Self {
+            library: preload::build(parent, include_str!("unsynced_log.c"))?,
+            notes: TempDir::new_in(parent)?,
+        })
+    }
+
+    /// The words to put before a program's own.
+    #[must_use]
+    pub fn through(&self) -> Vec<String> {
+        let notes = format!("UNSYNCED_LOG={}", self.notes.path().display());
+        preload::through(&self.library, [notes])
+    }
+
+    /// Removes the last `percent` of the unsynced bytes of a node that has been killed.
+    ///
+    /// # Errors
+    /// A file cannot be read or shortened.
+    pub fn lose(&self, percent: usize) -> Result<()> {
+        for note in fs::read_dir(&self.notes)? {
+            let note = note?.path();
+            let target = fs::read_link(&note)?.display().to_string();
+            let (synced, path) = target.split_once(' ').context("a malformed note")?;
+            let synced: usize = synced.parse()?;
+            let last = fs::read(path)?.iter().rposition(|byte| *byte != 0);
+            let unsynced = last.map_or(0, |last| (last + 1).saturating_sub(synced));
+            let kept = synced + unsynced * (100 - percent) / 100;
+            File::options()
+                .write(true)
+                .open(path)?
+                .set_len(kept as u64)?;
+            fs::remove_file(note)?;
+        }
+        Ok(())
+    }
+}
