@@ -7,13 +7,14 @@
 //!   are removed, the remaining ones keep many pages. A *pass* walks over all groups twice: first it
 //!   counts the blocks of each page ([`Census`]), then it moves those of sparse pages.
 //! * While the process is *pressed*, that is well above `maxmemory`, it works harder, and snapshots
-//!   go without rests: they keep old values alive.
+//!   go without rests: they keep old values alive. Many connection threads also give up their caches.
 //!
 //! Not done here: moving the values of open prefixes.
 
 mod census;
 mod purges;
 mod remainder;
+pub(crate) mod thread_caches;
 
 use std::ffi::c_long;
 use std::io;
@@ -31,11 +32,16 @@ use crate::system;
 use census::Census;
 use purges::{ProcessLoad, Purges};
 use remainder::Remainder;
+use thread_caches::{CacheReleases, FEW_THREADS};
 
 /// Interval for returning free pages, and for looking at a node whose memory is not short.
 const CALM: Duration = Duration::from_secs(1);
 /// Interval for looking at a node that uses more than half of `maxmemory`.
 const WATCHFUL: Duration = Duration::from_millis(100);
+/// Interval for looking at a node with many threads while it grows, since all can allocate at once.
+const ALERT: Duration = Duration::from_millis(10);
+/// Many threads give up their caches from 1.3 times `maxmemory` and this many bytes.
+const CACHED_BYTES: u64 = 112 << 20;
 /// Waste below one part in this many of the data is tolerated.
 const TOLERATED: u64 = 10;
 /// The process is pressed from 1.3 times `maxmemory` and this many bytes.
@@ -102,6 +108,11 @@ struct Keeper {
     purged: Instant,
     purges: Purges,
     is_pressed: bool,
+    /// `None` if there are few connection threads.
+    cache_releases: Option<CacheReleases>,
+    resident_bytes: u64,
+    /// Last time at which the resident memory had grown.
+    grown: Instant,
     used_bytes: u64,
     /// Resident memory beyond the data and the empty process, after the last purge.
     waste_bytes: u64,
@@ -112,8 +123,12 @@ struct Keeper {
 
 impl Keeper {
     fn new(node: Arc<Node>) -> Self {
+        let has_many_threads = node.settings.load().worker_threads() > FEW_THREADS;
         Self {
             node,
+            cache_releases: has_many_threads.then(CacheReleases::new),
+            resident_bytes: 0,
+            grown: Instant::now(),
             looked: Instant::now(),
             purged: Instant::now(),
             purges: Purges::default(),
@@ -127,11 +142,21 @@ impl Keeper {
 
     fn run(mut self) {
         loop {
-            thread::sleep(if self.is_short() { WATCHFUL } else { CALM });
+            thread::sleep(self.interval());
             self.look();
             if self.is_due() {
                 self.pass();
             }
+        }
+    }
+
+    /// The time between two looks.
+    fn interval(&self) -> Duration {
+        let has_limit = self.node.settings.load().maxmemory_bytes > 0;
+        match self.cache_releases.is_some() && has_limit {
+            true if self.grown.elapsed() < WATCHFUL => ALERT,
+            false if !self.is_short() => CALM,
+            _ => WATCHFUL,
         }
     }
 
@@ -144,13 +169,23 @@ impl Keeper {
     /// Returns free pages if that is due, and measures the process.
     fn look(&mut self) {
         self.looked = Instant::now();
-        if self.is_pressed || self.purged.elapsed() >= CALM && !self.puts_off_purge() {
+        let since = self.purged.elapsed();
+        if self.is_pressed && since >= WATCHFUL || since >= CALM && !self.puts_off_purge() {
             self.purge();
         }
         let resident = system::resident_bytes();
         let limit = self.node.settings.load().maxmemory_bytes;
         self.is_pressed = limit > 0 && resident.saturating_sub(PRESSED_BYTES) / 13 * 10 > limit;
         Rests::suspend(self.is_pressed);
+        if std::mem::replace(&mut self.resident_bytes, resident) < resident {
+            self.grown = self.looked;
+        }
+        if let Some(releases) = self.cache_releases.as_mut().filter(|_| limit > 0) {
+            releases.note(
+                resident,
+                (limit / 10).saturating_mul(13).saturating_add(CACHED_BYTES),
+            );
+        }
     }
 
     fn puts_off_purge(&mut self) -> bool {
@@ -239,7 +274,7 @@ impl Keeper {
                 }
             };
             thread::sleep(rest);
-            if self.looked.elapsed() >= WATCHFUL {
+            if self.looked.elapsed() >= self.interval().min(WATCHFUL) {
                 self.look();
             }
         }

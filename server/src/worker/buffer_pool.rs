@@ -28,6 +28,11 @@ impl BufferPool {
         self.buffers.borrow_mut().pop().unwrap_or_default()
     }
 
+    /// Frees all buffers.
+    pub fn clear(&self) {
+        self.buffers.borrow_mut().clear();
+    }
+
     /// Keeps a buffer for reuse.
     #[inline]
     pub fn give(&self, mut buffer: Vec<u8>) {

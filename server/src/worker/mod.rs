@@ -32,6 +32,7 @@ use bailiwick_cluster::attention::Condition;
 use bailiwick_cluster::group::Group;
 use bailiwick_cluster::group::clock::boot_ns;
 use bailiwick_cluster::proposal::{Item, Mailbox, Proposal};
+use bailiwick_state_machine::commands::release_lua_states;
 use tokio::task::{JoinHandle, LocalSet};
 
 pub use abandoned_waiters::AbandonedWaiters;
@@ -44,6 +45,7 @@ pub use tls_stream::TlsStream;
 
 use crate::clients::{Client, ClientFlag};
 use crate::clock;
+use crate::memory::thread_caches;
 use crate::node::stats::WorkerStats;
 use crate::node::{Node, Shutdown};
 use crate::pubsub::limit_of;
@@ -109,6 +111,7 @@ pub fn run(
         tokio::task::spawn_local(run_committer(worker.clone()));
         tokio::task::spawn_local(socket_batch::run(worker.clone()));
         tokio::task::spawn_local(disconnect_idle(worker.clone()));
+        tokio::task::spawn_local(release_caches(worker.clone()));
         if is_first {
             tokio::task::spawn_local(remove_expired(worker.clone()));
             tokio::task::spawn_local(tend_replicas_and_saves(worker.clone()));
@@ -394,6 +397,15 @@ async fn review_shard_channels(worker: Rc<Worker>) {
         }
         known = foreign;
     }
+}
+
+async fn release_caches(worker: Rc<Worker>) {
+    thread_caches::release_on_request(|| {
+        worker.read_buffers.clear();
+        worker.reply_buffers.clear();
+        release_lua_states();
+    })
+    .await;
 }
 
 async fn disconnect_idle(worker: Rc<Worker>) {

@@ -95,6 +95,7 @@ pub use functions::{RunningFunction, dump_libraries, write_stats};
 pub use input::{QUICK_STEPS, ScriptInput, StepBudget};
 pub(crate) use observer::LOOK_STEPS;
 pub use observer::{ScriptObserver, ScriptView, testing_script_view};
+pub use run::release_lua_states;
 pub use store::Scripts;
 pub use texts::text_may_ask;
 pub use trial::{is_worth_trying, trial_of};

@@ -401,6 +401,11 @@ fn engine(is_own: bool, level: Level) -> Result<Box<Engine>, String> {
     }
 }
 
+/// Frees the Lua states of this thread, with their compiled scripts. They are created again as needed.
+pub fn release_lua_states() {
+    drop(ENGINES.take());
+}
+
 /// Keeps a state for the next script, if it is reusable.
 fn put_back(mut engine: Box<Engine>) {
     if engine.settle() {
