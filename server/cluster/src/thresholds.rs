@@ -12,6 +12,7 @@ use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, parse_thre
 
 use crate::group::ROOT_GROUP;
 use crate::node_core::NodeCore;
+use crate::routing::fan_out::UNEXPECTED_REPLY;
 use crate::routing::internal_request::{self, Failure, Reply};
 
 /// Sets thresholds in all groups. Blocks until all groups have them.
@@ -57,14 +58,15 @@ pub fn set(node: &NodeCore, pairs: &[(&'static str, i64)]) -> Result<(), Command
 /// Gives a new group the thresholds of the root group.
 ///
 /// # Errors
-/// The group does not take them.
+/// The root group does not report them, or the group does not take them.
 pub fn hand_down(node: &NodeCore, group: GroupId) -> Result<(), CommandError> {
-    // A root group that does not know the command has never had anything but the defaults.
-    let Ok(Reply::Bulk(Some(text))) = internal_request::run(node, ROOT_GROUP, &[b"_THRESHOLDS"])
-    else {
-        return Ok(());
+    let thresholds = match internal_request::run(node, ROOT_GROUP, &[b"_THRESHOLDS"]) {
+        Ok(Reply::Bulk(Some(text))) => parse_thresholds(&text).ok_or(UNEXPECTED_REPLY)?,
+        Ok(_) => return Err(UNEXPECTED_REPLY),
+        // A root group that does not know the command has never had anything but the defaults.
+        Err(failure) if failure.is_unsupported() => return Ok(()),
+        Err(failure) => return Err(refused(node, group, &failure)),
     };
-    let thresholds = parse_thresholds(&text).unwrap_or_default();
     if thresholds == Thresholds::DEFAULT {
         return Ok(());
     }

@@ -232,14 +232,18 @@ pub(super) fn kept_files(node: &Node) -> Option<String> {
     let settings = node.settings.load();
     let original = format!("{}.original", settings.dbfilename);
     let is_kept = |path: &PathBuf| match &*path.file_name().unwrap_or_default().to_string_lossy() {
-        "set-aside" => path.read_dir().is_ok_and(|mut it| it.next().is_some()),
+        "set-aside" => !path.read_dir().is_ok_and(|mut it| it.next().is_none()),
         "appendonlydir" | "appendonly.aof" => true,
         name if name == settings.dbfilename => {
             !settings.rdb || backup::is_foreign(path).unwrap_or(true)
         }
         name => name.starts_with(&original),
     };
-    let files = settings.data.read_dir().ok()?.flatten();
+    let files = match settings.data.read_dir() {
+        Ok(files) => files.flatten(),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return None,
+        Err(error) => return Some(format!("cannot list {}: {error}", settings.data.display())),
+    };
     let kept = files.map(|file| file.path()).filter(is_kept);
     let kept = Vec::from_iter(kept.map(|path| path.display().to_string()));
     (!kept.is_empty()).then(|| format!("only an operator removes {}", kept.join(", ")))

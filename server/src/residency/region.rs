@@ -13,8 +13,20 @@ const FILE: &str = "REGION";
 /// The node has left the regions of a rule, and may have keys of it.
 pub(crate) fn settle(node: &Node, data: &DataDir) -> Result<(), String> {
     let (path, region) = (data.path().join(FILE), node.core.region());
-    let noted = std::fs::read_to_string(&path).unwrap_or_default();
-    let (before, policies) = (noted.trim(), node.core.policies());
+    let policies = node.core.policies();
+    let has_rules = Within::all(&policies).next().is_some();
+    let noted = match std::fs::read(&path) {
+        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        Err(error) if has_rules && error.kind() != std::io::ErrorKind::NotFound => {
+            return Err(format!(
+                "cannot read {}: {error}; it is needed to check the rules WITHIN. Remove it if the \
+                 node is still in the same region",
+                path.display()
+            ));
+        }
+        Err(_) => String::new(),
+    };
+    let before = noted.trim();
     if before == region {
         return Ok(());
     }

@@ -59,6 +59,30 @@ fn the_keys_follow_the_number_of_shards_from_start_to_start() {
 }
 
 #[test]
+fn a_replaced_library_is_in_effect_at_once_while_slots_move() {
+    let server = Launch::unsynced()
+        .unwrap()
+        .args(["--shards", "2"])
+        .start()
+        .unwrap();
+    let (mut client, mut versions) = (server.connect().unwrap(), 1..);
+    wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
+    wait_until("the slots have reached the shards", || {
+        for version in versions.by_ref().take(5) {
+            let code = format!("#!lua name=app\nredis.register_function('version', function() return {version} end)");
+            let loaded = client.call(["FUNCTION", "LOAD", "REPLACE", &code]);
+            assert_eq!(loaded.unwrap(), Value::bytes("app"));
+            for key in ["a", "b", "c", "d"] {
+                let called = client.call(["FCALL", "version", "1", key]);
+                assert_eq!(called.unwrap(), Value::Integer(version), "{key}");
+            }
+        }
+        groups(&server).1 == ["shard-1", "shard-2"]
+    })
+    .unwrap();
+}
+
+#[test]
 fn shards_are_refused_where_they_cannot_work() {
     let holder = directory().unwrap();
     let refusal = |more: &[&str]| {

@@ -204,8 +204,12 @@ fn send_libraries_ahead(node: &NodeCore, group: &Group, prefix: &[u8]) {
     let is_frozen = owned.is_some_and(|it| it.is_frozen());
     let is_needed = state.scripts.library_count() > 0 && !is_frozen;
     drop(state);
-    if is_needed && !node.seems_lost(ROOT_GROUP) {
-        let _ = libraries::copy_to(node, [lane.to]);
+    if is_needed
+        && !node.seems_lost(ROOT_GROUP)
+        && let Err(failure) = libraries::copy_to(node, lane.to)
+    {
+        let group = node.group_name(lane.to);
+        tracing::warn!(group, %failure, "the destination of a move may lack functions until the root group sends them");
     }
 }
 

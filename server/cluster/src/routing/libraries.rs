@@ -2,18 +2,19 @@
 //!
 //! `FUNCTION LOAD` and its kind change the root group, which puts them in order. **Invariant: every
 //! other group that can be reached comes to have the same libraries.** Three parties see to that,
-//! all with [`copy_to`]: the client's node before it replies, a group before it hands over a prefix,
+//! all in the same way: the client's node before it replies, a group before it hands over a prefix,
 //! and the root group's leader for groups that are new or were away.
 //!
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 use bailiwick_replication::link::LinkState;
 use bailiwick_replication::{GroupId, Level, NodeId};
-use bailiwick_state_machine::commands::digest_of_dump;
+use bailiwick_state_machine::commands::{CommandError, Outcome, digest_of_dump};
 
 use super::internal_request::{self, Failure, Reply, SentRequest};
 use crate::group::ROOT_GROUP;
@@ -21,14 +22,59 @@ use crate::node_core::NodeCore;
 
 /// Maximum number of comparisons; more than two are needed only while libraries keep changing.
 const ROUNDS_MAX: usize = 8;
+/// Pause before a group with a frozen prefix is asked again, below level 8.
+const FROZEN_PAUSE: Duration = Duration::from_millis(1);
 
-/// Makes the libraries of these groups equal to the root group's, in all at once. Blocks.
+/// The groups whose libraries are not known to equal the root group's.
+#[derive(Default)]
+struct Unsupplied {
+    failed: Vec<(GroupId, Failure)>,
+    /// True if later changes kept arriving. The groups then have at least the earlier ones.
+    is_overtaken: bool,
+}
+
+/// Makes the libraries of a group equal to the root group's. Blocks.
 ///
 /// # Errors
-/// The first reason why that is not known of one of them. The others are served all the same.
-pub fn copy_to(node: &NodeCore, groups: impl IntoIterator<Item = GroupId>) -> Result<(), Failure> {
-    let mut groups: Vec<_> = groups.into_iter().filter(|it| *it != ROOT_GROUP).collect();
-    let mut outcome = Ok(());
+/// That is not known to be the case.
+pub fn copy_to(node: &NodeCore, group: GroupId) -> Result<(), Failure> {
+    let mut unsupplied = copy(node, vec![group])?;
+    match unsupplied.failed.pop() {
+        Some((_, failure)) => Err(failure),
+        None if unsupplied.is_overtaken => Err(Failure::Refused(
+            "TRYAGAIN the libraries keep changing".to_owned(),
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Brings a change that the root group has made to all groups that can be reached. Blocks.
+///
+/// # Errors
+/// One of these may still run the previous libraries.
+pub fn distribute(node: &NodeCore) -> Outcome {
+    let incomplete = |group, failure: Failure| {
+        CommandError::composed(format!(
+            "UNCERTAIN The change is stored and will reach all groups automatically, but some may \
+             still run the previous functions (group '{}': {failure})",
+            node.group_name(group)
+        ))
+    };
+    let groups = node
+        .known_groups()
+        .into_iter()
+        .filter(|it| !node.seems_lost(*it));
+    let unsupplied = copy(node, groups.collect()).map_err(|it| incomplete(ROOT_GROUP, it))?;
+    // A group may have been lost or dropped in the meantime.
+    let mut failed = unsupplied.failed.into_iter();
+    let reachable = failed.find(|(group, _)| node.round_trip(*group).is_some());
+    reachable.map_or(Ok(()), |(group, failure)| Err(incomplete(group, failure)))
+}
+
+/// Copies to all of these groups at once. An error is that of the root group.
+fn copy(node: &NodeCore, mut groups: Vec<GroupId>) -> Result<Unsupplied, Failure> {
+    groups.retain(|it| *it != ROOT_GROUP);
+    let mut unsupplied = Unsupplied::default();
     for _ in 0..ROUNDS_MAX {
         let asked: Vec<_> = groups
             .drain(..)
@@ -36,15 +82,15 @@ pub fn copy_to(node: &NodeCore, groups: impl IntoIterator<Item = GroupId>) -> Re
             .collect();
         let mut seen = Vec::new();
         for (group, sent) in asked {
-            match dump_in(sent) {
+            match wait_for_dump(node, group, sent) {
                 Ok(dump) => seen.push((group, digest_of_dump(&dump))),
-                Err(failure) => outcome = outcome.and(Err(failure)),
+                Err(failure) => unsupplied.failed.push((group, failure)),
             }
         }
         if seen.is_empty() {
-            return outcome;
+            break;
         }
-        let dump = dump_in(ask_for_dump(node, ROOT_GROUP))?;
+        let dump = wait_for_dump(node, ROOT_GROUP, ask_for_dump(node, ROOT_GROUP))?;
         let wanted = digest_of_dump(&dump);
         seen.retain(|(_, digest)| *digest != wanted);
         let sent = seen
@@ -59,25 +105,44 @@ pub fn copy_to(node: &NodeCore, groups: impl IntoIterator<Item = GroupId>) -> Re
                 });
             match answer {
                 Ok(_) => groups.push(group),
-                Err(failure) => outcome = outcome.and(Err(failure)),
+                Err(failure) => unsupplied.failed.push((group, failure)),
             }
         }
     }
-    Err(Failure::Refused(
-        "TRYAGAIN the libraries keep changing".to_owned(),
-    ))
+    unsupplied.is_overtaken = !groups.is_empty();
+    Ok(unsupplied)
 }
 
 fn ask_for_dump(node: &NodeCore, group: GroupId) -> SentRequest {
+    match node.lasting_level() >= Level::V8 {
+        true => internal_request::send(node, group, &[b"_LIBRARIES"]),
+        false => ask_like_a_client(node, group),
+    }
+}
+
+fn ask_like_a_client(node: &NodeCore, group: GroupId) -> SentRequest {
     internal_request::send(node, group, &[b"FUNCTION", b"DUMP"])
 }
 
-fn dump_in(sent: SentRequest) -> Result<Vec<u8>, Failure> {
-    match sent.wait()? {
-        Reply::Bulk(Some(dump)) => Ok(dump),
-        _ => Err(Failure::Refused(
-            "ERR unexpected reply from a group".to_owned(),
-        )),
+fn wait_for_dump(
+    node: &NodeCore,
+    group: GroupId,
+    mut sent: SentRequest,
+) -> Result<Vec<u8>, Failure> {
+    let timeout = node.host().map(|host| host.config().request_timeout);
+    let deadline = Instant::now() + timeout.unwrap_or_default();
+    loop {
+        let failure = match sent.wait() {
+            Ok(Reply::Bulk(Some(dump))) => return Ok(dump),
+            Ok(_) => Failure::Refused("ERR unexpected reply from a group".to_owned()),
+            Err(failure) => failure,
+        };
+        let may_pass = matches!(failure, Failure::NotServed(_)) || failure.is_unsupported();
+        if !may_pass || Instant::now() >= deadline {
+            return Err(failure);
+        }
+        thread::sleep(FROZEN_PAUSE);
+        sent = ask_like_a_client(node, group);
     }
 }
 

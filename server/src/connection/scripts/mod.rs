@@ -62,16 +62,15 @@ impl FanOutRequest {
         out: &mut Encoder<'_>,
     ) -> Outcome {
         let core = &self.worker.node.core;
-        let mut groups = core.known_groups();
         if command.parent == "function" {
             let reply = self.ask(ROOT_GROUP, &RequestBuf::of(args.iter())).await?;
-            groups.retain(|group| !core.seems_lost(*group));
             let core = core.clone();
-            // The change holds. The root group's leader looks after groups that fail here.
-            let _ = tokio::task::spawn_blocking(move || libraries::copy_to(&core, groups)).await;
+            let copied = tokio::task::spawn_blocking(move || libraries::distribute(&core)).await;
+            copied.map_err(|_| CommandError::UNCERTAIN)??;
             out.raw(&reply);
             return Ok(());
         }
+        let mut groups = core.known_groups();
         let round = Round::begin(core, &groups, &Vec::from_iter(args.iter()));
         let replies = if command.name == "flush" {
             groups.retain(|group| !core.seems_lost(*group));
@@ -122,7 +121,7 @@ impl FanOutRequest {
                 }
             }
         }
-        match replies.is_empty() {
+        match replies.is_empty() || patience.is_none() && !awaited.is_empty() {
             true => Err(failure.unwrap_or(CommandError::UNCERTAIN)),
             false => Ok(replies),
         }

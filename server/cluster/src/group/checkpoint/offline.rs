@@ -161,7 +161,9 @@ impl StoppedNode {
 
     /// The newest first. The errors of others are added to `refused`.
     fn starting_points(&self, group: GroupId, refused: &mut String) -> Vec<StartingPoint> {
-        let listed = checkpoint::list(&self.data.group_checkpoint_path(group)).unwrap_or_default();
+        let listed = checkpoint::list(&self.data.group_checkpoint_path(group))
+            .inspect_err(|error| *refused += &format!("; {error}"))
+            .unwrap_or_default();
         let newest = listed.first().map_or(LogIndex(0), |it| it.index);
         let (trimmed, mut points) = (self.bounds(group).map_or(newest, |it| it.0), Vec::new());
         // A node that has never been a member writes an empty checkpoint, with the time of its clock.

@@ -21,6 +21,17 @@ pub(in crate::commands) static COMMANDS: &[Command] = &[
         handler: Handler::Read(script_text),
         ..DEFAULT
     },
+    // -> the reply of FUNCTION DUMP, which itself is not served while a prefix is frozen.
+    Command {
+        name: "_libraries",
+        arity: 1,
+        flags: INTERNAL | READONLY | Flag::Level8 as u32,
+        handler: Handler::Read(|ctx, _, out| {
+            out.bulk(&dump_libraries(ctx.scripts));
+            Ok(())
+        }),
+        ..DEFAULT
+    },
     // digest dump FLUSH -> OK, as for FUNCTION RESTORE; 0 if the present dump has another digest.
     Command {
         name: "_setlibraries",
