@@ -8,6 +8,7 @@
 //! **Invariant: shutdown takes a bounded time, whatever other nodes do.** Each step either waits
 //! only for this node's disk or has a timeout.
 
+mod databases;
 mod entering;
 mod gate;
 mod membership;
@@ -361,6 +362,7 @@ fn start_alone(
     node.core.group_replicas.add(group, open.clone());
     node.load_own_policies();
     upgrade::watch_alone(&node.core);
+    databases::raise_alone(node);
     if let Some(takeover) = takeover {
         // Values get the encodings that the settings ask for.
         thresholds::propose_given(node);
@@ -492,11 +494,13 @@ fn opener(node: &Arc<Node>, parts: usize) -> impl Fn() + Clone + Send + 'static 
             return;
         }
         thresholds::propose_given(&node);
-        let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());
-        let states = groups.iter().filter_map(|group| group.glance());
-        let keys: usize = states.map(|state| state.keyspace.len()).sum();
-        node.open();
-        tracing::info!(keys, "ready for commands");
+        databases::apply_then(&node, |node| {
+            let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());
+            let states = groups.iter().filter_map(|group| group.glance());
+            let keys: usize = states.map(|state| state.keyspace.len()).sum();
+            node.open();
+            tracing::info!(keys, "ready for commands");
+        });
     }
 }
 

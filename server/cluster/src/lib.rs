@@ -21,6 +21,7 @@ pub mod attention;
 pub mod client_memory;
 pub mod cluster_file;
 pub mod cluster_node;
+pub mod databases;
 pub mod directory;
 pub mod group;
 pub mod group_replicas;

@@ -55,13 +55,14 @@ impl Keyspace {
     /// yet.
     #[must_use]
     pub fn len_of(&self, database: usize) -> usize {
-        self.totals[database].len
+        // A replica that is behind may be asked about a database that it has yet to add.
+        self.totals.get(database).map_or(0, |it| it.len)
     }
 
     /// Returns the number of keys in a database that have an expiry.
     #[must_use]
     pub fn expiring_len_of(&self, database: usize) -> usize {
-        self.totals[database].expiring
+        self.totals.get(database).map_or(0, |it| it.expiring)
     }
 
     /// Returns the number of hashes in a database that have a field with an expiry.

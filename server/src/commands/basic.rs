@@ -185,17 +185,16 @@ fn authenticate(
 pub(super) fn select(context: &mut NodeContext<'_>) -> NodeOutcome {
     let number = int32(context.args.arg(1))?;
     let database = usize::try_from(number).map_err(|_| CommandError::DatabaseOutOfRange)?;
-    // The number of databases was fixed when the log began, whatever the settings say since. Until
-    // the log is loaded, only the first is certain.
+    // Until the log is loaded, only the first database is certain.
     let group = context.node.core.group();
     let databases = match group {
         None => 0,
         Some(group) => group.databases().ok_or_else(|| group.busy_error())?,
     };
-    // A node outside the root group never gets that log.
-    let databases = match databases {
-        0 => context.node.core.published_databases(),
-        known => known,
+    // The node may have no log, and another node may have raised the number.
+    let databases = match database < databases {
+        true => databases,
+        false => databases.max(context.node.core.published_databases()),
     };
     if database >= databases.max(1) {
         return Err(match databases {

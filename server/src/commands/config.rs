@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::cluster_file::Secret;
+use bailiwick_cluster::databases;
 use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
@@ -17,6 +18,8 @@ const SECRET_FILE: &str = "cluster-secret-file";
 pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, patterns) = (context.node, context.args.from(2));
     thresholds::refresh(node);
+    node.settings
+        .note_databases(databases::in_force(&node.core));
     node.settings
         .write_get(patterns, &mut context.encoder(), glob_matches);
     Ok(Flow::Continue)

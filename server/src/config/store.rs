@@ -5,7 +5,7 @@ mod cluster_values;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use bailiwick_cluster::cluster_file::{Address, Cluster};
@@ -32,6 +32,8 @@ pub use cluster_values::{ClusterValues, Deviations};
 pub struct Store {
     current: ArcSwap<Settings>,
     version: AtomicU64,
+    /// The number of databases in force; 0 if unknown. The settings keep the one that was asked for.
+    databases: AtomicUsize,
     /// Held during a change or a rewrite.
     writer: Mutex<()>,
     file: Option<PathBuf>,
@@ -73,6 +75,7 @@ impl Store {
             }),
             current: ArcSwap::from_pointee(settings),
             version: AtomicU64::new(0),
+            databases: AtomicUsize::new(0),
             writer: Mutex::new(()),
             layer: Mutex::default(),
             file,
@@ -181,6 +184,9 @@ impl Store {
         matches: impl Fn(&[u8], &[u8]) -> bool,
     ) {
         let mut settings = in_force(&self.load());
+        if let databases @ 1.. = self.databases.load(Ordering::Relaxed) {
+            settings.databases = databases;
+        }
         let mut found: Vec<(Vec<u8>, &'static str, &'static Parameter)> = Vec::new();
         let mut add = |shown: &[u8], name: &'static str, row: &'static Parameter| {
             if found.iter().all(|(_, known, _)| *known != name) {
@@ -325,6 +331,18 @@ impl Store {
         let mut settings = Settings::clone(&self.load());
         settings.follow.master = master;
         self.current.store(Arc::new(settings));
+    }
+
+    /// Notes the number of databases that is in force, so that it is shown.
+    pub fn note_databases(&self, databases: usize) {
+        self.databases.fetch_max(databases, Ordering::Relaxed);
+    }
+
+    /// Whether a parameter was given as a flag, or differs from its default.
+    #[must_use]
+    pub fn is_chosen(&self, name: &'static str) -> bool {
+        self.origin.lock().flags.contains(&name)
+            || find(name).is_some_and(|(row, _)| row.value(&self.load()) != row.default)
     }
 
     /// Notes the thresholds that are in force, so that they are shown and rewritten.

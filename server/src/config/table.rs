@@ -132,7 +132,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
                 },
             };
         databases "databases": range(1, 1024), "16", AtStart,
-            "Logical databases that SELECT can choose from";
+            "Logical databases that SELECT can choose from; the number can be raised, but not lowered";
         checkpoint_log_size_bytes "checkpoint-log-size": SIZE, "0", AtRunTime,
             "Log written since the last checkpoint before the next one is begun; 0 is four times \
              the last checkpoint, and at least 256mb"

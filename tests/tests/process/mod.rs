@@ -1,5 +1,6 @@
 //! The process from an operator's point of view: signals, its log, and the output for monitoring.
 
+mod databases;
 mod memory;
 mod redis_conf;
 mod shards;

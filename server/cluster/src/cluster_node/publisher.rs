@@ -335,7 +335,7 @@ impl RecordPublisher {
         self.directory.with_store(|store| {
             let is_new = |record: &Record| {
                 let known = store.record(&record.topic(self.me));
-                known.is_none_or(|known| known.record().sequence() < record.sequence())
+                known.is_none_or(|known| record.supersedes(known.record()))
             };
             groups
                 .chain(prefixes)

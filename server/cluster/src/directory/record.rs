@@ -190,6 +190,21 @@ impl Record {
         }
     }
 
+    /// Whether this replaces another record with the same topic. A group's record also changes,
+    /// without a new sequence, when the number of databases is raised.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Group(own), Self::Group(other)) if own.databases > other.databases => {
+                let raised = GroupRecord {
+                    databases: own.databases,
+                    ..other.clone()
+                };
+                own.configuration > other.configuration || *own == raised
+            }
+            _ => self.sequence() > other.sequence(),
+        }
+    }
+
     /// Whether all fields are within their bounds.
     pub fn is_valid(&self) -> bool {
         match self {

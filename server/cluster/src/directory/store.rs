@@ -225,7 +225,7 @@ impl Store {
             Record::Group(group) => {
                 self.groups.insert(group.id);
                 if group.id == ROOT_GROUP {
-                    self.keep_history(group.configuration, &record);
+                    self.keep_history(&record);
                 }
             }
             Record::Open(_) => {
@@ -402,6 +402,8 @@ impl Store {
                 let no_better = stored.entitled || record.author() == stored.record.author();
                 no_better.then_some(Verdict::Known)
             }
+            std::cmp::Ordering::Equal if here.supersedes(there) => None,
+            std::cmp::Ordering::Equal if there.supersedes(here) => Some(Verdict::Stale),
             std::cmp::Ordering::Equal => {
                 let wins = here.content_hash(record.author()) < stored.content_hash;
                 (!wins).then_some(Verdict::Refused(Refusal::Contradiction))
@@ -409,8 +411,9 @@ impl Store {
         }
     }
 
-    fn keep_history(&mut self, configuration: u64, record: &SignedRecord) {
-        let is_newer = |kept: &SignedRecord| kept.record().sequence() < configuration;
+    fn keep_history(&mut self, record: &SignedRecord) {
+        // A record with more databases may be signed by a member that only the previous one introduces.
+        let is_newer = |kept: &SignedRecord| record.record().supersedes(kept.record());
         if self.history.last().is_none_or(is_newer) {
             self.history.push(record.clone());
         } else if let Some(last) = self.history.last_mut() {

@@ -314,7 +314,7 @@ impl Source {
             .as_mut()
             .expect("it was made before the first chunk");
         match copy.next_piece(state) {
-            CopyPiece::Chunk(payload) => self.import(payload),
+            CopyPiece::Chunk(payload) => self.import(state, payload),
             CopyPiece::Settled if self.pending > 0 => {
                 self.is_drained = true;
                 Step::Await
@@ -350,7 +350,7 @@ impl Source {
             .group(self.own);
         let order = order
             .number(self.attempt)
-            .bytes(payload)
+            .bytes(state.label_chunk(&self.prefix, payload))
             .number(sent.count())
             .number(sent.digest());
         let order = order.number(state.keyspace.fence());
@@ -374,7 +374,7 @@ impl Source {
         }
         let copy = self.copy.as_mut().expect("it was made before the freeze");
         match copy.last_piece(state) {
-            CopyPiece::Chunk(payload) => self.import(payload),
+            CopyPiece::Chunk(payload) => self.import(state, payload),
             CopyPiece::Lost(why) => self.give_up(why),
             CopyPiece::Settled => {
                 self.is_drained = true;
@@ -406,7 +406,8 @@ impl Source {
         order.ask(self.target().to)
     }
 
-    fn import(&mut self, payload: Vec<u8>) -> Step {
+    fn import(&mut self, state: &State, payload: Vec<u8>) -> Step {
+        let payload = state.label_chunk(&self.prefix, payload);
         let chunk = self.chunk;
         self.chunk += 1;
         self.pending += 1;

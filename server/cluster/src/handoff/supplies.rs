@@ -1,4 +1,5 @@
-//! [`Supplies`]: the groups that the root group's leader has yet to give its function libraries.
+//! [`Supplies`]: the groups that the root group's leader has yet to give its function libraries and
+//! its number of databases.
 //!
 //! Nothing of this is in a log. A new leader compares once with every group.
 
@@ -9,6 +10,7 @@ use bailiwick_replication::{GroupId, Level};
 use parking_lot::Mutex;
 
 use super::End;
+use crate::databases;
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::routing::libraries;
@@ -19,8 +21,16 @@ const RECHECK: Duration = Duration::from_secs(60);
 /// Number of groups for which that time holds; it grows with more, since a comparison may wake a group.
 const RECHECKED_GROUPS: usize = 20;
 
-/// What a comparison holds for: a leadership, its libraries, and a configuration of the group.
-type SupplyVersion = (u64, u64, u32);
+/// What a comparison holds for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct SupplyVersion {
+    leadership: u64,
+    /// The digest of the libraries; `None` while a followed master sends them to all groups.
+    libraries: Option<u64>,
+    databases: usize,
+    /// The configuration of the supplied group.
+    configuration: u32,
+}
 
 /// The groups that were found to have the libraries, and when.
 #[derive(Default)]
@@ -37,9 +47,9 @@ impl Supplies {
             versions.get(group) == Some(version) && !(is_mesh && at.elapsed() > recheck)
         });
         versions.retain(|group, _| !supplied.contains_key(group));
-        // Earlier builds send each change to all groups themselves, and so does a followed master.
+        // Earlier builds send each change to all groups themselves.
         let has_earlier = || node.host().is_none() || node.lasting_level() < Level::V7;
-        if versions.is_empty() || has_earlier() || root.state().upstream.is_following() {
+        if versions.is_empty() || has_earlier() {
             return Vec::new();
         }
         versions.into_keys().collect()
@@ -51,7 +61,12 @@ impl Supplies {
         let Some(version) = root.and_then(|root| versions(&root).remove(&group)) else {
             return End::Done;
         };
-        if let Err(failure) = libraries::copy_to(node, [group]) {
+        if let Err(failure) = databases::align(node, group, version.databases) {
+            return End::Failed(failure.to_string());
+        }
+        if version.libraries.is_some()
+            && let Err(failure) = libraries::copy_to(node, group)
+        {
             if failure.code() == "ERR" {
                 let group = node.group_name(group);
                 tracing::warn!(group, %failure, "a group does not take the cluster's functions");
@@ -65,9 +80,16 @@ impl Supplies {
 
 fn versions(root: &Group) -> BTreeMap<GroupId, SupplyVersion> {
     let (leadership, state) = (root.standing().leadership().unwrap_or(0), root.state());
-    let digest = state.scripts.libraries_digest();
+    let libraries = (!state.upstream.is_following()).then(|| state.scripts.libraries_digest());
+    let databases = state.keyspace.databases();
+    let version = |configuration| SupplyVersion {
+        leadership,
+        libraries,
+        databases,
+        configuration,
+    };
     let others = state.authority.groups().filter(|(id, _)| *id != ROOT_GROUP);
     others
-        .map(|(id, record)| (id, (leadership, digest, record.configuration)))
+        .map(|(id, record)| (id, version(record.configuration)))
         .collect()
 }

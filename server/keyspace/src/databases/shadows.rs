@@ -6,7 +6,7 @@
 //!
 //! Nothing here can be undone, so scripts must not get here.
 
-use super::Keyspace;
+use super::{Keyspace, Totals};
 use crate::slot_range::prefix_of;
 use crate::{Expiry, Garbage, NewValue, Table, Visibility};
 
@@ -38,10 +38,47 @@ impl Overlap {
 }
 
 impl Keyspace {
+    /// Maximum number of databases, without their shadows.
+    pub const MAX_DATABASES: usize = 1024;
+
     /// Number of databases together with their shadows, which checkpoints and handoffs may name.
     #[must_use]
     pub fn databases_with_shadows(&self) -> usize {
         self.totals.len()
+    }
+
+    /// What precedes exported keys, so that only a keyspace with as many databases accepts them. Any
+    /// other would confuse shadow keys and visible ones.
+    #[must_use]
+    pub fn databases_label(&self) -> [u8; 3] {
+        /// No record or other item of a handoff begins with this byte.
+        const TAG: u8 = 0x50;
+        let [low, high] = (self.databases() as u16).to_le_bytes();
+        [TAG, low, high]
+    }
+
+    /// Raises the number of databases. The new ones are empty, and the shadows move behind them.
+    pub fn raise_databases(&mut self, databases: usize) {
+        let (before, seed) = (self.databases(), self.seed);
+        if databases <= before {
+            return;
+        }
+        let has_shadows = |slot: &usize| self.partitions[*slot].tables.len() > before;
+        let shifted = Vec::from_iter((0..self.partitions.len()).filter(has_shadows));
+        self.totals.resize(2 * databases, Totals::default());
+        for slot in shifted {
+            self.update(slot, |partition| {
+                // An export has sent the shadows under their previous numbers.
+                partition.note_all();
+                let added = (before..databases).map(|_| Table::new(seed));
+                partition.tables.splice(before..before, added);
+            });
+        }
+        if !self.swaps.is_empty() {
+            self.swaps.resize(databases, 0);
+        }
+        // A read replica learns the number when its copy begins.
+        self.taps.note_all();
     }
 
     /// Returns the number of the latest restore that has concerned the keys here.
@@ -185,6 +222,25 @@ mod tests {
         keyspace.check_invariants();
         assert!(keyspace.take_tapped(&tap, 9).unwrap().restart);
         assert_eq!(keyspace.remove_expired(9, 9, |_, _| {}), 1);
+    }
+
+    #[test]
+    fn shadow_keys_stay_hidden_when_databases_are_added() {
+        let mut keyspace = Keyspace::new(2, 7);
+        stage(&mut keyspace, "a", Expiry::At(5));
+        keyspace.count_swap(0, 1);
+        assert_eq!(keyspace.len_of(9), 0);
+        keyspace.raise_databases(10);
+        keyspace.raise_databases(3);
+        keyspace.check_invariants();
+        assert_eq!(
+            (keyspace.databases(), keyspace.len(), keyspace.shadow_len()),
+            (10, 0, 1)
+        );
+        assert!(Keyspace::new(10, 7).restore_swaps(&keyspace.encode_swaps()));
+
+        keyspace.promote_shadows(b"");
+        assert_eq!((keyspace.len_of(1), keyspace.len()), (1, 1));
     }
 
     #[test]

@@ -217,9 +217,7 @@ fn ids<'a>(args: Args<'_>) -> Result<(ClientCondition<'a>, usize), CommandError>
 
 /// Returns the number of databases. A node outside the root group has it from the directory.
 fn databases(context: &NodeContext<'_>) -> usize {
-    let core = &context.node.core;
-    let own = core.group().and_then(|group| group.databases());
-    own.unwrap_or(0).max(core.published_databases()).max(1)
+    bailiwick_cluster::databases::in_force(&context.node.core).max(1)
 }
 
 fn seconds(value: &[u8], name: &str) -> Result<i64, CommandError> {

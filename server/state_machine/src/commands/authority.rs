@@ -288,6 +288,9 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         let access = ctx.clock.fresh();
         let is_lost = chunk == 0 && injected_bug::is_on(InjectedBug::DigestNotCompared);
         let payload = if is_lost { b"" } else { args.arg(5) };
+        // A label with another number stays, which makes the chunk malformed.
+        let rest = payload.strip_prefix(&ctx.keyspace.databases_label());
+        let payload = rest.filter(|_| ctx.level >= Level::V8).unwrap_or(payload);
         // Members whose build does not support thresholds only accept values within the defaults.
         let layout = match ctx.level {
             Level::V5 => Layout::new(ctx.keyspace.seed()),

@@ -1,17 +1,18 @@
-//! Commands on whole databases: clearing and swapping them.
+//! Commands on whole databases: clearing, swapping and adding them.
 //!
 //! Clearing a database takes the same time whatever it contains: the keyspace sets the old table
 //! aside, to be dropped on another thread. So ASYNC and SYNC have the same effect.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::Keyspace;
 use bailiwick_replication::Level;
 
-use super::flags::{FAST, WRITE};
+use super::flags::{FAST, INTERNAL, LEVEL_8, READONLY, WRITE};
 use super::key_change::ChangeKind;
 use super::parse;
 use super::{
-    Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Outcome, WriteContext,
-    is_option,
+    Category, Command, CommandError, DEFAULT, FanOut, Group, Handler, Outcome, ReadContext,
+    WriteContext, is_option,
 };
 use crate::transactions::DatabaseChange;
 
@@ -56,7 +57,37 @@ pub(super) static COMMANDS: &[Command] = &[
         handler: Handler::Write(swapdb),
         ..DEFAULT
     },
+    // -> the number of databases.
+    Command {
+        name: "_databases",
+        arity: 1,
+        flags: INTERNAL | READONLY | LEVEL_8,
+        handler: Handler::Read(count),
+        ..DEFAULT
+    },
+    // number -> OK. The group then has at least so many.
+    Command {
+        name: "_raisedatabases",
+        arity: 2,
+        flags: INTERNAL | WRITE | LEVEL_8,
+        handler: Handler::Write(raise),
+        ..DEFAULT
+    },
 ];
+
+fn count(ctx: &ReadContext<'_>, _: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    out.integer(ctx.keyspace.databases() as i64);
+    Ok(())
+}
+
+fn raise(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    let databases = parse::database(args.arg(1), Keyspace::MAX_DATABASES + 1)?;
+    ctx.keyspace.raise_databases(databases);
+    // The root group publishes the number in the directory.
+    ctx.authority.note_change();
+    out.ok();
+    Ok(())
+}
 
 fn run(ctx: &mut WriteContext<'_>, change: DatabaseChange, out: &mut Encoder<'_>) {
     apply(ctx, change);

@@ -8,7 +8,7 @@ use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_replication::Level;
 
 use super::entry::{ItemReader, LoggedItem};
-use super::is_removal;
+use super::{MAX_DATABASES, is_removal};
 use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag};
 
 /// Checks that a group with this number of databases, whose next entry has this level, can run this
@@ -17,8 +17,16 @@ use crate::commands::{self, CommandRef, FINISH_UPGRADE, Flag};
 /// # Errors
 /// Fails if it cannot. The text is an error for the clients.
 pub fn examine_proposal(proposal: &[u8], databases: usize, level: Level) -> Result<(), String> {
-    examine(proposal, databases, level, |_| {})
+    examine(proposal, usable_databases(databases, level), level, |_| {})
         .map_err(|fault| format!("ERR the leader of the group cannot run this: {fault}"))
+}
+
+/// The number of databases that an entry may name. From level 8, the group adds those that it lacks.
+pub(super) fn usable_databases(present: usize, level: Level) -> usize {
+    match level >= Level::V8 && present > 0 {
+        true => MAX_DATABASES,
+        false => present,
+    }
 }
 
 /// Whether this encoded proposal has no items that only nodes issue by themselves. False if it is
@@ -150,7 +158,8 @@ mod tests {
         };
         refused(proxied("FROBNICATE key", 0), "unknown command 'FROBNICATE'");
         refused(proxied("SET key", 0), "wrong number of arguments");
-        refused(proxied("SET key value", 16), "database");
+        refused(proxied("SET key value", MAX_DATABASES), "database");
+        assert_eq!(usable_databases(16, Level::V7), 16);
         refused(examined(PROXIED | 7, |writer| writer.expire(9)), "members");
         let seal = examined(7, |writer| writer.seal(ConfigurationId(2), &[]));
         refused(seal, "leader");

@@ -7,7 +7,7 @@
 //! commits only if the two are equal.
 //!
 //! ```text
-//! chunk  = change*
+//! chunk  = [label] change*             from level 8: `Keyspace::databases_label`
 //! change = record                      as in a checkpoint, with an empty stamp
 //!        | GONE u8 | database | key    the key is not there any more
 //!        | PATCH u8 | database | key | patch     a part of a large value, from level 7
@@ -26,6 +26,7 @@ mod large_keys;
 use std::collections::HashMap;
 
 use bailiwick_keyspace::{Entry, Stamp, Table};
+use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
@@ -125,6 +126,16 @@ impl State {
             keys = fitting_keys(sent, chunk.len(), max_bytes);
         }
         (chunk, None)
+    }
+
+    /// Prepares a chunk for another group, whose number of databases differs while that is being raised.
+    /// Keys of the first database mean the same everywhere.
+    #[must_use]
+    pub fn label_chunk(&self, prefix: &[u8], mut chunk: Vec<u8>) -> Vec<u8> {
+        if self.level >= Level::V8 && self.keyspace.partition_tables(prefix).len() > 1 {
+            chunk.splice(..0, self.keyspace.databases_label());
+        }
+        chunk
     }
 
     /// The cold values among the next so many bytes of an export.

@@ -49,7 +49,7 @@ impl Group {
     }
 
     /// Number of databases; 0 before the log has begun, and `None` if the state cannot be read
-    /// before the group is busy.
+    /// before the group is busy. It is cached, and may have been raised since.
     #[must_use]
     pub fn databases(&self) -> Option<usize> {
         let known = &self.shared.databases;
@@ -58,9 +58,14 @@ impl Group {
         }
         let state = self.glance()?;
         let databases = state.keyspace.databases();
-        // The number was fixed when the log began.
         known.store(databases, Ordering::Relaxed);
         Some(databases)
+    }
+
+    /// Updates the cache of [`Group::databases`].
+    pub(crate) fn refresh_databases(&self) {
+        let databases = self.state().keyspace.databases();
+        self.shared.databases.store(databases, Ordering::Relaxed);
     }
 
     /// The state for a brief read, if it is available before the group is busy.

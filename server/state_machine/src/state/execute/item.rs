@@ -16,6 +16,7 @@ use crate::commands::{
     StepBudget, finds_keys_to_read,
 };
 use crate::state::entry::LoggedCall;
+use crate::state::examine::usable_databases;
 use crate::state::{Applier, ItemReader, LoggedItem, MAX_DATABASES, PipelineHead, refuse};
 
 pub(super) const SKIPPED: CommandError = CommandError::text(
@@ -122,7 +123,7 @@ impl<'a> Execution<'a> {
                     continue;
                 }
             };
-            self.check_database(first.database)?;
+            self.applier.check_database(first.database)?;
             let args = self.reader.args(first);
             let command = look_up(args).ok_or_else(|| unknown(args))?;
             // Scripts and internal commands change their context, a subcommand has two names, and
@@ -280,7 +281,7 @@ impl<'a> Execution<'a> {
                 sink.expired();
             }
             LoggedItem::Evict(database, key) => {
-                self.check_database(database)?;
+                self.applier.check_database(database)?;
                 self.applier.evict(database, key);
                 self.applier.serve();
             }
@@ -320,13 +321,26 @@ impl<'a> Execution<'a> {
         }
         Ok(())
     }
+}
 
+impl Applier<'_> {
     #[inline]
-    pub(super) fn check_database(&self, database: usize) -> Result<(), EntryFault> {
-        match database < self.applier.state.keyspace.databases() {
+    pub(super) fn check_database(&mut self, database: usize) -> Result<(), EntryFault> {
+        match database < self.state.keyspace.databases() {
             true => Ok(()),
-            false => Err(EntryFault::Unfit("it names a database that does not exist")),
+            false => self.add_database(database),
         }
+    }
+
+    /// A group that was unreachable while the number of databases was raised may get a request for a
+    /// new one before it learns the number.
+    #[cold]
+    fn add_database(&mut self, database: usize) -> Result<(), EntryFault> {
+        if database >= usable_databases(self.state.keyspace.databases(), self.head.level) {
+            return Err(EntryFault::Unfit("it names a database that does not exist"));
+        }
+        self.state.keyspace.raise_databases(database + 1);
+        Ok(())
     }
 }
 

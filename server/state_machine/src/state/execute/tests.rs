@@ -219,17 +219,17 @@ fn a_digest_of_before_the_checkpoint_tells_nothing() {
 #[test]
 fn entries_that_do_not_fit_are_faults_and_no_panics() {
     let unfit: [fn(&mut ProposalWriter<'_>); 6] = [
-        |out| command(out, 2, "SET k v"),
+        |out| command(out, 1024, "SET k v"),
         |out| out.evict(usize::MAX, b"k"),
         |out| out.genesis(2, 9, GroupId(0)),
         |out| out.command(0, Args::new(b"", &[])),
         |out| {
             out.transaction(&[], 1);
-            out.transaction_command(7, Args::new(b"GET", &[ArgRange { start: 0, end: 3 }]));
+            out.transaction_command(7000, Args::new(b"GET", &[ArgRange { start: 0, end: 3 }]));
         },
         |out| {
             let watched = Watched {
-                database: 99,
+                database: 9900,
                 key: b"k".to_vec(),
                 state: bailiwick_keyspace::WatchState(0),
             };

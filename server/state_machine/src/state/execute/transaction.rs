@@ -37,7 +37,7 @@ impl Execution<'_> {
             return Ok(false);
         }
         for watched in &transaction.watched {
-            self.check_database(watched.database)?;
+            self.applier.check_database(watched.database)?;
         }
         let (keys, len) = self.reader.peek_transactions();
         if len > 1 {
@@ -46,7 +46,7 @@ impl Execution<'_> {
         let mut commands = SmallVec::<[_; USUAL_STEPS]>::new();
         for step in &transaction.steps {
             if let LoggedStep::Command(call) = *step {
-                self.check_database(call.database)?;
+                self.applier.check_database(call.database)?;
                 let args = self.reader.args(call);
                 commands.push((look_up(args).ok_or_else(|| unknown(args))?, args));
             }

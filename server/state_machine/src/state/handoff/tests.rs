@@ -621,3 +621,29 @@ fn a_prefix_is_created_where_an_attempt_to_bring_it_was_left() {
     group.replicas.iter().for_each(State::check_invariants);
     assert_eq!(run(&mut group, "GET a1"), Answer::Reply("$1 x".to_owned()));
 }
+
+#[test]
+fn keys_move_only_between_groups_with_as_many_databases() {
+    let (mut source, mut destination) = (TestGroup::new(0), TestGroup::new(1));
+    let ok = Answer::Reply("+OK".to_owned());
+    // This adds a database, whose number is that of a shadow in the other group.
+    assert_eq!(source.run(2, &[b"SET", b"a", b"1"]), ok);
+    let (state, start) = (source.state(), ExportPosition::default());
+    let (chunk, _) = state.export_chunk(b"", start, 1000, &mut Exported::default());
+    let chunk = state.label_chunk(b"", chunk);
+    let import = [b"_IMPORT", &b"a"[..], b"2", b"1", b"0", &chunk];
+    assert_eq!(
+        destination.run(0, &[b"_ARRIVE", b"a", b"2", b"0", b"1"]),
+        ok
+    );
+    assert_ne!(destination.run(0, &import), ok);
+    assert_eq!(destination.run(0, &[b"_RAISEDATABASES", b"3"]), ok);
+    assert_eq!(destination.run(0, &import), ok);
+    assert!(
+        destination
+            .state()
+            .keyspace
+            .partition_entry(b"a", 2, b"a")
+            .is_some()
+    );
+}

@@ -1,0 +1,97 @@
+//! Applies the setting `databases` to data that was created with another number.
+
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bailiwick_cluster::attention::Condition;
+use bailiwick_cluster::databases::{in_force, raise};
+use bailiwick_cluster::threads;
+use bailiwick_replication::Level;
+
+use crate::node::Node;
+
+/// Maximum time for which a node of a cluster keeps clients waiting for the new databases.
+const PATIENCE: Duration = Duration::from_secs(3);
+const POLL: Duration = Duration::from_millis(10);
+const RETRY: Duration = Duration::from_millis(250);
+
+/// Raises the number on a node that runs alone, before it follows a master or serves clients.
+pub(super) fn raise_alone(node: &Node) {
+    if is_short(node)
+        && let Err(failure) = raise(&node.core, wanted(node))
+    {
+        tracing::debug!(%failure, "databases will be added in the background");
+    }
+}
+
+/// Calls `open` when the setting is in force, or when that takes too long. Does not block, since the
+/// caller may be the thread of a group.
+pub(super) fn apply_then(node: &Arc<Node>, open: fn(&Node)) {
+    let present = in_force(&node.core);
+    if present == node.settings.load().databases {
+        return open(node);
+    }
+    let (weak, waiting) = (Arc::downgrade(node), node.clone());
+    if let Err(error) = threads::spawn("databases", move || keep_trying(&weak)) {
+        tracing::error!(%error, "the setting databases is not applied");
+    }
+    let wait = move || {
+        let until = Instant::now() + PATIENCE;
+        while is_short(&waiting) && Instant::now() < until {
+            thread::sleep(POLL);
+        }
+        open(&waiting);
+    };
+    let waits = is_short(node) && node.core.lasting_level() >= Level::V8;
+    if !waits || threads::spawn("databases", wait).is_err() {
+        open(node);
+    }
+}
+
+/// The number that this node asks for. A node that was given none accepts that of its cluster.
+fn wanted(node: &Node) -> usize {
+    let has_peers = node
+        .core
+        .host()
+        .is_some_and(|it| it.cluster().nodes.len() > 1);
+    match has_peers && !node.settings.is_chosen("databases") {
+        true => 1,
+        false => node.settings.load().databases,
+    }
+}
+
+fn is_short(node: &Node) -> bool {
+    (1..wanted(node)).contains(&in_force(&node.core))
+}
+
+fn keep_trying(node: &Weak<Node>) {
+    let mut is_logged = false;
+    while let Some(node) = node
+        .upgrade()
+        .filter(|it| !it.attention.has(Condition::Closing))
+    {
+        let (present, setting) = (in_force(&node.core), node.settings.load().databases);
+        if present >= wanted(&node) {
+            if present > setting && node.settings.is_chosen("databases") {
+                tracing::warn!(
+                    setting,
+                    in_force = present,
+                    "the number of databases cannot be lowered"
+                );
+            }
+            return;
+        }
+        match (present > 0).then(|| raise(&node.core, setting)) {
+            Some(Ok(())) => {
+                return tracing::info!(databases = setting, "the number of databases was raised");
+            }
+            Some(Err(failure)) if !std::mem::replace(&mut is_logged, true) => {
+                tracing::warn!(setting, in_force = present, %failure, "the setting databases is not in force yet; retrying");
+            }
+            _ => {}
+        }
+        drop(node);
+        thread::sleep(RETRY);
+    }
+}
