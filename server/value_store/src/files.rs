@@ -23,6 +23,11 @@ pub fn create_directory(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes the names of new files of values durable. The engine does that only for its tables.
+pub fn sync_blob_names(tree: &Path) -> io::Result<()> {
+    File::open(tree.join(BLOBS_FOLDER))?.sync_all()
+}
+
 /// The entries whose names are numbers; none if the directory is absent.
 pub fn numbered<N: FromStr>(directory: &Path) -> io::Result<Vec<(N, PathBuf)>> {
     let mut found = Vec::new();

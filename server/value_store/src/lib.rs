@@ -172,6 +172,13 @@ impl ValueStore {
         self.disk_bytes.load(Relaxed)
     }
 
+    /// A file that was removed from under the store, if there is one.
+    pub fn missing_file(&self) -> Option<PathBuf> {
+        self.all_shards()
+            .iter()
+            .find_map(|shard| shard.missing_file())
+    }
+
     fn shard(&self, id: u32) -> Option<Arc<Shard>> {
         self.shards.read().get(&(id / IDS_PER_SHARD)).cloned()
     }

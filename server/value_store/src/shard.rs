@@ -1,4 +1,4 @@
-//! One tree, and when and what it compacts. Only `get` is called without the writer's lock.
+//! One tree, and when and what it compacts. Only reads are made without the writer's lock.
 //!
 //! The engine's own way to empty files of values is off: it stops for good at a damaged value, and
 //! takes any amount of room. A compaction filter moves the values instead.
@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::panic::AssertUnwindSafe;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock};
 
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, PullDown, Verdict};
 use lsm_tree::config::{BlockSizePolicy, PinningPolicy};
-use lsm_tree::file::{BLOBS_FOLDER, TABLES_FOLDER};
+use lsm_tree::file::{BLOBS_FOLDER, CURRENT_VERSION_FILE, TABLES_FOLDER};
+use lsm_tree::merge::Merger;
 use lsm_tree::{
     AbstractTree, AnyTree, BlobTree, Cache, Config, DescriptorTable, Guard, KvSeparationOptions,
     SeqNo, SequenceNumberCounter, Slice,
@@ -62,7 +63,10 @@ impl Shard {
     pub fn open(path: &Path) -> io::Result<Self> {
         files::check_tree(path)?;
         let sequence = SequenceNumberCounter::default();
-        let plan = Arc::new(Plan::default());
+        let plan = Arc::new(Plan {
+            tree: path.to_owned(),
+            moves: AssertUnwindSafe::default(),
+        });
         // Small values too: in the index, a damaged one would take its neighbours with it.
         let separation = KvSeparationOptions::default()
             .separation_threshold(1)
@@ -85,6 +89,8 @@ impl Shard {
             Err(error) if error.kind() != ErrorKind::InvalidInput => return Err(error),
             _ => return Err(damaged(path.display())),
         };
+        // The engine has not made the name of its folder for values durable.
+        fs::File::open(path)?.sync_all()?;
         sequence.set(
             tree.get_highest_persisted_seqno()
                 .map_or(0, |last| last + 1),
@@ -182,10 +188,43 @@ impl Shard {
                 merged?;
             }
         }
-        self.finish(self.tree.flush_active_memtable(NEWEST))?;
+        self.finish(self.write_buffers())?;
         let mut state = self.state.lock();
         (state.buffered, state.room_to_flush) = (0, 0);
         Ok(())
+    }
+
+    /// Like the engine's own flush, but the new files have durable names before a manifest lists them.
+    fn write_buffers(&self) -> lsm_tree::Result<()> {
+        let mut buffers = self.view.read().buffers.clone();
+        buffers.retain(|buffer| !buffer.is_empty());
+        if buffers.is_empty() {
+            return Ok(());
+        }
+        self.tree.rotate_memtable();
+        let entries = Merger::new(buffers.iter().map(|buffer| buffer.iter().map(Ok)).collect());
+        // The newest entry of a key comes first.
+        let mut last_slot = None;
+        let newest = entries.flatten().filter(|entry| {
+            let slot = slot(&entry.key.user_key);
+            last_slot.replace(slot) != Some(slot)
+        });
+        if let Some((tables, blobs)) = self.tree.flush_to_tables(newest.map(Ok))? {
+            files::sync_blob_names(&self.plan.tree)?;
+            let ids: Vec<_> = buffers.iter().map(|buffer| buffer.id()).collect();
+            self.tree
+                .register_tables(&tables, blobs.as_deref(), None, &ids, NEWEST)?;
+        }
+        Ok(())
+    }
+
+    pub fn missing_file(&self) -> Option<PathBuf> {
+        let view = self.view.read().clone();
+        let fixed = [CURRENT_VERSION_FILE, BLOBS_FOLDER, TABLES_FOLDER]
+            .map(|name| self.plan.tree.join(name));
+        let mut paths = view.paths().chain(fixed.iter().map(PathBuf::as_path));
+        let missing = paths.find(|path| matches!(path.try_exists(), Ok(false)));
+        missing.map(Path::to_owned)
     }
 
     /// Empties the files with the most waste, as far as `room` allows. The buffer must be empty.
@@ -193,10 +232,11 @@ impl Shard {
         self.state.lock().pause = PAUSE;
         let before = (self.waste(), self.tree.blob_file_count());
         self.check_index(usize::MAX)?;
-        *self.plan.0.lock() = self.choose_values_to_move(room)?;
+        *self.plan.moves.lock() = self.choose_values_to_move(room)?;
         let merged = self.tree.major_compact(64 * MIB, NEWEST);
-        *self.plan.0.lock() = Vec::new();
+        *self.plan.moves.lock() = Vec::new();
         self.finish(merged)?;
+        files::sync_blob_names(&self.plan.tree)?;
         // The engine deletes an emptied file only in the next merge. This one has no other work.
         self.merge_recent()?;
         let mut state = self.state.lock();
@@ -328,9 +368,12 @@ fn slot(key: &[u8]) -> usize {
     (key.try_into().map_or(0, u32::from_be_bytes) % IDS_PER_SHARD) as usize
 }
 
-/// For each slot, whether the next merge moves its value to a new file.
-#[derive(Default)]
-struct Plan(AssertUnwindSafe<Mutex<Vec<bool>>>);
+/// The work of the next merge.
+struct Plan {
+    tree: PathBuf,
+    /// For each slot, whether its value is moved to a new file.
+    moves: AssertUnwindSafe<Mutex<Vec<bool>>>,
+}
 
 impl Factory for Plan {
     fn name(&self) -> &str {
@@ -338,15 +381,21 @@ impl Factory for Plan {
     }
 
     fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
-        Box::new(Mover(std::mem::take(&mut self.0.lock())))
+        Box::new(Mover {
+            tree: self.tree.clone(),
+            moves: std::mem::take(&mut self.moves.lock()),
+        })
     }
 }
 
-struct Mover(Vec<bool>);
+struct Mover {
+    tree: PathBuf,
+    moves: Vec<bool>,
+}
 
 impl CompactionFilter for Mover {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        if self.0.get(slot(item.key())) != Some(&true) {
+        if self.moves.get(slot(item.key())) != Some(&true) {
             return Ok(Verdict::Keep);
         }
         Ok(match item.value().map_err(from_engine) {
@@ -358,5 +407,13 @@ impl CompactionFilter for Mover {
             // It may be readable another time.
             Err(_) => Verdict::Keep,
         })
+    }
+
+    /// The engine calls this when the new files exist, and before its manifest lists them.
+    fn finish(self: Box<Self>) {
+        if !self.moves.is_empty() {
+            // The engine takes no error here. `reclaim` syncs again, and reports a failure.
+            let _ = files::sync_blob_names(&self.tree);
+        }
     }
 }

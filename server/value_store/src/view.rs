@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 use std::sync::Arc;
 
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
@@ -44,7 +45,7 @@ impl Pointer {
 #[derive(Default)]
 pub struct View {
     tree: TreeId,
-    buffers: Vec<Arc<Memtable>>,
+    pub buffers: Vec<Arc<Memtable>>,
     tables: Vec<Table>,
     files: BTreeMap<u64, BlobFile>,
 }
@@ -68,6 +69,12 @@ impl View {
                 .map(|file| (file.id(), file.clone()))
                 .collect(),
         }
+    }
+
+    /// The paths of its tables and files of values.
+    pub fn paths(&self) -> impl Iterator<Item = &Path> {
+        let tables = self.tables.iter().map(|table| table.path.as_path());
+        tables.chain(self.files.values().map(BlobFile::path))
     }
 
     pub fn get(&self, id: u32) -> io::Result<Option<Vec<u8>>> {
