@@ -16,14 +16,17 @@ use std::sync::Arc;
 
 use crate::durable;
 use crate::identity::{self, Identity, Membership, Reason};
+use crate::log_file_name::FileName;
+use crate::log_manifest::{LOG_MANIFEST, LogManifest, SharedManifest};
 use crate::memory_dir::MemoryDir;
 use crate::{Error, GroupId, checkpoint, place, sys};
 
 const LOCK: &str = "LOCK";
-const IDENTITY: &str = "IDENTITY";
+pub(crate) const IDENTITY: &str = "IDENTITY";
 /// The engine's lock file in the log's directory.
 const ENGINE_LOCK: &str = "LOCK";
 const INCARNATION: &str = "INCARNATION";
+const GROUP_PREFIX: &str = "group-";
 const ADVICE: &str = "restore this file from a copy, or remove the whole data directory to start \
                       a new node";
 
@@ -37,6 +40,7 @@ pub struct DataDir {
     identity: Identity,
     lock: Lock,
     memory: Option<MemoryDir>,
+    pub(crate) manifest: SharedManifest,
 }
 
 impl DataDir {
@@ -71,7 +75,7 @@ impl DataDir {
     /// The directory is in use, belongs to another node, is damaged, or cannot be read or written.
     /// Nothing in it has been changed, but it may have been created.
     pub fn open_for(path: &Path, membership: Option<Membership>) -> Result<DataDir, Error> {
-        fs::create_dir_all(path).map_err(Error::io("cannot create", path))?;
+        durable::create_directory(path).map_err(Error::io("cannot create", path))?;
         let lock = lock(path)?;
         let identity = match read(&path.join(IDENTITY), Identity::decode)? {
             Some(identity) => identity,
@@ -84,13 +88,17 @@ impl DataDir {
                 asked: membership,
             });
         }
+        // A damaged file is reported when the start is counted.
+        let manifest = LogManifest::read(path, last_incarnation(path).unwrap_or(0))?;
         let dir = DataDir {
             path: path.to_owned(),
             identity,
             lock,
             memory: None,
+            manifest: Arc::new(manifest.into()),
         };
-        for sub in [dir.log_path(), dir.checkpoint_path()] {
+        let new_log = (!dir.has_had_log()).then(|| dir.log_path());
+        for sub in new_log.into_iter().chain([dir.checkpoint_path()]) {
             fs::create_dir_all(&sub).map_err(Error::io("cannot create", &sub))?;
         }
         sys::sync_dir(path).map_err(Error::io("cannot sync", path))?;
@@ -138,7 +146,8 @@ impl DataDir {
     /// The directory for one group's checkpoints; [`CheckpointWriter`](crate::CheckpointWriter)
     /// creates it when needed.
     pub fn group_checkpoint_path(&self, group: GroupId) -> PathBuf {
-        self.checkpoint_path().join(format!("group-{group}"))
+        self.checkpoint_path()
+            .join(format!("{GROUP_PREFIX}{group}"))
     }
 
     /// Moves the checkpoints of a group to another directory and returns its path; `None` if there
@@ -148,16 +157,42 @@ impl DataDir {
         if !from.is_dir() {
             return Ok(None);
         }
-        let parent = self.path.join("set-aside");
-        fs::create_dir_all(&parent).map_err(Error::io("cannot create", &parent))?;
-        let free = (1..).map(|number: u32| parent.join(format!("group-{group}-{number}")));
-        let to = free.into_iter().find(|path| !path.exists());
-        let to = to.expect("there is always a higher number");
-        fs::rename(&from, &to).map_err(Error::io("cannot rename", &from))?;
-        for dir in [&parent, &self.checkpoint_path(), &self.path] {
-            sys::sync_dir(dir).map_err(Error::io("cannot sync", dir))?;
-        }
+        let to = self.set_aside_path(&format!("{GROUP_PREFIX}{group}"))?;
+        durable::relocate(&from, &to).map_err(Error::io("cannot move", &from))?;
         Ok(Some(to))
+    }
+
+    /// An unused path in `set-aside` whose name begins with `name`.
+    pub(crate) fn set_aside_path(&self, name: &str) -> Result<PathBuf, Error> {
+        let parent = self.path.join("set-aside");
+        durable::create_directory(&parent).map_err(Error::io("cannot create", &parent))?;
+        let mut paths = (1..).map(|number: u32| parent.join(format!("{name}-{number}")));
+        let unused = paths.find(|path| !path.exists());
+        Ok(unused.expect("there is always a higher number"))
+    }
+
+    /// Whether a node has run here with a log. A directory that a restore has created has had none.
+    pub fn has_had_log(&self) -> bool {
+        let traces = [INCARNATION, LOG_MANIFEST];
+        traces.iter().any(|name| self.path.join(name).exists())
+    }
+
+    /// The files that hold the records of the log.
+    pub fn log_files(&self) -> Result<Vec<PathBuf>, Error> {
+        let dir = self.log_path();
+        let names = FileName::all_in(&dir)?;
+        Ok(names.iter().map(|name| name.path_in(&dir)).collect())
+    }
+
+    /// Deletes the log, which must not be open, as if no node had run here.
+    pub fn discard_log(&self) -> Result<(), Error> {
+        let traces = [LOG_MANIFEST, INCARNATION].map(|name| self.path.join(name));
+        let paths = traces.into_iter().chain(self.log_files()?);
+        for path in paths.filter(|path| path.exists()) {
+            fs::remove_file(&path).map_err(Error::io("cannot remove", &path))?;
+        }
+        *self.manifest.lock() = LogManifest::read(&self.path, 0)?;
+        Ok(())
     }
 
     /// Whether a node has used the directory at `path`, or may have.
@@ -196,10 +231,19 @@ impl DataDir {
     /// Counts this start. Returns a number above all earlier ones of this directory, and at least
     /// `at_least`; it is durable before it is returned.
     pub fn next_incarnation(&self, at_least: u64) -> Result<u64, Error> {
-        let last = read(&self.path.join(INCARNATION), identity::decode_incarnation)?.unwrap_or(0);
+        let mut manifest = self.manifest.lock();
+        let last = match last_incarnation(&self.path) {
+            // Other nodes tell a member if its number is too low.
+            Err(Error::Damaged { .. }) if self.identity.membership().is_some() => 0,
+            last => last?,
+        };
         let next = at_least.max(last + 1);
         let bytes = identity::encode_incarnation(next);
         write_durably(&self.path, INCARNATION, &bytes)?;
+        manifest.incarnation = next;
+        let path = self.path.join(LOG_MANIFEST);
+        let written = manifest.write_or_void();
+        written.map_err(Error::io("cannot write", &path))?;
         Ok(next)
     }
 
@@ -267,14 +311,17 @@ fn lock(dir: &Path) -> Result<Lock, Error> {
 /// node.
 fn create_identity(dir: &Path, membership: Option<Membership>) -> Result<Identity, Error> {
     let path = dir.join(IDENTITY);
-    let has_log = fs::read_dir(dir.join("log")).is_ok_and(|mut entries| entries.next().is_some());
-    if has_log {
+    if !FileName::all_in(&dir.join("log"))?.is_empty() {
         return Err(Error::IdentityLost { path });
     }
     let identity =
         Identity::random(membership).map_err(Error::io("cannot read random bytes for", &path))?;
     write_durably(dir, IDENTITY, &identity.encode())?;
     Ok(identity)
+}
+
+fn last_incarnation(dir: &Path) -> Result<u64, Error> {
+    Ok(read(&dir.join(INCARNATION), identity::decode_incarnation)?.unwrap_or(0))
 }
 
 /// Reads and decodes a small file; `None` if it does not exist.
@@ -314,7 +361,9 @@ fn remove_leftovers(checkpoints: &Path) -> Result<(), Error> {
     let entries = fs::read_dir(checkpoints).map_err(Error::io("cannot list", checkpoints))?;
     for entry in entries {
         let path = entry.map_err(Error::io("cannot list", checkpoints))?.path();
-        if path.is_dir() {
+        // The directories of a volume itself, such as `lost+found`, may not be readable.
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        if name.starts_with(GROUP_PREFIX) && path.is_dir() {
             checkpoint::remove_leftovers(&path)?;
         }
     }
@@ -504,7 +553,7 @@ mod tests {
     fn a_log_without_its_identity_is_not_adopted() {
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::open(temp.path()).unwrap();
-        fs::write(dir.log_path().join("x"), b"x").unwrap();
+        fs::write(dir.log_path().join("0000000000000001.raftlog"), b"x").unwrap();
         drop(dir);
         fs::remove_file(temp.path().join(IDENTITY)).unwrap();
         assert!(matches!(

@@ -44,6 +44,47 @@ pub fn finish(file: &File, temporary: &Path, path: &Path) -> io::Result<()> {
     sys::sync_dir(&path.with_file_name("."))
 }
 
+/// Creates a directory and those above it durably, unless it exists.
+///
+/// # Errors
+/// One of them cannot be created or synced.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else {
+        return Ok(());
+    };
+    create_directory(parent)?;
+    fs::create_dir_all(&path)?;
+    match sys::sync_dir(parent) {
+        // A directory can be writable without being readable.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
+        synced => synced,
+    }
+}
+
+/// Moves a file or directory durably, also to another volume.
+pub(crate) fn relocate(from: &Path, to: &Path) -> io::Result<()> {
+    let sync_parent = |path: &Path| sys::sync_dir(&path.with_file_name("."));
+    match fs::rename(from, to) {
+        Ok(()) => sync_parent(to)?,
+        Err(error) if error.kind() != io::ErrorKind::CrossesDevices => return Err(error),
+        Err(_) if from.is_dir() => {
+            create_directory(to)?;
+            for entry in fs::read_dir(from)? {
+                let name = entry?.file_name();
+                relocate(&from.join(&name), &to.join(&name))?;
+            }
+            fs::remove_dir(from)?;
+        }
+        Err(_) => {
+            let copy = |file: &mut File| io::copy(&mut File::open(from)?, file).map(drop);
+            replace(to, &to.with_extension("tmp"), SHARED, copy)?;
+            fs::remove_file(from)?;
+        }
+    }
+    sync_parent(from)
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;

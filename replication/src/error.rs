@@ -59,6 +59,17 @@ pub enum Error {
         /// Expected path of the identity file.
         path: PathBuf,
     },
+    /// The node has had a log, and none of its files is there. Nothing has been changed on disk.
+    #[error(
+        "{path} has no log files, but this node has had a log; nothing was changed. If the log has \
+         its own volume, mount it. If the log is permanently lost, restore a backup, or replace a \
+         member of a cluster; a single node can continue from its last checkpoint if you copy only \
+         the directory checkpoint to a new data directory"
+    )]
+    LogLost {
+        /// The log directory.
+        path: PathBuf,
+    },
     /// The directory belongs to another node, of this cluster or another, or to a node that runs
     /// alone.
     #[error("{}", wrong_member(path, found.as_ref(), asked.as_ref()))]

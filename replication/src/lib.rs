@@ -41,6 +41,8 @@ mod identity;
 mod ids;
 mod level;
 pub mod link;
+mod log_file_name;
+mod log_manifest;
 pub mod log_tap;
 mod memory_dir;
 mod place;
@@ -58,6 +60,6 @@ pub use level::Level;
 pub use sys::{forget_cached, uninterrupted};
 pub use version::Version;
 pub use wal::{
-    CutTail, DEFAULT_RESERVE_BYTES, MAX_APPEND_BYTES, Recovery, SyncTimes, Visit, Wal, WalOptions,
-    WalSource,
+    CutTail, DEFAULT_RESERVE_BYTES, LogRebuild, MAX_APPEND_BYTES, Recovery, SyncTimes, Visit, Wal,
+    WalOptions, WalSource,
 };

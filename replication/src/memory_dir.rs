@@ -37,8 +37,8 @@ impl MemoryDir {
         fs::rename(&new, &path)?;
         let directory = Self { path, _lock: lock };
         remove_abandoned(&parent, user)?;
-        match sys::free_bytes(&parent)? {
-            free if free < needed_bytes => Err(io::Error::new(
+        match sys::free_bytes(&parent) {
+            Ok(free) if free < needed_bytes => Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 format!("{free} bytes are free there, and at least {needed_bytes} are needed"),
             )),

@@ -33,11 +33,11 @@ fn describe(file: &Metadata) -> String {
 /// Whether the directory is a copy of the one that the node last ran in.
 pub(crate) fn is_copied(dir: &Path) -> io::Result<bool> {
     let path = dir.join(PLACE);
-    let text = match fs::read_to_string(&path) {
+    let text = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         other => other?,
     };
-    Ok(text.trim() != describe(&fs::metadata(&path)?))
+    Ok(text.trim_ascii() != describe(&fs::metadata(&path)?).as_bytes())
 }
 
 /// Records that the directory is in its place from now on. Durable on return.

@@ -61,6 +61,7 @@ pub(crate) fn total_bytes(path: &Path) -> io::Result<u64> {
     Ok(stat.f_blocks.saturating_mul(stat.f_frsize))
 }
 
+/// Fails for a file system that reports no size, such as ramfs: it would seem to be full.
 fn file_system(path: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
@@ -70,7 +71,11 @@ fn file_system(path: &Path) -> io::Result<libc::statvfs> {
         return Err(io::Error::last_os_error());
     }
     // SAFETY: statvfs returned 0, so it has filled in the whole structure.
-    Ok(unsafe { stat.assume_init() })
+    let stat = unsafe { stat.assume_init() };
+    if stat.f_blocks == 0 || stat.f_frsize == 0 {
+        return Err(io::ErrorKind::Unsupported.into());
+    }
+    Ok(stat)
 }
 
 /// Reserves `len` bytes from `offset` on, growing the file with zeros. A file system without this

@@ -147,6 +147,8 @@ fn remove_older(dir: &Path, index: LogIndex, kept: usize) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
         }
+        // A power cut must not bring back keys that were purged.
+        sys::sync_dir(dir)?;
     }
     Ok(())
 }
@@ -183,15 +185,6 @@ pub(super) fn partials(dir: &Path) -> io::Result<Vec<LogIndex>> {
         .iter()
         .filter_map(|name| parse_partial(name))
         .collect())
-}
-
-/// Creates the directory durably, unless it exists.
-pub(super) fn create(dir: &Path) -> io::Result<()> {
-    if dir.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(dir)?;
-    dir.parent().map_or(Ok(()), sys::sync_dir)
 }
 
 fn names(dir: &Path) -> io::Result<Vec<String>> {

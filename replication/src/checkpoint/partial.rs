@@ -48,7 +48,7 @@ impl PartialCheckpoint {
     /// Continues the partial file in `dir` like [`resume`](Self::resume), or begins an empty one.
     /// Creates `dir` if needed.
     pub fn create(dir: &Path, index: LogIndex) -> io::Result<PartialCheckpoint> {
-        directory::create(dir)?;
+        crate::durable::create_directory(dir)?;
         Self::open(dir, index, true)
     }
 

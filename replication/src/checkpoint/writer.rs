@@ -36,7 +36,7 @@ impl CheckpointWriter {
     /// Starts a checkpoint in `dir`, which is created if needed. A checkpoint of the same index is
     /// replaced when this one is finished.
     pub fn create(dir: &Path, header: CheckpointHeader) -> io::Result<CheckpointWriter> {
-        directory::create(dir)?;
+        crate::durable::create_directory(dir)?;
         let temporary = directory::temporary_path(dir, header.index);
         let file = File::create(&temporary)?;
         let (encoder, head) = CheckpointEncoder::begin(&header);

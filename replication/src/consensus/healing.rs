@@ -58,6 +58,15 @@ impl Replica {
         self.healing.is_some()
     }
 
+    /// Whether a message shows that its sender is healing. Such a member sends one every few ticks.
+    #[must_use]
+    pub fn is_healing_request(payload: &bytes::Bytes) -> bool {
+        matches!(
+            Message::decode(payload, [0, 0]),
+            Ok(Message::AskTail { .. })
+        )
+    }
+
     /// Sets how long a member that has lost a part of its log waits for enough others before it
     /// goes on with those that are there.
     pub fn set_healing_timeout(&mut self, healing_timeout_ns: u64) {

@@ -17,11 +17,13 @@
 //! ends the process, which the failed state requires of the node anyway. A missing descriptor for
 //! that sync is detected before ([`LogFiles::create`]).
 //!
-//! Files that are no longer needed are removed in order ([`ObsoleteFiles`]).
+//! *Invariant: no record is copied and no file is deleted while an earlier append is not synced.*
+//! The engine decides by its memory what is still needed. If a power cut took the append that made
+//! a record obsolete, neither would be left.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,8 +34,11 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
-use super::scan::{FileName, FileQueue};
+use super::obsolete::{ObsoleteFiles, remove_file};
+use super::scan::FILE_HEADER_BYTES;
 use super::sync_times::SyncTimes;
+use crate::log_file_name::{FileName, FileQueue};
+use crate::log_manifest::SharedManifest;
 use crate::sys;
 
 /// Size of unsynced data from which on it is synced in the background.
@@ -105,7 +110,7 @@ impl Health {
         self.failed.store(true, Ordering::Release);
     }
 
-    fn check(&self) -> io::Result<()> {
+    pub(super) fn check(&self) -> io::Result<()> {
         match self.failure() {
             Some(reason) => Err(io::Error::other(reason)),
             None => Ok(()),
@@ -122,7 +127,8 @@ pub(crate) struct LogFile {
     path: PathBuf,
     name: Option<FileName>,
     written: AtomicU64,
-    durable: AtomicU64,
+    /// Shared with the manifest.
+    durable: Arc<AtomicU64>,
     /// End of the zeros that were last written in advance.
     zeroed: AtomicU64,
     /// End of the space that the engine has reserved.
@@ -146,7 +152,7 @@ impl LogFile {
             name: FileName::parse(path),
             // At a start, the scan has synced the file's content before the engine opens it.
             written: AtomicU64::new(len),
-            durable: AtomicU64::new(len),
+            durable: Arc::new(AtomicU64::new(len)),
             zeroed: AtomicU64::new(0),
             reserved: AtomicU64::new(len),
             wants_zeros: AtomicBool::new(false),
@@ -169,6 +175,27 @@ impl LogFile {
     /// Offset of the next record.
     pub(crate) fn written(&self) -> u64 {
         self.written.load(Ordering::Acquire)
+    }
+
+    /// The path of this file, if it now names another one.
+    pub(super) fn replaced_path(&self) -> Option<PathBuf> {
+        let (open, named) = (self.file.metadata().ok()?, self.path.metadata().ok()?);
+        (open.ino() != named.ino()).then(|| self.path.clone())
+    }
+
+    /// Adds the file to the manifest in memory; false if it was there. Its name must be durable
+    /// before the manifest is written.
+    fn enlist(&self, manifest: &SharedManifest) -> bool {
+        let insert = |name| manifest.lock().files.insert(name, self.durable.clone());
+        self.name.is_some_and(|name| insert(name).is_none())
+    }
+
+    /// Syncs, unless everything is durable already.
+    fn sync_rest(&self) -> io::Result<()> {
+        if self.durable() < self.written() {
+            self.sync_data();
+        }
+        self.health.check()
     }
 
     /// Whether it is time for a sync that no caller has requested.
@@ -308,6 +335,8 @@ impl Handle for LogFile {
 pub(crate) struct Cursor {
     file: Arc<LogFile>,
     offset: u64,
+    /// `None` for a reader.
+    log: Option<LogFiles>,
 }
 
 impl Read for Cursor {
@@ -321,13 +350,8 @@ impl Read for Cursor {
 impl Write for Cursor {
     fn write(&mut self, buf: &[u8]) -> io::Result<usize> {
         self.file.health.check()?;
-        // The rewrite file has no sync marks, so at most its last record may be in flight: a bad
-        // record before a good one can then only be damage.
-        if self.file.is(FileQueue::Rewrite)
-            && self.file.durable() < self.file.written.load(Ordering::Acquire)
-        {
-            self.file.sync_data();
-            self.file.health.check()?;
+        if let Some(log) = &self.log {
+            log.before_write(&self.file, self.offset)?;
         }
         self.file.zero_ahead(self.offset, buf.len() as u64);
         let len = self.file.try_write(buf, self.offset).inspect_err(|error| {
@@ -336,7 +360,10 @@ impl Write for Cursor {
             }
         })?;
         self.offset += len as u64;
-        self.file.written.fetch_max(self.offset, Ordering::AcqRel);
+        // A part of a record may be cut off again, so no sync may count it as durable.
+        if len == buf.len() {
+            self.file.written.fetch_max(self.offset, Ordering::AcqRel);
+        }
         Ok(len)
     }
 
@@ -387,59 +414,46 @@ pub(crate) fn start_syncer() -> io::Result<SyncSender<Arc<LogFile>>> {
 /// The file that is being appended to, once there is one.
 pub(crate) type Current = Arc<Mutex<Option<Arc<LogFile>>>>;
 
-/// Files that the engine no longer needs, but that still exist.
-///
-/// The engine forgets files before it has them removed. If one stayed and later ones were removed,
-/// the next start would find a gap, which it has to consider damage.
-///
-/// Invariant: the files of a queue are removed in order, so those on disk have no gap.
-#[derive(Debug, Default)]
-pub(crate) struct ObsoleteFiles {
-    files: Mutex<Vec<(FileName, PathBuf)>>,
-}
-
-impl ObsoleteFiles {
-    /// Removes as many files as possible. The error is the reason why the first of a queue stays,
-    /// and with it all behind it; they are tried again the next time.
-    pub(crate) fn remove(&self, health: &Health) -> Result<(), String> {
-        let mut stuck = Vec::new();
-        let mut outcome = Ok(());
-        self.files.lock().retain(|(name, path)| {
-            if stuck.contains(&name.queue) {
-                return true;
-            }
-            match remove_file(path, health) {
-                Ok(()) => false,
-                Err(error) => {
-                    stuck.push(name.queue);
-                    outcome = Err(format!("cannot remove {}: {error}", path.display()));
-                    true
-                }
-            }
-        });
-        outcome
-    }
-}
-
-/// Removes a file, if it exists.
-fn remove_file(path: &Path, health: &Health) -> io::Result<()> {
-    health.check()?;
-    #[cfg(test)]
-    if health.faults.removal.load(Ordering::Relaxed) {
-        return Err(io::Error::from_raw_os_error(libc::EPERM));
-    }
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
-    }
-}
-
 /// The file system that the engine uses.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct LogFiles {
     pub(crate) health: Arc<Health>,
     pub(crate) current: Current,
     pub(crate) unneeded: Arc<ObsoleteFiles>,
+    pub(crate) manifest: SharedManifest,
+}
+
+impl LogFiles {
+    /// Makes the files durable that the engine creates for a new log; it syncs only later ones.
+    pub(super) fn settle(&self, dir: &Path) -> io::Result<()> {
+        self.sync_appends()?;
+        sys::sync_dir(dir)?;
+        let current = self.current.lock().clone();
+        if let Some(file) = current {
+            file.enlist(&self.manifest);
+        }
+        Ok(())
+    }
+
+    fn sync_appends(&self) -> io::Result<()> {
+        let current = self.current.lock().clone();
+        current.map_or(Ok(()), |file| file.sync_rest())
+    }
+
+    #[inline]
+    fn before_write(&self, file: &LogFile, offset: u64) -> io::Result<()> {
+        if file.is(FileQueue::Rewrite) {
+            self.sync_appends()?;
+            // The rewrite file has no sync marks, so at most its last record may be in flight: a bad
+            // record before a good one can then only be damage.
+            file.sync_rest()?;
+        }
+        if offset == FILE_HEADER_BYTES as u64 && file.enlist(&self.manifest) {
+            // After a failure, the manifest on disk is still true; it only lists less.
+            let _ = self.manifest.lock().write_or_void();
+        }
+        Ok(())
+    }
 }
 
 impl FileSystem for LogFiles {
@@ -468,7 +482,9 @@ impl FileSystem for LogFiles {
     fn open<P: AsRef<Path>>(&self, path: P, permission: Permission) -> io::Result<LogFile> {
         let write = permission == Permission::ReadWrite;
         let file = OpenOptions::new().read(true).write(write).open(&path)?;
-        LogFile::new(file, path.as_ref(), &self.health)
+        let file = LogFile::new(file, path.as_ref(), &self.health)?;
+        file.enlist(&self.manifest);
+        Ok(file)
     }
 
     /// A file that cannot be removed yet does not fail the engine's operation; the caller that
@@ -479,8 +495,9 @@ impl FileSystem for LogFiles {
         let Some(name) = FileName::parse(path) else {
             return remove_file(path, &self.health);
         };
-        self.unneeded.files.lock().push((name, path.to_owned()));
-        let _ = self.unneeded.remove(&self.health);
+        self.sync_appends()?;
+        self.unneeded.push(name, path);
+        let _ = self.unneeded.remove(&self.health, &self.manifest);
         Ok(())
     }
 
@@ -494,13 +511,21 @@ impl FileSystem for LogFiles {
         if let Some(Hook(call)) = { self.health.faults.before_read.lock().take() } {
             call();
         }
-        Ok(Cursor { file, offset: 0 })
+        Ok(Cursor {
+            file,
+            offset: 0,
+            log: None,
+        })
     }
 
     fn new_writer(&self, file: Arc<LogFile>) -> io::Result<Cursor> {
         if file.is(FileQueue::Append) {
             *self.current.lock() = Some(file.clone());
         }
-        Ok(Cursor { file, offset: 0 })
+        Ok(Cursor {
+            file,
+            offset: 0,
+            log: Some(self.clone()),
+        })
     }
 }

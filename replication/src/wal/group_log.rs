@@ -79,7 +79,11 @@ impl Wal {
         if floor > old_floor {
             scratch.put_floor(region, floor);
         }
-        self.write(scratch, sync)
+        self.write(scratch, sync)?;
+        if sync && (write.is_binding || !has_entries) {
+            self.note_members(group, &write.meta)?;
+        }
+        Ok(())
     }
 
     /// Discards everything that the log has of a group, the floor included, and stores this record
@@ -91,7 +95,8 @@ impl Wal {
         scratch.put_mark(region, self.mark());
         scratch.put_clean(region);
         scratch.put_value(region, RECORD_KEY, record);
-        self.write(scratch, true)
+        self.write(scratch, true)?;
+        self.note_members(group, record)
     }
 
     /// The record of the last [`Wal::write_log`] of a group; `None` if there was none.
@@ -99,16 +104,26 @@ impl Wal {
         self.engine.get(group_region(group), &meta_key(RECORD_KEY))
     }
 
+    /// Whether the log of a group has all of these entries.
+    pub fn has_entries(&self, group: GroupId, wanted: RangeInclusive<LogIndex>) -> bool {
+        let region = group_region(group);
+        let covers =
+            |(first, last): (LogIndex, LogIndex)| first <= *wanted.start() && *wanted.end() <= last;
+        wanted.is_empty() || self.present(region, self.floor(region)).is_some_and(covers)
+    }
+
     /// Checks whether entries of this size would be admitted now; `Full` if not. The append itself
     /// may still find the disk full.
     pub fn has_room(&self, bytes: u64) -> Result<(), WalError> {
         self.check_failure()?;
+        self.require_files()?;
         self.space.would_admit(bytes)
     }
 
     /// Checks whether there is room for any ordinary append, of a few megabytes; `Full` if not.
     pub fn has_margin(&self) -> Result<(), WalError> {
         self.check_failure()?;
+        self.require_files()?;
         self.space.has_margin()
     }
 

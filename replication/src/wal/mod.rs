@@ -14,7 +14,8 @@
 //! - A failed sync, write or truncation: [`WalError::Fatal`], for this call and all later ones
 //!   ([`files`]). The content of the disk is then unknown, so the node stops and starts again from
 //!   it.
-//! - A torn tail or damage found at a start: [`scan`].
+//! - A torn tail or damage found at a start: [`scan`]. A member may then [`rebuild`] its log.
+//! - Files that are removed while the log is open: [`presence`].
 //! - An index that leaves a gap, or that was compacted: a bug of the caller, caught by an
 //!   assertion.
 //!
@@ -24,6 +25,9 @@
 mod batch;
 mod files;
 mod group_log;
+mod obsolete;
+mod presence;
+mod rebuild;
 mod record;
 mod rewriting;
 mod scan;
@@ -37,7 +41,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
@@ -46,10 +50,13 @@ use raft_engine::{Config, Engine, ReadableSize, RecoveryMode};
 
 use crate::data_dir::{DataDir, Lock};
 use crate::ids::{region_id, region_parts};
+use crate::log_manifest::SharedManifest;
 use crate::{ConfigurationId, Error, GroupId, LogIndex, WalError, sys};
 use batch::Scratch;
-use files::{Current, Health, LogFile, LogFiles, ObsoleteFiles};
+use files::{Current, Health, LogFile, LogFiles};
 pub use group_log::WalSource;
+use obsolete::ObsoleteFiles;
+pub use rebuild::LogRebuild;
 use record::{DurableExtent, Extension, Record};
 pub use scan::{CutTail, Recovery};
 use space::Space;
@@ -113,6 +120,9 @@ pub struct Wal {
     health: Arc<Health>,
     current: Current,
     unneeded: Arc<ObsoleteFiles>,
+    manifest: SharedManifest,
+    /// The result of the last [`Wal::check_files`].
+    lacks_files: AtomicBool,
     /// Held while old entries are moved and their files removed.
     purging: Mutex<()>,
     /// Shared by writers; taken by whoever removes files without the engine's own care for them.
@@ -130,9 +140,19 @@ pub struct Wal {
 }
 
 impl Wal {
-    /// Opens the log of a data directory after checking every record, or creates an empty one. The
-    /// directory stays locked as long as the log lives.
-    pub fn open(dir: &DataDir, mut options: WalOptions) -> Result<(Wal, Recovery), Error> {
+    /// Opens the log of a data directory after checking every record, or creates an empty one if it
+    /// has never had any. The directory stays locked as long as the log lives.
+    ///
+    /// A node then calls [`DataDir::next_incarnation`], which records what the log has by now.
+    pub fn open(dir: &DataDir, options: WalOptions) -> Result<(Wal, Recovery), Error> {
+        let recovery = scan::recover(dir)?;
+        let wal = Wal::open_engine(dir, options)?;
+        let with_record = |(group, _)| Some((group, wal.group_meta(group)?));
+        wal.manifest.lock().groups = wal.regions().into_iter().filter_map(with_record).collect();
+        Ok((wal, recovery))
+    }
+
+    fn open_engine(dir: &DataDir, mut options: WalOptions) -> Result<Wal, Error> {
         let path = dir.log_path();
         let tag = dir.identity().log_tag;
         let Some(name) = path.to_str() else {
@@ -143,32 +163,36 @@ impl Wal {
             let text = "the log's purge_bytes must be at least its file_bytes, and both above 0";
             return Err(Error::Option(text.to_owned()));
         }
-        let recovery = scan::recover(&path, tag)?;
         // Some file systems report no size.
-        if let Ok(disk_bytes @ 1..) = sys::total_bytes(&path) {
+        if let Ok(disk_bytes) = sys::total_bytes(&path) {
             options.fit(disk_bytes);
         }
-        let files = LogFiles::default();
-        let (health, current) = (files.health.clone(), files.current.clone());
-        let unneeded = files.unneeded.clone();
+        // The engine lists each file again when it opens it.
+        dir.manifest.lock().files.clear();
+        let files = LogFiles {
+            manifest: dir.manifest.clone(),
+            ..LogFiles::default()
+        };
         let config = engine_config(name, &options);
         let engine_error = |reason: String| Error::Engine {
             path: path.clone(),
             reason,
         };
-        let engine = Engine::open_with_file_system(config, Arc::new(files))
+        let engine = Engine::open_with_file_system(config, Arc::new(files.clone()))
             .map_err(|error| engine_error(error.to_string()))?;
-        if let Some(reason) = health.failure() {
-            return Err(engine_error(reason));
-        }
+        files
+            .settle(&path)
+            .map_err(|error| engine_error(error.to_string()))?;
         let syncer =
             files::start_syncer().map_err(Error::io("cannot start a thread for", &path))?;
         static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let wal = Wal {
+        Ok(Wal {
             engine,
-            health,
-            current,
-            unneeded,
+            health: files.health,
+            current: files.current,
+            unneeded: files.unneeded,
+            manifest: files.manifest,
+            lacks_files: AtomicBool::new(false),
             purging: Mutex::new(()),
             writing: RwLock::new(()),
             syncer,
@@ -179,8 +203,7 @@ impl Wal {
             tag,
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             _lock: dir.lock(),
-        };
-        Ok((wal, recovery))
+        })
     }
 
     /// Appends entries from index `first` on, in one write. Existing entries at or behind `first`
@@ -279,6 +302,11 @@ impl Wal {
         Some(first)
     }
 
+    /// The highest index of a log that was ever compacted.
+    pub fn compacted_index(&self, group: GroupId, configuration: ConfigurationId) -> LogIndex {
+        self.floor(region_id(group, configuration))
+    }
+
     /// Every (group, configuration) that has anything in the log, in order.
     pub fn regions(&self) -> Vec<(GroupId, ConfigurationId)> {
         let mut regions = self.engine.raft_groups();
@@ -358,7 +386,7 @@ impl Wal {
         let region = region_id(group, configuration);
         if self
             .first_index(group, configuration)
-            .is_some_and(|first| first <= up_to)
+            .map_or(self.floor(region) < up_to, |first| first <= up_to)
         {
             let mut scratch = self.take_scratch();
             scratch.put_mark(region, self.mark());
@@ -375,6 +403,7 @@ impl Wal {
     /// itself only after many such calls.
     pub fn purge(&self) -> Result<Vec<(GroupId, ConfigurationId)>, WalError> {
         self.check_failure()?;
+        self.require_files()?;
         let _purging = self.purging.lock();
         let regions = self
             .with_block_cache(|| self.engine.purge_expired_files())
@@ -386,7 +415,7 @@ impl Wal {
     /// Tries again to remove unneeded files that could not be removed. The error is the reason why
     /// one still cannot be. They take up room, but nothing else depends on them.
     pub fn remove_unneeded(&self) -> Result<(), String> {
-        self.unneeded.remove(&self.health)
+        self.unneeded.remove(&self.health, &self.manifest)
     }
 
     /// Size of the log on disk, reserved space included. Checks every file.
@@ -473,6 +502,7 @@ impl Wal {
     /// Writes a filled batch. After an error, either nothing of the batch is in the log, or the log
     /// has failed.
     fn write(&self, mut scratch: Scratch, sync: bool) -> Result<(), WalError> {
+        self.require_files()?;
         let writing = self.writing.read();
         let result = self.engine.write(&mut scratch.batch, sync);
         drop(writing);

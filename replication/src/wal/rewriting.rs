@@ -6,7 +6,7 @@
 use std::fs::File;
 
 use super::Wal;
-use crate::{WalError, sys};
+use crate::WalError;
 
 /// With this argument, the engine only begins a new file.
 const ONLY_NEW_FILE: Option<u64> = Some(1);
@@ -40,7 +40,7 @@ impl Wal {
         }
         let writing = self.writing.write();
         self.check_new_files()?;
-        // The records that replace those of the old files must outlive them.
+        // A sync that failed inside the engine would make it panic.
         self.sync()?;
         self.with_block_cache(|| {
             let manager = self.engine.purge_manager();
@@ -49,9 +49,8 @@ impl Wal {
         });
         drop(writing);
         self.check_failure()?;
-        let refused = |reason| WalError::Refused { reason };
-        self.remove_unneeded().map_err(refused)?;
-        sys::sync_dir(&self.dir).map_err(|error| refused(error.to_string()))
+        self.remove_unneeded()
+            .map_err(|reason| WalError::Refused { reason })
     }
 
     fn check_new_files(&self) -> Result<(), WalError> {

@@ -13,10 +13,10 @@
 //!   durable: a later record with a sync mark beyond them (appended), or any later good record
 //!   (rewritten; there each record is synced before the next).
 //! - A last file whose header is incomplete holds nothing and is removed.
+//! - Whatever the above says, a file that has less than [the manifest](crate::log_manifest) lists
+//!   is damaged, and so is a log that lacks such a file.
 //!
-//! Damage of the very last record cannot be distinguished from a torn tail. A missing oldest file
-//! leaves no trace here: the caller that replays the log notices that it does not reach back to its
-//! checkpoint.
+//! So only damage at the end of the newest appended file cannot be distinguished from a torn tail.
 //!
 //! The files are read as they are on disk. When a sync fails, the system considers the data written
 //! although it could not write it, and goes on to return it to readers, until the memory is needed
@@ -34,12 +34,14 @@ use std::fs::{self, File, OpenOptions};
 use std::path::{Path, PathBuf};
 
 use super::record::DurableExtent;
-use crate::{Error, sys};
+use crate::log_file_name::{FileName, FileQueue};
+use crate::log_manifest::LogManifest;
+use crate::{DataDir, Error, sys};
 
 /// First bytes of every file, before its version and alignment.
 const MAGIC: &[u8] = b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5";
 /// Magic, version 2 and alignment 0, each a big-endian u64.
-const FILE_HEADER_BYTES: usize = MAGIC.len() + 16;
+pub(super) const FILE_HEADER_BYTES: usize = MAGIC.len() + 16;
 /// Length, compression type and footer offset.
 const HEADER_BYTES: usize = 16;
 /// An item count and a checksum.
@@ -52,36 +54,6 @@ const SEARCH_FACTOR: usize = 16;
 
 const ADVICE: &str = "nothing was changed; check the disk, restore this node's directory from a \
                       copy, or remove it and let the node join again as a new one";
-
-/// One of the engine's two sequences of files.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum FileQueue {
-    /// Records as they were appended.
-    Append,
-    /// Old records that were still needed when their file was removed.
-    Rewrite,
-}
-
-/// A file of one of the queues.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FileName {
-    pub(crate) queue: FileQueue,
-    pub(crate) seq: u64,
-}
-
-impl FileName {
-    /// Parses the name in a path, if it is a file of the log.
-    pub(crate) fn parse(path: &Path) -> Option<FileName> {
-        let (seq, suffix) = path.file_name()?.to_str()?.split_once('.')?;
-        let queue = match suffix {
-            "raftlog" => FileQueue::Append,
-            "rewrite" => FileQueue::Rewrite,
-            _ => return None,
-        };
-        let seq = seq.parse().ok().filter(|_| seq.len() == 16)?;
-        Some(FileName { queue, seq })
-    }
-}
 
 /// A part that was cut off a file because it was not completely written when the node died.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,8 +89,11 @@ struct Plan {
     changed: bool,
 }
 
-/// Checks all files in `dir`, cuts torn tails and makes the result durable.
-pub(crate) fn recover(dir: &Path, tag: u64) -> Result<Recovery, Error> {
+/// Checks all files of the log, cuts torn tails and makes the result durable.
+pub(crate) fn recover(data: &DataDir) -> Result<Recovery, Error> {
+    let (dir, tag) = (&data.log_path(), data.identity().log_tag);
+    let manifest = data.manifest.lock();
+    check_presence(data, &manifest)?;
     let mut recovery = Recovery::default();
     let mut plans = Vec::new();
     for queue in [FileQueue::Append, FileQueue::Rewrite] {
@@ -128,7 +103,13 @@ pub(crate) fn recover(dir: &Path, tag: u64) -> Result<Recovery, Error> {
             if last {
                 forget_cache(path)?;
             }
-            plans.push(check_file(path, *name, last, tag, &mut recovery)?);
+            let plan = check_file(path, *name, last, tag, &mut recovery)?;
+            let (intact, synced) = (plan.keep.unwrap_or(0), manifest.synced_bytes(*name));
+            if intact < synced {
+                let reason = format!("its valid records end here, but {synced} bytes were synced");
+                return Err(damaged(path, intact as usize, reason));
+            }
+            plans.push(plan);
         }
     }
     for plan in &plans {
@@ -136,6 +117,31 @@ pub(crate) fn recover(dir: &Path, tag: u64) -> Result<Recovery, Error> {
     }
     sys::sync_dir(dir).map_err(Error::io("cannot sync", dir))?;
     Ok(recovery)
+}
+
+/// Checks that no file is missing at either end of a queue.
+fn check_presence(data: &DataDir, manifest: &LogManifest) -> Result<(), Error> {
+    let dir = data.log_path();
+    if manifest.is_rebuilding {
+        let reason = "the replacement of a damaged log was interrupted";
+        return Err(damaged(&dir, 0, reason.to_owned()));
+    }
+    let appended = list(&dir, FileQueue::Append)?;
+    let rewritten = list(&dir, FileQueue::Rewrite)?;
+    if appended.is_empty() && rewritten.is_empty() && data.has_had_log() {
+        return Err(Error::LogLost { path: dir });
+    }
+    let mut listed = manifest.files.keys().map(|name| name.path_in(&dir));
+    if let Some(path) = listed.find(|path| !path.exists()) {
+        return Err(damaged(&path, 0, "the file is missing".to_owned()));
+    }
+    // This much shows without a manifest.
+    let suffix = match appended.first() {
+        None if data.has_had_log() => "raftlog",
+        Some((oldest, _)) if oldest.seq > 1 && rewritten.is_empty() => "rewrite",
+        _ => return Ok(()),
+    };
+    Err(damaged(&dir, 0, format!("its .{suffix} files are missing")))
 }
 
 /// Makes the next reader of a file see its content on disk. Data that still waits to be written is
@@ -164,14 +170,12 @@ pub(crate) fn locate_damage(dir: &Path, tag: u64) -> Option<Error> {
 
 /// The files of one queue in order; a gap in the numbering is damage.
 fn list(dir: &Path, queue: FileQueue) -> Result<Vec<(FileName, PathBuf)>, Error> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(dir).map_err(Error::io("cannot list", dir))? {
-        let path = entry.map_err(Error::io("cannot list", dir))?.path();
-        if let Some(name) = FileName::parse(&path).filter(|name| name.queue == queue) {
-            files.push((name, path));
-        }
-    }
-    files.sort();
+    let mut names = FileName::all_in(dir)?;
+    names.retain(|name| name.queue == queue);
+    let files: Vec<_> = names
+        .iter()
+        .map(|name| (*name, name.path_in(dir)))
+        .collect();
     for pair in files.windows(2) {
         if pair[0].0.seq + 1 != pair[1].0.seq {
             return Err(damaged(
@@ -215,6 +219,10 @@ fn check_file(
     let mut unbounded = usize::MAX;
     while offset < data_end {
         match check_record(&bytes[offset..], name.seq, &mut unbounded) {
+            Ok(len) if offset == FILE_HEADER_BYTES && is_foreign(&bytes[offset..][..len], tag) => {
+                let reason = "it belongs to the log of another data directory";
+                return Err(damaged(path, offset, reason.to_owned()));
+            }
             Ok(len) => offset += len,
             Err(reason) => {
                 failure = Some(reason);
@@ -351,6 +359,11 @@ fn proof_of_durability(bytes: &[u8], bad: usize, name: FileName, tag: u64) -> Op
         at += len;
     }
     None
+}
+
+/// Whether a good record was written by another node, as on a volume that is mounted by mistake.
+fn is_foreign(record: &[u8], tag: u64) -> bool {
+    mark_of(record).is_some_and(|mark| mark.tag != tag)
 }
 
 /// The sync mark of a good record: in its first entry, or else as its first item.

@@ -1,6 +1,7 @@
 //! Tests of the log with cut files, flipped bytes, full disks and failing syncs.
 
 mod group_log;
+mod manifest;
 mod rewriting;
 mod system;
 

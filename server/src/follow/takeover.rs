@@ -6,6 +6,7 @@
 //! Invariant: without `takeover-force`, the node starts only with everything that the files hold.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -41,17 +42,23 @@ pub struct Takeover {
 impl Takeover {
     /// Looks for Redis's files if the node has no data yet. To be called before the log is opened.
     pub fn prepare(data: &DataDir, settings: &Settings) -> Result<Option<Self>, FollowError> {
-        let own = [data.log_path(), data.group_checkpoint_path(ROOT_GROUP)];
-        let mut own_files = own.iter().flat_map(fs::read_dir).flatten();
+        let checkpoints = data.group_checkpoint_path(ROOT_GROUP);
+        let mut own_files = data.log_files().map_err(io::Error::other)?;
+        for file in fs::read_dir(&checkpoints).into_iter().flatten() {
+            own_files.push(file?.path());
+        }
         let marker = data.path().join(MARKER);
         let is_repeated = marker.exists();
         if is_repeated {
             tracing::warn!(
                 "the last start did not finish taking over Redis's files; beginning again"
             );
-            own_files.try_for_each(|file| fs::remove_file(file?.path()))?;
-        } else if let Some(written_at) = own_files.map(|file| modified_at(&file.ok()?.path())).max()
-        {
+            data.discard_log().map_err(io::Error::other)?;
+            if checkpoints.exists() {
+                fs::remove_dir_all(&checkpoints)?;
+            }
+        } else if data.has_had_log() || !own_files.is_empty() {
+            let written_at = own_files.iter().filter_map(|file| modified_at(file)).max();
             Self::warn_of_newer_files(data.path(), settings, written_at);
             return Ok(None);
         }

@@ -30,6 +30,7 @@ const LOADING: &str =
 const NO_LEADER: &str =
     "CLUSTERDOWN a group of this node has no leader within reach; see GROUP LIST and the log";
 const STALLED: &str = "MISCONF the disk of the node does not respond; see the log";
+const FILES_GONE: &str = "MISCONF files of the data directory were removed; see the log";
 const BEHIND: &str = "LOADING the node is catching up with its group; see GROUP INFO";
 
 impl Node {
@@ -44,6 +45,12 @@ impl Node {
             Err(LOADING)
         } else if self.core.group_replicas.is_disk_stalled() {
             Err(STALLED)
+        } else if self
+            .core
+            .group()
+            .is_some_and(|group| group.disk_space().lacks_files())
+        {
+            Err(FILES_GONE)
         } else if self.topology().is_some_and(|all| !has_leaders(&all)) {
             Err(NO_LEADER)
         } else if self.has_group(|health| !health.keeps_up) {

@@ -190,7 +190,14 @@ impl Membership {
 
 impl Applicant {
     pub(super) fn new(surroundings: &Surroundings<'_>, data: &DataDir) -> Result<Self, JoinError> {
-        let key = NodeKey::open(&data.path().join(KEY_FILE), random_bytes()?);
+        let key_file = data.path().join(KEY_FILE);
+        if surroundings.before.is_some() && !key_file.try_exists()? {
+            return Err(JoinError::Refused(format!(
+                "{} is missing; restore that file, or join with an empty data directory",
+                key_file.display()
+            )));
+        }
+        let key = NodeKey::open(&key_file, random_bytes()?);
         let key = key.map_err(JoinError::refused)?;
         let (listener, entry) = surroundings.listen(key.public())?;
         let nameless = Roster::new("", DEFAULT_GROUP, vec![FIRST_NODE]);

@@ -8,6 +8,7 @@
 //! created.
 
 mod incarnation;
+mod repair;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,10 +27,9 @@ use bailiwick_replication::link::{
     Certificates, Frame, Gate, Hello, IncomingCall, KEY_BYTES, LinkConfig, LinkEvents, LinkLimits,
     LinkSecurity, LinkStatus, Links, Peer, PeerEncryption, Protection,
 };
-use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal, WalOptions};
+use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
 use parking_lot::{Mutex, RwLock};
 
-use super::checkpoint::recovery::report_cuts;
 use super::clock::boot_ns;
 use super::order::replica::inbox::{Event, Inbox};
 use super::order::replica::scheduler::Scheduler;
@@ -127,16 +127,11 @@ impl Host {
         data: Arc<DataDir>,
         config: HostConfig,
         new_key: [u8; KEY_BYTES],
-        listener: Option<TcpListener>,
+        mut listener: Option<TcpListener>,
     ) -> Result<Arc<Self>, RecoverError> {
         let key = open_key(&data, &config, new_key)?;
+        let wal = repair::open_log(&data, &config, &key, &mut listener)?;
         let incarnation = incarnation::begin(&data)?;
-        let options = WalOptions {
-            reserve_bytes: config.reserve_bytes,
-            ..WalOptions::default()
-        };
-        let (wal, recovery) = Wal::open(&data, options)?;
-        report_cuts(&recovery);
         let is_copied = data.is_copied()?;
         if is_copied {
             suspect_copy(&data, &wal, config.node)?;
@@ -175,25 +170,7 @@ impl Host {
             node: config.node,
             disk: data.identity().disk_id(),
         };
-        let keys = PeerKeys::open(
-            data.path(),
-            &config.cluster,
-            me.node,
-            config.secret.is_some(),
-        );
-        if !config.has_file || wal.regions().is_empty() {
-            keys.note_new(config.cluster.nodes.len() <= config.ring.mesh_nodes || !config.has_file);
-        }
-        let router = Arc::new(FrameRouter {
-            keys,
-            heartbeats: Arc::new(SharedHeartbeats::new(config.timing, boot_ns())),
-            host: OnceLock::new(),
-            table: RwLock::default(),
-            services: OnceLock::new(),
-            early: Mutex::new(Some(HeldFrames::default())),
-            calls: OnceLock::new(),
-            refusals: LinkRefusals::default(),
-        });
+        let router = FrameRouter::new(&data, &config, wal.regions().is_empty());
         let links = start_links(&config, (me, incarnation), &key, router.clone(), listener)?;
         keep_place(&data);
         let host = Arc::new(Self {
@@ -443,6 +420,28 @@ impl HeldFrames {
 }
 
 impl FrameRouter {
+    fn new(data: &DataDir, config: &HostConfig, is_new_node: bool) -> Arc<Self> {
+        let keys = PeerKeys::open(
+            data.path(),
+            &config.cluster,
+            config.node,
+            config.secret.is_some(),
+        );
+        if !config.has_file || is_new_node {
+            keys.note_new(config.cluster.nodes.len() <= config.ring.mesh_nodes || !config.has_file);
+        }
+        Arc::new(Self {
+            keys,
+            heartbeats: Arc::new(SharedHeartbeats::new(config.timing, boot_ns())),
+            host: OnceLock::new(),
+            table: RwLock::default(),
+            services: OnceLock::new(),
+            early: Mutex::new(Some(HeldFrames::default())),
+            calls: OnceLock::new(),
+            refusals: LinkRefusals::default(),
+        })
+    }
+
     /// Connects a group to the links: first it gets the links that are up and the frames that were
     /// held for it. Returns the nodes whose links must be cut because frames were lost.
     #[must_use]

@@ -24,6 +24,9 @@ use crate::import_export::progress::Progress;
 use crate::import_export::reading::Reading;
 
 const USERS_FILE: &str = "users.acl";
+const LOG_FOLDER: &str = "log";
+/// Entries that file systems create by themselves.
+const OF_VOLUMES: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
 const BLOCK_BYTES: usize = 1 << 20;
 
 /// A directory into which a restore is under way.
@@ -36,8 +39,7 @@ pub(super) struct RestoreDirectory {
 /// Takes a directory that is empty, or has an unfinished restore.
 pub(super) fn prepare(path: &Path) -> Result<RestoreDirectory, Error> {
     let work = path.join(RESTORE_FOLDER);
-    let mut entries = fs::read_dir(path).into_iter().flatten().flatten();
-    if !work.exists() && entries.any(|it| it.file_name() != "lost+found") {
+    if !work.exists() && !is_unused(path) {
         return Err(Error::Refused(format!(
             "{} is not empty; name a new directory, or replace the keys of a running node with --to",
             path.display()
@@ -139,6 +141,10 @@ impl RestoreDirectory {
         }
         for entry in fs::read_dir(&new)?.collect::<io::Result<Vec<_>>>()? {
             let to = self.path.join(entry.file_name());
+            // The new log is empty, and its directory may be a volume.
+            if entry.file_name() == LOG_FOLDER && to.exists() {
+                continue;
+            }
             remove(&to).and_then(|()| fs::rename(entry.path(), to))?;
         }
         let directory = File::open(&self.path)?;
@@ -146,6 +152,19 @@ impl RestoreDirectory {
         remove(&work)?;
         directory.sync_all().and(self.lock.unlock()).map(|()| keys)
     }
+}
+
+/// Whether a directory has nothing but what new volumes have, including one for the log.
+fn is_unused(path: &Path) -> bool {
+    fs::read_dir(path)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .all(|entry| {
+            let (name, path) = (entry.file_name(), entry.path());
+            OF_VOLUMES.iter().any(|own| name == *own)
+                || name == LOG_FOLDER && path.is_dir() && is_unused(&path)
+        })
 }
 
 fn remove(path: &Path) -> io::Result<()> {

@@ -21,6 +21,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::trimming::CheckpointSizes;
 use crate::group::clock::clock_ms;
+use crate::group::disk::space::has_shrunk;
 use crate::group::shared::Shared;
 use crate::group::{Engine, Fsync, Group, Rests, SpaceClaim, stop_process};
 
@@ -76,6 +77,8 @@ struct CheckpointsState {
     /// True if that was left to the end of making room.
     is_purge_deferred: bool,
     retry_at: Option<Instant>,
+    /// The expected size of the last attempt.
+    attempted_bytes: u64,
 }
 
 /// Status for INFO, LASTSAVE and tests.
@@ -167,6 +170,15 @@ impl Checkpoints {
             self.call_thread(&mut inner);
         }
         Some(inner.requested)
+    }
+
+    /// Ends the delay after a failure if a checkpoint of this size has a better chance: it is much
+    /// smaller than the one that failed.
+    pub(crate) fn retry_if_shrunk(&self, expected_bytes: u64) {
+        let mut inner = self.inner.lock();
+        if has_shrunk(inner.attempted_bytes, expected_bytes) {
+            inner.retry_at = None;
+        }
     }
 
     /// Requests a checkpoint so that others can remove files of the log, unless there was one
@@ -364,6 +376,7 @@ impl Group {
             return Ok(());
         }
         let expected_bytes = self.next_checkpoint_bytes();
+        self.checkpoints.inner.lock().attempted_bytes = expected_bytes;
         let mut claim = self.disk_space().claim(self.wal(), expected_bytes);
         let _writing = self.checkpoints.writing.lock();
         let log_file = self.wal().file_number();

@@ -312,7 +312,10 @@ impl CheckpointStore for CheckpointFiles {
 pub(crate) fn remove_directory(directory: &Path) -> io::Result<()> {
     match std::fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        outcome => outcome,
+        // Files that came back after a power cut would be taken for those of the next replica.
+        outcome => {
+            outcome.and_then(|()| std::fs::File::open(directory.with_file_name("."))?.sync_all())
+        }
     }
 }
 

@@ -144,7 +144,10 @@ impl StoppedNode {
         if let Some(meta) = &self.groups[&group] {
             return Some((meta.trimmed(), meta.end()));
         }
-        let first = self.wal.first_index(group, FIRST_CONFIGURATION)?;
+        let Some(first) = self.wal.first_index(group, FIRST_CONFIGURATION) else {
+            let compacted = self.wal.compacted_index(group, FIRST_CONFIGURATION);
+            return (compacted > LogIndex::ZERO).then_some((compacted, compacted));
+        };
         Some((
             LogIndex(first.0 - 1),
             self.wal.last_index(group, FIRST_CONFIGURATION)?,

@@ -98,6 +98,18 @@ pub enum RecoverError {
         /// Errors of newer checkpoints.
         refused: String,
     },
+    /// The log lacks entries that it is known to have had.
+    #[error(
+        "the log in {path} is damaged: group {group} lacks entries between {first} and {last}; \
+         restore this node's directory from a copy, or restore a backup"
+    )]
+    Entries {
+        /// The log.
+        path: PathBuf,
+        group: GroupId,
+        first: LogIndex,
+        last: LogIndex,
+    },
     /// The record next to the group's log is malformed, or from another version.
     #[error("the log in {path}: {reason}; start the version that wrote it")]
     Record {
@@ -126,6 +138,18 @@ pub enum RecoverError {
     Genesis(String),
 }
 
+impl RecoverError {
+    /// Whether files of one group are damaged or missing, so that fetching the group would help.
+    pub(crate) fn is_damage_of_group(&self) -> bool {
+        match self {
+            Self::Gap { .. } | Self::Entries { .. } => true,
+            Self::Content { source, .. } => matches!(source, RestoreError::NoValues),
+            Self::Values { source, .. } => source.kind() == std::io::ErrorKind::InvalidData,
+            _ => false,
+        }
+    }
+}
+
 impl Group {
     /// Loads the root group from a data directory, or creates it there.
     pub fn recover(
@@ -136,17 +160,24 @@ impl Group {
         hooks: GroupHooks,
         progress: &LoadProgress,
     ) -> Result<Arc<Self>, RecoverError> {
-        let tier = open_tier(&data, ROOT_GROUP, &hooks, &tuning)?;
-        let (state, checkpoint_time_ms, refused) =
-            load_checkpoint(&data, ROOT_GROUP, tier, progress)?;
-        let checkpoint_index = state.applied;
         let options = WalOptions {
             reserve_bytes,
             ..WalOptions::default()
         };
         let (wal, recovery) = Wal::open(&data, options)?;
         report_cuts(&recovery);
+        let tier = open_tier(&data, ROOT_GROUP, &hooks, &tuning)?;
+        let (state, checkpoint_time_ms, refused) =
+            load_checkpoint(&data, ROOT_GROUP, tier, progress)?;
+        let checkpoint_index = state.applied;
         let state = replay(&data, &wal, state, &refused, &tuning, progress)?;
+        // After a restore, the new log has to say that it depends on a checkpoint.
+        if wal.first_index(ROOT_GROUP, FIRST_CONFIGURATION).is_none()
+            && wal.compacted_index(ROOT_GROUP, FIRST_CONFIGURATION) < checkpoint_index
+        {
+            wal.compact(ROOT_GROUP, FIRST_CONFIGURATION, checkpoint_index)?;
+            wal.sync()?;
+        }
         let first = (first_origin(&data, &state)?, data.identity().hash_seed);
         let wal = Arc::new(wal);
         let files = Some(Files { data, wal });
@@ -368,7 +399,10 @@ pub(crate) fn replay(
     let first = wal.first_index(ROOT_GROUP, FIRST_CONFIGURATION);
     let last = wal.last_index(ROOT_GROUP, FIRST_CONFIGURATION);
     let (Some(first), Some(last)) = (first, last) else {
-        return if refused.is_empty() {
+        let compacted = wal.compacted_index(ROOT_GROUP, FIRST_CONFIGURATION);
+        return if compacted > state.applied {
+            Err(gap(data, compacted.0 + 1, &state, refused))
+        } else if refused.is_empty() {
             Ok(state)
         } else {
             Err(gap(data, state.applied.0 + 2, &state, refused))
@@ -379,7 +413,12 @@ pub(crate) fn replay(
     }
     if last < state.applied {
         // The log is synced before a checkpoint that includes it, so this log has lost its end.
-        return Err(gap(data, last.0, &state, refused));
+        return Err(RecoverError::Entries {
+            path: data.log_path(),
+            group: ROOT_GROUP,
+            first: last.next(),
+            last: state.applied,
+        });
     }
     let mut executor = Executor::skipping(&tuning.skipped_entries);
     let mut record = ReplayRecord::open(data.path(), (ROOT_GROUP, DEFAULT_GROUP), last);

@@ -92,12 +92,14 @@ impl Group {
         let has_entries = state.is_some_and(|state| state.applied.0 > newest);
         let frees = self.wal().file_number() > sizes.log_file.max(1)
             || next_bytes + SHRUNK_BYTES <= sizes.file_bytes;
-        let free = self.wal().free_bytes().unwrap_or(0);
+        let free = self.wal().free_bytes().unwrap_or(u64::MAX);
         has_entries && frees && next_bytes / HOPEFUL_PART < free
     }
 
     /// Writes a checkpoint and trims the log to it; false if there is no new one.
     pub(crate) fn checkpoint_for_room(&self) -> bool {
+        self.checkpoints
+            .retry_if_shrunk(self.next_checkpoint_bytes());
         if let Some(ticket) = self.checkpoints.request_automatic() {
             // A failure has been logged.
             let _ = self.checkpoints.wait_in_background(ticket);

@@ -21,6 +21,7 @@
 //! * Claimed files are written at the same time only if all of them fit.
 //! * A claimed file fails before it takes the last free space, which trimming needs.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use std::{io, thread};
@@ -28,6 +29,8 @@ use std::{io, thread};
 use bailiwick_replication::Wal;
 use parking_lot::{Condvar, Mutex};
 
+use super::presence::FileWatch;
+use crate::group::memory::NodeMemory;
 use crate::group::{Group, Host};
 
 /// Maximum and minimum time between two looks at the disk.
@@ -51,11 +54,13 @@ pub struct DiskSpace {
     changed: Condvar,
     /// Held while room is made.
     making_room: Mutex<()>,
+    pub(super) lacks_files: AtomicBool,
 }
 
 #[derive(Default)]
 struct DiskSpaceState {
     groups: Vec<Weak<Group>>,
+    memory: Arc<NodeMemory>,
     /// True if the disk is to be looked at soon.
     is_called: bool,
     /// Size of the largest write that has waited for room since the last look began.
@@ -112,6 +117,7 @@ impl DiskSpace {
         let mut inner = self.inner.lock();
         inner.groups.retain(|group| group.strong_count() > 0);
         inner.groups.push(Arc::downgrade(group));
+        inner.memory = group.shared.hooks.memory.clone();
         inner.groups.len() == 1
     }
 
@@ -131,9 +137,11 @@ impl DiskSpace {
         self.making_room.is_locked()
     }
 
-    /// The thread that makes room, until `first` is closed.
+    /// The thread that makes room and looks for missing files, until `first` is closed.
     pub(crate) fn run(&self, first: &Group) {
+        let mut files = FileWatch::new();
         while !first.checkpoints.wait_closed(LOOK_AT_MOST) {
+            files.look(self, first);
             let mut inner = self.inner.lock();
             if !inner.is_called {
                 self.changed.wait_for(&mut inner, LOOK_AT_LEAST);
@@ -278,41 +286,66 @@ impl Drop for SpaceClaim<'_> {
 pub(crate) enum RoomWait {
     #[default]
     None,
-    /// It began at this time, after this many looks at the disk.
-    Since(Instant, u64),
+    Since(WaitStart),
     /// Nothing more can be gained, but the last look may have come after the last attempt.
-    LastTry,
-    /// It is over until the writer has found room.
-    GivenUp,
+    LastTry(WaitStart),
+    /// It is over until the writer has found room, or much of the data was deleted.
+    GivenUp(WaitStart),
+}
+
+/// The situation in which a wait began.
+#[derive(Clone, Copy)]
+pub(crate) struct WaitStart {
+    time: Instant,
+    /// Number of looks at the disk so far.
+    looks: u64,
+    /// Memory of the node's keys.
+    data_bytes: u64,
 }
 
 impl RoomWait {
     /// Asks for room for a write; false if the writer should refuse it rather than try again.
     pub(crate) fn goes_on(&mut self, space: &DiskSpace, bytes: u64, timeout: Duration) -> bool {
         let mut inner = space.inner.lock();
+        let now = WaitStart {
+            time: Instant::now(),
+            looks: inner.looks,
+            data_bytes: inner.memory.used_bytes(),
+        };
         *self = match *self {
-            Self::None if !inner.groups.is_empty() => Self::Since(Instant::now(), inner.looks),
-            Self::Since(since, _) if since.elapsed() >= timeout => Self::GivenUp,
-            Self::Since(_, looks) if inner.vain_look > looks => Self::LastTry,
-            Self::Since(since, looks) => Self::Since(since, looks),
-            _ => Self::GivenUp,
+            _ if inner.groups.is_empty() => Self::GivenUp(now),
+            Self::None => Self::Since(now),
+            Self::Since(start) if now.time - start.time >= timeout => Self::GivenUp(start),
+            Self::Since(start) if inner.vain_look > start.looks => Self::LastTry(start),
+            Self::Since(start) => Self::Since(start),
+            Self::LastTry(start) | Self::GivenUp(start) => {
+                match has_shrunk(start.data_bytes, now.data_bytes) {
+                    true => Self::Since(now),
+                    false => Self::GivenUp(start),
+                }
+            }
         };
         if let Self::Since(..) = self {
             inner.wanted_bytes = inner.wanted_bytes.max(Some(bytes));
             drop(inner);
             space.call();
         }
-        !matches!(self, Self::GivenUp)
+        !matches!(self, Self::GivenUp(_))
     }
 
     pub(crate) fn is_under_way(&self) -> bool {
-        matches!(self, Self::Since(..) | Self::LastTry)
+        matches!(self, Self::Since(..) | Self::LastTry(_))
     }
 
     /// Sleeps between two attempts.
     pub(crate) fn pause() {
         thread::sleep(LOOK_AT_MOST);
     }
+}
+
+/// Whether enough data was deleted to retry at once what has failed for lack of space.
+pub(crate) fn has_shrunk(before_bytes: u64, now_bytes: u64) -> bool {
+    before_bytes.saturating_sub(now_bytes) > (before_bytes / 4).max(STEP_BYTES)
 }
 
 /// The expected size of new checkpoints of these groups.

@@ -68,6 +68,10 @@ impl TierFiles {
         self.store.read().as_ref().map_or(0, ValueStore::disk_bytes)
     }
 
+    pub(super) fn missing_file(&self) -> Option<PathBuf> {
+        self.store.try_read()?.as_ref()?.missing_file()
+    }
+
     /// The first damage among the values that pass a test.
     pub(super) fn damage(&self, test: impl Fn(u32) -> bool) -> Option<Unreadable> {
         self.damage

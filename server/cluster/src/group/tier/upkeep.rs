@@ -1,6 +1,7 @@
 //! Gives the space of values back that neither the state nor a checkpoint needs.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -90,6 +91,11 @@ impl Group {
         drop(writing);
         tier.values.sweep(|| true)?;
         files.rewrite(tier.values.stored_ids())
+    }
+
+    /// A file of the group's values that was removed, if there is one.
+    pub(in crate::group) fn missing_value_file(&self) -> Option<PathBuf> {
+        self.used_tier()?.1.missing_file()
     }
 
     fn used_tier(&self) -> Option<(&GroupTier, &TierFiles)> {

@@ -13,7 +13,7 @@ use bailiwick_replication::consensus::{
     Configuration, GroupShape, Member as MemberId, Meta, Options, Replica,
 };
 use bailiwick_replication::{ConfigurationId, DataDir, Error, GroupId, NodeId, WalSource};
-use bailiwick_state_machine::state::Origin;
+use bailiwick_state_machine::state::{Origin, State};
 use parking_lot::Mutex;
 
 use super::inbox::{Event, Inbox};
@@ -352,22 +352,15 @@ impl Group {
             wal.begin_anew(id, &anew.encode())?;
             meta = anew;
         }
-        if meta.begins_anew() && meta.retired().is_some() {
-            finish_retiring(data, id);
-        } else if meta.begins_anew() {
-            set_aside(data, id)?;
-        }
-        let tier = open_tier(data, id, &hooks, &tuning)?;
-        let (state, checkpoint_time_ms, refused) = load_checkpoint(data, id, tier, progress)?;
+        let load = |meta: &Meta| load_state(host, id, meta, &hooks, &tuning, progress);
+        let (state, checkpoint_time_ms) = match load(&meta) {
+            Ok(loaded) => loaded,
+            Err(error) => {
+                meta = host.give_up_damaged(id, &meta, error)?;
+                load(&meta)?
+            }
+        };
         let applied = state.applied;
-        if applied < meta.trimmed() {
-            return Err(RecoverError::Gap {
-                path: data.log_path(),
-                first: meta.trimmed().0 + 1,
-                checkpoint: applied.0,
-                refused: refused.iter().map(|error| format!("; {error}")).collect(),
-            });
-        }
         let shared = Arc::new(Shared::new(state, tuning, Standing::default(), hooks));
         let checkpoints = Arc::new(Checkpoints::default());
         checkpoints.set_last(applied, checkpoint_time_ms);
@@ -450,6 +443,45 @@ impl GroupReplica {
             runtime: Mutex::new(Some(runtime)),
         }
     }
+}
+
+/// The state that the group's log continues, and the time of its checkpoint.
+fn load_state(
+    host: &Host,
+    id: GroupId,
+    meta: &Meta,
+    hooks: &GroupHooks,
+    tuning: &Tuning,
+    progress: &LoadProgress,
+) -> Result<(State, i64), RecoverError> {
+    let data = &host.data;
+    if meta.begins_anew() && meta.retired().is_some() {
+        finish_retiring(data, id);
+    } else if meta.begins_anew() {
+        set_aside(data, id)?;
+    }
+    let tier = open_tier(data, id, hooks, tuning)?;
+    let (state, checkpoint_time_ms, refused) = load_checkpoint(data, id, tier, progress)?;
+    if state.applied < meta.trimmed() {
+        let directory = data.group_checkpoint_path(id);
+        let refused: String = refused.iter().map(|error| format!("; {error}")).collect();
+        return Err(RecoverError::Gap {
+            path: data.log_path(),
+            first: meta.trimmed().0 + 1,
+            checkpoint: state.applied.0,
+            refused: format!(" of {}{refused}", directory.display()),
+        });
+    }
+    let (first, last) = (state.applied.next(), meta.end());
+    if !host.wal.has_entries(id, first..=last) {
+        return Err(RecoverError::Entries {
+            path: data.log_path(),
+            group: id,
+            first,
+            last,
+        });
+    }
+    Ok((state, checkpoint_time_ms))
 }
 
 /// Removes the checkpoints that a crash may have left of a retired replica.

@@ -479,10 +479,7 @@ impl Runtime {
             return;
         }
         let bytes = self.member.waiting_bytes();
-        let lack = |room: Result<(), WalError>| {
-            room.err()
-                .filter(|error| matches!(error, WalError::Full { .. }))
-        };
+        let lack = |room: Result<(), WalError>| room.err().filter(WalError::is_refusal);
         let for_requests = lack(self.wal.has_room(bytes));
         // With a margin, and second: a leader that cannot take ordinary requests has to know that it
         // is full, so that it hands over instead of refusing them.
