@@ -102,6 +102,14 @@ pub(crate) fn read_records(bytes: &[u8], mut each: impl FnMut(Option<(Record, &[
     end
 }
 
+/// Whether a journal or snapshot has a damaged record. A torn tail is none.
+#[must_use]
+pub fn has_damage(bytes: &[u8]) -> bool {
+    let mut is_damaged = false;
+    read_records(bytes, |record| is_damaged |= record.is_none());
+    is_damaged
+}
+
 fn parse_header(header: &[u8; HEADER_BYTES]) -> Option<(Record, usize)> {
     let records = [Record::Merge, Record::Replace, Record::Node];
     let record = records.into_iter().find(|it| *it as u8 == header[0])?;

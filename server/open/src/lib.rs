@@ -38,6 +38,6 @@ pub use commands::{check_step, command_names};
 pub use config::{Config, Conflicts, Link, MAX_COPIES, Member, NodeId, Now, Options};
 pub use engine::{Engine, Listing};
 pub use failure::{Failure, Reply};
-pub use journal::Flush;
+pub use journal::{Flush, has_damage};
 pub use resolved::{ResolvedKey, ResolvedValue};
 pub use status::{Counters, MemberStatus, Queue, Status};

@@ -12,12 +12,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use bailiwick_open::has_damage;
+use bailiwick_replication::durable::create_directory;
 use bailiwick_replication::forget_cached;
 
-use super::manifest::{CopyFile, Manifest};
-use super::record_file::{create_directory, sync};
+use super::manifest::{CopyFile, Manifest, SyncedLength};
+use super::record_file::sync;
 
 const UNFINISHED: &str = "snapshot.tmp";
+/// An empty file by which an operator accepts the loss of damaged records, until the next snapshot.
+const SALVAGE: &str = "SALVAGE";
 /// Number of journals at which a snapshot is due, however short they are.
 const MAX_JOURNALS: usize = 16;
 /// A snapshot is synced in steps of this size, because writes of clients wait meanwhile.
@@ -35,6 +39,7 @@ pub(super) struct Journal {
     /// The snapshot that is being written, and its size so far.
     unfinished: Option<(File, u64)>,
     manifest: Manifest,
+    synced_length: SyncedLength,
     /// What the start has found to be missing. It is found again until a snapshot replaces it.
     pub(super) damage: Option<String>,
 }
@@ -47,19 +52,17 @@ impl Journal {
         restore: &mut dyn FnMut(&[u8]) -> usize,
     ) -> io::Result<Self> {
         create_directory(directory)?;
-        let mut files = CopyFile::all_in(directory)?;
-        let snapshot = files.iter().copied().rfind(|it| !it.is_journal);
         let manifest = Manifest::read(directory)?;
         let mut damage = manifest.is_none().then(|| "MANIFEST is damaged".to_owned());
-        let mut manifest = manifest.unwrap_or_default();
-        files.retain(|file| Some(*file) >= snapshot);
-        manifest.0.retain(|file, _| Some(*file) >= snapshot);
+        let (files, mut manifest) = needed_files(directory, manifest)?;
         damage = damage.or(first_missing(&files, &manifest).map(|it| format!("{it} is missing")));
         let (mut snapshot_bytes, mut older_bytes) = (0, Vec::new());
         for file in files {
             let bytes = read_from_disk(&file.path(directory))?;
             let (len, is_torn) = (bytes.len() as u64, restore(&bytes) < bytes.len());
-            manifest.add(file, len);
+            // A power cut can leave holes behind the last sync, which must not count as synced.
+            let has_holes = len > manifest.length_of(file) && has_damage(&bytes);
+            manifest.add(file, if has_holes { 0 } else { len });
             // A snapshot gets its name only when it is whole.
             if len < manifest.0[&file] || is_torn && !file.is_journal {
                 damage.get_or_insert_with(|| format!("{file} has lost its end"));
@@ -80,11 +83,35 @@ impl Journal {
             snapshot_bytes,
             unfinished: None,
             manifest,
+            synced_length: SyncedLength::default(),
             damage,
         };
         journal.abandon_snapshot();
         journal.write_manifest();
         Ok(journal)
+    }
+
+    /// Fails if synced records are damaged or missing, without changing anything. This is for keys
+    /// that no other node has. `has_had_files` makes an empty directory count as a loss.
+    pub(super) fn verify_only_copy(directory: &Path, has_had_files: bool) -> io::Result<()> {
+        let salvage = directory.join(SALVAGE);
+        if salvage.exists() {
+            return Ok(());
+        }
+        first_loss(directory, has_had_files)?.map_or(Ok(()), |loss| {
+            Err(io::Error::other(format!(
+                "{loss}, and no other node has a copy of these keys; restore the data directory, or \
+                 create the file {} to continue with the keys that are left",
+                salvage.display()
+            )))
+        })
+    }
+
+    /// Whether a file is missing. A snapshot makes up for that.
+    pub(super) fn has_lost_file(&self) -> bool {
+        let is_gone =
+            |file: &CopyFile| matches!(file.path(&self.directory).try_exists(), Ok(false));
+        self.manifest.0.keys().any(is_gone)
     }
 
     /// Whether there were no files before this journal.
@@ -111,6 +138,9 @@ impl Journal {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if !self.is_synced {
             self.file.sync_data()?;
+            let journal = CopyFile::journal(self.number);
+            self.synced_length
+                .note(&self.directory, journal, self.file_bytes);
         }
         self.is_synced = true;
         Ok(())
@@ -130,11 +160,13 @@ impl Journal {
     /// Begins a new journal, and the snapshot that it follows.
     pub(super) fn begin_snapshot(&mut self) -> io::Result<()> {
         assert!(self.is_synced, "only the last journal may be torn");
+        create_directory(&self.directory)?;
         self.unfinished = Some((File::create(self.directory.join(UNFINISHED))?, 0));
         self.file = create(&self.directory, self.number + 1)?;
         self.manifest
             .add(CopyFile::journal(self.number), self.file_bytes);
         self.number += 1;
+        self.synced_length = SyncedLength::default();
         self.older_bytes.push(std::mem::take(&mut self.file_bytes));
         self.write_manifest();
         Ok(())
@@ -169,7 +201,11 @@ impl Journal {
         let mut older = CopyFile::all_in(directory)?
             .into_iter()
             .filter(|it| *it < snapshot);
-        older.try_for_each(|file| fs::remove_file(file.path(directory)))
+        older.try_for_each(|file| fs::remove_file(file.path(directory)))?;
+        if directory.join(SALVAGE).exists() {
+            fs::remove_file(directory.join(SALVAGE))?;
+        }
+        sync(directory)
     }
 
     pub(super) fn abandon_snapshot(&mut self) {
@@ -191,6 +227,38 @@ fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     file.sync_all()?;
     forget_cached(&file, None)?;
     fs::read(path)
+}
+
+/// The files from the newest snapshot on, and what is known of their lengths.
+fn needed_files(
+    directory: &Path,
+    manifest: Option<Manifest>,
+) -> io::Result<(Vec<CopyFile>, Manifest)> {
+    let mut files = match directory.try_exists()? {
+        true => CopyFile::all_in(directory)?,
+        false => Vec::new(),
+    };
+    let snapshot = files.iter().copied().rfind(|it| !it.is_journal);
+    let mut manifest = manifest.unwrap_or_default().with_synced(directory);
+    files.retain(|file| Some(*file) >= snapshot);
+    manifest.0.retain(|file, _| Some(*file) >= snapshot);
+    Ok((files, manifest))
+}
+
+/// Describes the first file that lacks synced records.
+fn first_loss(directory: &Path, has_had_files: bool) -> io::Result<Option<String>> {
+    let (files, manifest) = needed_files(directory, Manifest::read(directory)?)?;
+    if let Some(file) = first_missing(&files, &manifest) {
+        return Ok(Some(format!("{file} is missing")));
+    }
+    for file in &files {
+        let bytes = read_from_disk(&file.path(directory))?;
+        let synced = bytes.get(..manifest.length_of(*file) as usize);
+        if synced.is_none_or(|synced| has_damage(if file.is_journal { synced } else { &bytes })) {
+            return Ok(Some(format!("{file} is damaged")));
+        }
+    }
+    Ok((has_had_files && files.is_empty()).then(|| "all files are missing".to_owned()))
 }
 
 /// Even without a manifest, journals have no gaps, and begin with the snapshot or with the first.

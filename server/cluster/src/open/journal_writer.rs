@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bailiwick_replication::DataDir;
 use bailiwick_state_machine::authority::OpenStage;
 
 use super::journal::Journal;
@@ -19,6 +20,8 @@ use crate::open_replicas::OpenReplica;
 
 /// Interval for looking at the disk while there is nothing to write, or no room for it.
 const IDLE: Duration = Duration::from_millis(100);
+/// Interval for checking that no file was removed.
+const FILE_CHECK: Duration = Duration::from_secs(1);
 /// Pause after a snapshot has failed.
 const SNAPSHOT_REST: Duration = Duration::from_secs(30);
 /// Journals below this size are not worth a snapshot, however full the disk is.
@@ -38,6 +41,7 @@ pub(super) struct JournalWriter<'a> {
     /// The number of requests for a snapshot when the running one began.
     requests: u64,
     rests_until: Instant,
+    files_checked_at: Instant,
     /// Free space above the reserve, and when to look at it again.
     spare: (u64, Instant),
 }
@@ -55,6 +59,7 @@ impl<'a> JournalWriter<'a> {
             cursor: None,
             requests: 0,
             rests_until: now,
+            files_checked_at: now,
             spare: (0, now),
         };
         while writer.wait() {
@@ -128,6 +133,20 @@ impl<'a> JournalWriter<'a> {
         Ok(())
     }
 
+    /// Whether a file is gone from a data directory that is still there.
+    fn has_lost_file(&mut self, now: Instant) -> bool {
+        if now < (self.files_checked_at + FILE_CHECK).max(self.rests_until) {
+            return false;
+        }
+        self.files_checked_at = now;
+        let is_lost =
+            self.journal.has_lost_file() && DataDir::exists(self.replica.host.data().path());
+        if is_lost {
+            tracing::warn!("a file of an open prefix is missing; writing a snapshot");
+        }
+        is_lost
+    }
+
     fn advance_snapshot(&mut self) -> io::Result<()> {
         let Some(cursor) = self.cursor else {
             let state = self.replica.state.lock();
@@ -146,6 +165,7 @@ impl<'a> JournalWriter<'a> {
             let limit_bytes = limit_bytes.min(self.spare.0.max(MIN_JOURNAL_BYTES));
             // After removals, a short journal can make most of the files needless.
             let is_due = self.journal.is_long(limit_bytes)
+                || self.has_lost_file(now)
                 || self.journal.bytes_on_disk()
                     > 2 * data_bytes + limit_bytes.max(MIN_JOURNAL_BYTES);
             if is_wanted || is_due && now >= self.rests_until {

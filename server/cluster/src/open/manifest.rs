@@ -8,16 +8,21 @@
 //!
 //! *Invariant: it claims only what was synced, and nothing about files before the newest snapshot.*
 //! So an outdated manifest is still true, and a node can do without writing it.
+//!
+//! The file `SYNCED` has the same format, and lists only the newest journal. It is overwritten after
+//! each sync of that journal, and is never synced itself: whichever version survives is true.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
 use bailiwick_keyspace::codec::{Reader, put_varint};
 
-use super::record_file::{content_of, replace};
+use super::record_file::{content_of, replace, sealed};
 
 const FILE_NAME: &str = "MANIFEST";
+const SYNCED: &str = "SYNCED";
 const FORMAT: u8 = 1;
 
 /// The name of a snapshot or a journal. They sort in the order in which they are read.
@@ -89,6 +94,20 @@ impl Manifest {
         }
     }
 
+    /// Adds what `SYNCED` says, unless it is missing or torn.
+    pub(super) fn with_synced(mut self, directory: &Path) -> Self {
+        let synced = fs::read(directory.join(SYNCED)).unwrap_or_default();
+        for (file, bytes) in Self::decode(&synced).unwrap_or_default().0 {
+            self.add(file, bytes);
+        }
+        self
+    }
+
+    /// The length up to which a file is known to have been synced.
+    pub(super) fn length_of(&self, file: CopyFile) -> u64 {
+        self.0.get(&file).copied().unwrap_or(0)
+    }
+
     /// Raises the length of a file. It must be synced.
     pub(super) fn add(&mut self, file: CopyFile, bytes: u64) {
         let known = self.0.entry(file).or_default();
@@ -97,16 +116,20 @@ impl Manifest {
 
     /// A failure is only logged, so that a node can start and take a snapshot on a full disk.
     pub(super) fn write(&self, directory: &Path) {
+        let path = directory.join(FILE_NAME);
+        if let Err(error) = replace(&path, FORMAT, &self.encode()) {
+            tracing::warn!(file = %path.display(), %error, "cannot note the lengths of the files of an open prefix");
+        }
+    }
+
+    fn encode(&self) -> Vec<u8> {
         let mut content = Vec::new();
         for (file, bytes) in &self.0 {
             for number in [(!file.is_journal).into(), file.number, *bytes] {
                 put_varint(&mut content, number);
             }
         }
-        let path = directory.join(FILE_NAME);
-        if let Err(error) = replace(&path, FORMAT, &content) {
-            tracing::warn!(file = %path.display(), %error, "cannot note the lengths of the files of an open prefix");
-        }
+        content
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
@@ -120,5 +143,23 @@ impl Manifest {
             manifest.add(file, next()?);
         }
         Some(manifest)
+    }
+}
+
+/// The file `SYNCED` for one journal, whose content therefore never gets shorter.
+#[derive(Default)]
+pub(super) struct SyncedLength(Option<fs::File>);
+
+impl SyncedLength {
+    /// Notes the length of a journal that was just synced.
+    pub(super) fn note(&mut self, directory: &Path, journal: CopyFile, bytes: u64) {
+        // After a failure the file only claims less, and the next sync tries again.
+        if self.0.is_none() {
+            self.0 = fs::File::create(directory.join(SYNCED)).ok();
+        }
+        if let Some(file) = &self.0 {
+            let content = Manifest([(journal, bytes)].into()).encode();
+            let _ = file.write_all_at(&sealed(FORMAT, &content), 0);
+        }
     }
 }

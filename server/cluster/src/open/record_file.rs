@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use bailiwick_replication::durable::create_directory;
 use bailiwick_state_machine::authority::OpenRecord;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
@@ -43,15 +44,21 @@ pub(super) fn read_all(data: &Path) -> io::Result<Vec<OpenRecord>> {
     }
     for entry in fs::read_dir(top)? {
         let path = entry?.path().join(FILE_NAME);
-        if path.exists() {
-            records.push(decode(&fs::read(&path)?).ok_or_else(|| {
-                io::Error::other(format!(
-                    "{} is damaged, or was written by a later version; if it is damaged, remove \
-                     this file, and the node gets it from the others",
-                    path.display()
-                ))
-            })?);
+        if !path.exists() {
+            continue;
         }
+        let bytes = fs::read(&path)?;
+        if bytes
+            .first()
+            .and_then(|format| content_of(&bytes, *format))
+            .is_none()
+        {
+            tracing::error!(file = %path.display(), "the record of an open prefix is damaged; it is fetched from its home group");
+            continue;
+        }
+        records.push(decode(&bytes).ok_or_else(|| {
+            io::Error::other(format!("{} was written by a later version", path.display()))
+        })?);
     }
     Ok(records)
 }
@@ -83,13 +90,18 @@ pub(super) fn write_databases(data: &Path, number: usize) -> io::Result<()> {
 
 /// Replaces a small file, durably, and adds its format and a checksum.
 pub(super) fn replace(path: &Path, format: u8, content: &[u8]) -> io::Result<()> {
-    let mut bytes = [&[format], content].concat();
-    bytes.extend(xxh3_64(&bytes).to_le_bytes());
     let mut file = File::create(path.with_extension("tmp"))?;
-    file.write_all(&bytes)?;
+    file.write_all(&sealed(format, content))?;
     file.sync_all()?;
     fs::rename(path.with_extension("tmp"), path)?;
     path.parent().map_or(Ok(()), sync)
+}
+
+/// The content with its format and a checksum.
+pub(super) fn sealed(format: u8, content: &[u8]) -> Vec<u8> {
+    let mut bytes = [&[format], content].concat();
+    bytes.extend(xxh3_64(&bytes).to_le_bytes());
+    bytes
 }
 
 /// Returns what [`replace`] was given; `None` if the bytes are damaged or of another format.
@@ -108,16 +120,6 @@ pub(super) fn remove_copies(directory: &Path, kept: Option<&Path>) -> io::Result
         }
     }
     Ok(())
-}
-
-/// Creates a directory and those above it, durably.
-pub(super) fn create_directory(path: &Path) -> io::Result<()> {
-    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else {
-        return Ok(());
-    };
-    create_directory(parent)?;
-    fs::create_dir(path)?;
-    sync(parent)
 }
 
 /// Syncs a file or a directory.

@@ -217,6 +217,12 @@ impl OpenSupervisor {
         copies: &Path,
     ) -> io::Result<Journal> {
         let prefix = record.prefix.escape_ascii();
+        if OpenSettings::of(record).is_some_and(|settings| settings.copies == 1) {
+            // The files are created after the record that adds the node is saved.
+            let known = self.known.get(&record.prefix);
+            let has_had_files = known.is_some_and(|known| *known > since.max(record.instance));
+            Journal::verify_only_copy(copies, has_had_files && record.stage == OpenStage::Open)?;
+        }
         let mut journal = Journal::open(copies, &mut |bytes| {
             let end = engine.restore(bytes);
             if end < bytes.len() {
