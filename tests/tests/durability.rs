@@ -1,6 +1,11 @@
 //! Acknowledged writes survive any end of the process; damage is reported, and damaged data is
 //! never served.
 
+mod aged;
+mod damage;
+mod power_cuts;
+mod volumes;
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};

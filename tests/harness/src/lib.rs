@@ -6,7 +6,7 @@
 //! of several regions. [`client`] speaks the protocol, [`lines`] does so in lines of text, and
 //! [`slots`] as a cluster client.
 //! [`cores`] limits the tests that compute, [`seeds`] chooses the seeds of random tests, and
-//! [`mutation`] fuzzes parsers.
+//! [`mutation`] fuzzes parsers. [`power_cut`] models what a disk keeps without syncs.
 //!
 //! This crate knows the `bailiwick` program only from outside: its arguments, files, output and
 //! protocol. So it does not depend on the crates of the server, and is built without them.
@@ -23,6 +23,7 @@ pub mod disk;
 pub mod lines;
 pub mod mutation;
 pub mod ports;
+pub mod power_cut;
 mod preload;
 pub mod regions;
 pub mod relay;
