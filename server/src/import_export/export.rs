@@ -18,11 +18,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::export_file::{ExportFile, put_head};
 use super::progress::{Progress, size};
+use super::scanning::{scan_page, select};
 use super::{Completion, Error, ExportArgs, from_data, instant, shown_key};
-use crate::node_client::{NodeClient, NodeError, Requests};
-
-/// Number of keys in a page.
-const PAGE_KEYS: &[u8] = b"256";
+use crate::node_client::{NodeClient, Requests};
 
 /// Number of keys whose values are requested together, so that few values are in memory at a time.
 const BATCH_KEYS: usize = 64;
@@ -206,55 +204,6 @@ impl Export<'_> {
             Completion::Partial
         })
     }
-}
-
-/// Selects a database; false if the node does not have it.
-pub(super) fn select(node: &mut NodeClient, database: u64) -> Result<bool, NodeError> {
-    let number = database.to_string();
-    match node.call(&[b"SELECT", number.as_bytes()])? {
-        // Other errors, such as LOADING and BUSY, do not mean that the databases end here.
-        Resp2Frame::Error(reply)
-            if database > 0 && (reply.starts_with("ERR") || reply.starts_with("NOPERM")) =>
-        {
-            Ok(false)
-        }
-        Resp2Frame::Error(reply) => Err(node.refused(&format!("SELECT {number}"), reply)),
-        _ => Ok(true),
-    }
-}
-
-/// Returns the next cursor and a page of keys.
-pub(super) fn scan_page(
-    node: &mut NodeClient,
-    cursor: &[u8],
-    pattern: Option<&[u8]>,
-) -> Result<(Vec<u8>, Vec<Vec<u8>>), NodeError> {
-    let mut words: Vec<&[u8]> = vec![b"SCAN", cursor, b"COUNT", PAGE_KEYS];
-    words.extend(pattern.into_iter().flat_map(|it| [&b"MATCH"[..], it]));
-    let reply = node.call(&words)?;
-    let complaint = match &reply {
-        Resp2Frame::Error(reply) => reply.clone(),
-        _ => "something other than a page of keys".to_owned(),
-    };
-    page_of(reply).ok_or_else(|| node.refused("SCAN", complaint))
-}
-
-/// Parses cursor and keys from a reply to SCAN.
-fn page_of(reply: Resp2Frame) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
-    let Resp2Frame::Array(parts) = reply else {
-        return None;
-    };
-    let Ok([Resp2Frame::BulkString(cursor), Resp2Frame::Array(keys)]) =
-        <[Resp2Frame; 2]>::try_from(parts)
-    else {
-        return None;
-    };
-    let key = |key| match key {
-        Resp2Frame::BulkString(key) => Some(key),
-        _ => None,
-    };
-    let keys: Option<Vec<Vec<u8>>> = keys.into_iter().map(key).collect();
-    Some((cursor, keys?))
 }
 
 /// Converts a dump to type and value in the version of the file; `None` if that lacks the type.

@@ -14,10 +14,7 @@ pub(crate) const ROUNDED: &str = "has a number with more digits than a double, w
 
 /// Whether a serialized value of this type is a document that loses digits when it is restored.
 pub(crate) fn is_rounded(kind: u8, value: &[u8]) -> bool {
-    (kind == rdb::MODULE_TYPE && value.starts_with(b"\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03"))
-        .then(|| rdb::file::key_of(&value[9..]))
-        .flatten()
-        .is_some_and(|json| has_long_number(&json))
+    rdb::document_text(kind, value).is_some_and(|json| has_long_number(&json))
 }
 
 /// Whether a JSON text has a number that loses digits.

@@ -11,6 +11,7 @@ mod backup;
 mod cluster;
 mod commands;
 mod exposition;
+mod following;
 mod groups;
 mod limits;
 mod open;
@@ -62,6 +63,7 @@ pub fn render(node: &Node, format: ExpositionFormat) -> String {
     transactions::write(node, &mut out);
     readers::write(node, &mut out);
     backup::write(node, &mut out);
+    following::write(node, &mut out);
     limits::write(node, &mut out);
     tier::write(node, &mut out);
     planner::write(node, &mut out);

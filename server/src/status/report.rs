@@ -58,6 +58,9 @@ pub(crate) struct NodeReport {
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
+    /// The followed Redis masters with failed commands or skipped values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) incomplete_masters: Vec<String>,
     /// The rules by the names of their groups; only from members of the root group.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) rules: Option<BTreeMap<String, String>>,
@@ -213,6 +216,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
         full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
+        incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),
         plan: node.planner.last_plan().map(|plan| PlanReport::of(&plan)),
@@ -229,6 +233,14 @@ fn is_pinned(node: &Node) -> bool {
             .all()
             .values()
             .any(|it| it.has_victims())
+}
+
+fn incomplete_masters(node: &Node) -> Vec<String> {
+    let masters = node.following.masters().into_iter();
+    masters
+        .filter(|it| it.failed + it.skipped > 0)
+        .map(|it| it.address.to_string())
+        .collect()
 }
 
 fn placement(node: &Node) -> Option<Placement> {

@@ -42,7 +42,12 @@ fn a_loss_stops_the_switch_across_restarts_until_a_complete_snapshot_is_loaded()
         let mut client = ours.lines();
         assert_refuses(&mut client, "REPLICAOF NO ONE", words);
         assert_refuses(&mut client, "INCR plain", "READONLY");
-        master.script.lock().snapshot = file_with(b"");
+        expect_tool(
+            &["status", "--from", &ours.port().to_string()],
+            0,
+            "is incomplete",
+        );
+        master.script.lock().snapshot = file_with(&module_data(0));
         master.lead(&mut client);
         run(&mut client, "REPLICAOF NO ONE");
         assert_eq!(client.call("INCR plain"), ":2");

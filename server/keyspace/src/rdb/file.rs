@@ -208,7 +208,8 @@ fn take<'a>(
         FUNCTION_2 => Item::Function(input.string()?),
         MODULE_AUX => {
             let id = input.length()?;
-            // The first part says at which point of the file the data belong.
+            // The first part says at which point of the file the data belong. A module that
+            // has nothing to save, such as search without indexes, writes only counts of 0.
             match module::skip_parts(input)? {
                 0 | 1 => Item::Hint,
                 _ => Item::ModuleData(module::name_of(id)),

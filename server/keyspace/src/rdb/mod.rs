@@ -51,6 +51,7 @@ pub use edition::Edition;
 pub use input::{Malformed, Stop};
 pub use listpack::ListpackForm;
 pub use lzf::decompress;
+pub use module::document_text;
 pub use output::{put_length, put_string};
 pub use stream_tail::StreamTail;
 

@@ -30,20 +30,31 @@ const LETTERS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxy
 const NAME_LETTERS: u32 = 9;
 const VERSION_BITS: u32 = 10;
 
-/// Skips parts and their end marker; returns the number of parts.
+/// Skips parts and their end marker; returns the number of parts other than the integer 0.
 pub(super) fn skip_parts(input: &mut Input<'_>) -> Result<usize, Stop> {
     let mut count = 0;
     loop {
-        match input.length()? {
+        let has_content = match input.length()? {
             END => return Ok(count),
-            SIGNED | UNSIGNED => input.length().map(|_| ())?,
-            FLOAT => input.bytes(4).map(|_| ())?,
-            DOUBLE => input.bytes(8).map(|_| ())?,
-            STRING => input.skip_string()?,
+            SIGNED | UNSIGNED => input.length()? != 0,
+            FLOAT => input.bytes(4).map(|_| true)?,
+            DOUBLE => input.bytes(8).map(|_| true)?,
+            STRING => input.skip_string().map(|()| true)?,
             _ => return Err(Stop::Malformed),
-        }
-        count += 1;
+        };
+        count += usize::from(has_content);
     }
+}
+
+/// Returns the original text of a serialized value, if that is a JSON document stored as text.
+#[must_use]
+pub fn document_text(kind: u8, value: &[u8]) -> Option<Cow<'_, [u8]>> {
+    let mut input = (kind == kind::MODULE_2).then(|| Input::new(value))?;
+    let id = input.length().ok()?;
+    if name_of(id) != JSON_TYPE || id % (1 << VERSION_BITS) >= u64::from(json::CBOR_VERSION) {
+        return None;
+    }
+    PartReader(&mut input).take_string().ok()
 }
 
 /// Returns the name of the type of a module's value, from the id before the value.

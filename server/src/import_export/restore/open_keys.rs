@@ -7,8 +7,8 @@ use bailiwick_frame::reply::Resp2Frame;
 use bailiwick_keyspace::{Entry, rdb};
 
 use super::staging::patiently;
-use crate::import_export::export::{scan_page, select};
 use crate::import_export::reading::Reading;
+use crate::import_export::scanning::{scan_page, select};
 use crate::import_export::shown_key;
 use crate::node_client::{NodeClient, NodeError, Requests};
 

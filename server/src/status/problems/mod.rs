@@ -75,6 +75,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         found.extend(of_member(status, node));
         if let Some(report) = &node.report {
             found.extend(of_memory(node.id, report));
+            found.extend(of_migration(node.id, report));
             found.extend(of_disk(node.id, report));
             found.extend(
                 report
@@ -288,6 +289,13 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     }
     let warn = |text| Severity::Warning.says(text);
     texts.into_iter().map(warn).collect()
+}
+
+fn of_migration(id: u64, report: &NodeReport) -> Option<Problem> {
+    let master = report.incomplete_masters.first()?;
+    Some(Severity::Notice.says(format!(
+        "The copy of {master} is incomplete, so the switch will be refused; see INFO replication on node {id}."
+    )))
 }
 
 fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
