@@ -76,7 +76,7 @@ long_transactions() {
 long_seeds() {
     build
     export SIMULATION_SEEDS=many
-    step cargo_test --lib --test simulation --test engine --test power_cuts -- --skip fuzzed_
+    step cargo_test --lib --test simulation --test engine -- --skip fuzzed_
     step cargo_test --test system -- random_commands_ backup::bank durability::damage durability::power_cuts
     unset SIMULATION_SEEDS
 }

@@ -4,6 +4,7 @@
 //! bailiwick-tests --bin simulate` runs any number of them.
 
 mod fuzzing;
+mod power_cuts;
 mod simulation_of_groups;
 
 use std::ops::Range;

@@ -13,7 +13,7 @@ use super::{Which, log_file};
 
 /// Settings with which the keys of `cold:` go to disk, and checkpoints are frequent.
 pub const SETTINGS: [&str; 4] = ["--spill-above", "1", "--checkpoint-log-size", "1mb"];
-const PREFIXES: [&str; 4] = ["busy:", "quiet:", "cold:", "open:"];
+const HOT_PREFIXES: [&str; 3] = ["busy:", "quiet:", "open:"];
 const KEYS: usize = 8;
 
 /// The only node of a new cluster.
@@ -48,7 +48,10 @@ pub fn eventually(client: &mut Lines, line: &str, text: &str) {
 }
 
 pub fn await_cold_values(client: &mut Lines, count: usize) {
-    let are_cold = || client.info("tier", "tier_values").parse::<usize>().unwrap() >= count;
+    let are_cold = || {
+        client.info("tier", "tier_values").parse::<usize>().unwrap() >= count
+            && client.info("tier", "tier_file_bytes") != "0"
+    };
     wait_until("the values are on disk", are_cold).unwrap();
 }
 
@@ -68,8 +71,9 @@ pub fn age(node: &Server, data: &Path, members: &[&str]) {
         eventually(client, "VERSIONS open:0", "*2|");
     }
     order(client, "PREFIX SET cold: STORE disk");
-    write_keys(client, 0..KEYS / 2);
-    await_cold_values(client, KEYS / 2);
+    write_keys(client, &["cold:"], 0..KEYS);
+    await_cold_values(client, KEYS);
+    write_keys(client, &HOT_PREFIXES, 0..KEYS / 2);
     let (mut bulk, filler) = (node.connect().unwrap(), "x".repeat(250_000));
     let mut overwrite = |key| assert_eq!(bulk.call(["SET", key, &filler]).unwrap(), Value::ok());
     (0..5).for_each(|_| overwrite("open:filler"));
@@ -79,15 +83,16 @@ pub fn age(node: &Server, data: &Path, members: &[&str]) {
         !first_file.exists()
     })
     .unwrap();
-    write_keys(client, KEYS / 2..KEYS);
+    order(client, "CONFIG SET checkpoint-log-size 1gb");
     eventually(client, "INFO persistence", "rdb_bgsave_in_progress:0");
+    write_keys(client, &HOT_PREFIXES, KEYS / 2..KEYS);
     // The end of the newest log file, where damage looks like a crash.
     overwrite("busy:filler");
 }
 
-fn write_keys(client: &mut Lines, keys: Range<usize>) {
+fn write_keys(client: &mut Lines, prefixes: &[&str], keys: Range<usize>) {
     for key in keys {
-        for prefix in PREFIXES {
+        for prefix in prefixes {
             order(client, &format!("SET {prefix}{key} {}", value(key)));
         }
     }
@@ -97,7 +102,7 @@ fn write_keys(client: &mut Lines, keys: Range<usize>) {
 pub fn read_errors(node: &Server) -> Vec<String> {
     let (mut client, mut errors) = (node.lines(), Vec::new());
     for key in 0..KEYS {
-        for prefix in PREFIXES {
+        for prefix in HOT_PREFIXES.iter().chain(&["cold:"]) {
             match client.call(&format!("GET {prefix}{key}")) {
                 error if error.starts_with('-') => errors.push(error),
                 reply => assert!(reply.ends_with(&value(key)), "{prefix}{key}: {reply}"),

@@ -13,7 +13,7 @@ use bailiwick_replication::DataDir;
 use super::aged::{SETTINGS, age, eventually, founder, order, read_errors};
 use super::{Which, files, log_file, refused, used_bytes};
 
-/// The only part of the newest log file whose loss cannot be noticed is within so many last bytes.
+/// A cut of the newest log file looks like a crash, so it is kept to this end, which has no key.
 const TAIL_BYTES: usize = 200_000;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,7 +32,14 @@ struct Contents(BTreeMap<PathBuf, Vec<u8>>);
 impl Contents {
     fn of(data: &Path) -> Self {
         let read = |path: PathBuf| (path.clone(), fs::read(path).unwrap());
-        Self(files(data).into_iter().map(read).collect())
+        let is_finished = |path: &PathBuf| path.extension().is_none_or(|it| it != "tmp");
+        Self(
+            files(data)
+                .into_iter()
+                .filter(is_finished)
+                .map(read)
+                .collect(),
+        )
     }
 
     fn put_back(&self, data: &Path) {
@@ -80,13 +87,14 @@ impl Contents {
         }
     }
 
-    /// Asserts that the data in these files is still there. A start may count itself, drop unfinished
-    /// files and reserved zeros, and append to the log for groups that it has loaded.
-    fn assert_kept(&self, data: &Path) {
+    /// Asserts that the data in these files is still there. A start may count itself and drop reserved
+    /// zeros. Groups that are loaded before the damage is found may append, and merge their values.
+    fn assert_kept(&self, data: &Path, damaged: &Path) {
+        let have_groups_run = damaged.starts_with(data.join("open"));
         for (path, before) in &self.0 {
             let name = path.file_name().unwrap().to_str().unwrap();
             let is_of_start = ["LOCK", "INCARNATION", "LOGFILES", "PLACE"].contains(&name);
-            if is_of_start || name.ends_with(".tmp") {
+            if is_of_start || have_groups_run && has_values(path) {
                 continue;
             }
             let now = fs::read(path).unwrap_or_default();
@@ -101,6 +109,10 @@ impl Contents {
     }
 }
 
+fn has_values(path: &Path) -> bool {
+    path.iter().any(|part| part == "values")
+}
+
 fn check_only_node(launch: Launch, members: &[&str]) {
     let _core = bailiwick_harness::cores::take();
     let launch = launch.args(SETTINGS);
@@ -112,13 +124,12 @@ fn check_only_node(launch: Launch, members: &[&str]) {
         let mut node = launch.spawn().unwrap();
         if node.wait_until_ready().is_err() {
             assert_refusal(&mut node, data, path);
-            damaged.assert_kept(data);
+            damaged.assert_kept(data, path);
             fs::write(path, &whole.0[path]).unwrap();
             return await_all_keys(&launch.start().unwrap());
         }
         // The checksum of a cold value is checked when it is read.
-        let has_values = path.iter().any(|part| part == "values");
-        let is_final = |error: &String| has_values && error.starts_with("-IOERR");
+        let is_final = |error: &String| has_values(path) && error.starts_with("-IOERR");
         wait_until("the keys are served", || {
             read_errors(&node).iter().all(is_final)
         })
@@ -166,17 +177,19 @@ fn a_member_of_three_heals() {
     let data = launch.data_path();
     age(&launch.start().unwrap(), data, &["1", "2", "3"]);
     Contents::of(data).damage_each(data, 13, |path| {
+        // The output of all starts is in one file.
+        let earlier_bytes = fs::read(data.with_file_name("output")).unwrap().len();
         let mut node = launch.spawn().unwrap();
         // No other node can give this one its identity back.
         if path.ends_with("IDENTITY") {
             return assert_refusal(&mut node, data, path);
         } else if path.ends_with("NODEKEY") {
             let reasons = ["is not a node key", "is known as its key"];
-            let earlier = node.output().rfind("ready for commands").unwrap();
+
             let is_told = || {
                 reasons
                     .iter()
-                    .any(|it| node.output()[earlier..].contains(it))
+                    .any(|it| node.output()[earlier_bytes..].contains(it))
             };
             return wait_until("the key is refused", is_told).unwrap();
         }

@@ -52,7 +52,9 @@ fn check_seed(fsync: &str, seed: u64, has_groups: bool) {
     } else {
         Launch::bailiwick().unwrap()
     };
-    let launch = launch.args(ALL_COLD).args(["--fsync", fsync]);
+    let launch = launch
+        .args(ALL_COLD)
+        .args(["--fsync", fsync, "--repl-local-keys", "yes"]);
     let (disk, holder) = (directory().unwrap(), directory().unwrap());
     let (synced, (sender, cuts)) = (Arc::new(AtomicUsize::new(0)), mpsc::channel());
     let before_sync = {
@@ -84,6 +86,8 @@ fn check_seed(fsync: &str, seed: u64, has_groups: bool) {
     if has_groups {
         eventually(client, "PREFIX CREATE quiet: NODES 1 AS quiet", "+OK");
         eventually(client, "PREFIX OWNER quiet:", "|quiet|");
+        eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
+        eventually(client, "VERSIONS open:0", "*2|");
     }
     let upkeep = [
         "SAVE",
@@ -116,10 +120,22 @@ fn check_seed(fsync: &str, seed: u64, has_groups: bool) {
         }
         let node = launch.clone().data(&cut.remains).start().unwrap();
         check_rounds(&mut node.lines(), cut.synced_rounds);
+        // `SAVE` does not sync the journal of an open prefix, so otherwise it only has to answer.
+        let expected = if fsync == "always" {
+            value(cut.synced_rounds)
+        } else {
+            "$".to_owned()
+        };
+        eventually(
+            &mut node.lines(),
+            &format!("GET open:{}", cut.synced_rounds),
+            &expected,
+        );
     }
 }
 
 fn write_round(client: &mut Lines, round: usize) {
+    order(client, &format!("SET open:{round} {}", value(round)));
     for prefix in PREFIXES {
         order(client, "MULTI");
         client.call(&format!("SET {prefix}{round} {}", value(round)));

@@ -1,16 +1,30 @@
 //! Volumes that are new, missing, mixed up or full, and files that vanish under a running node.
 
 use std::fs;
+use std::process::Command;
 
 use bailiwick_harness::client::Value;
 use bailiwick_harness::disk::Disk;
-use bailiwick_harness::server::{ALL_COLD, Launch, directory, wait_until};
+use bailiwick_harness::server::{
+    ALL_COLD, Launch, Server, bailiwick_program, directory, wait_until,
+};
 
 use super::aged::{await_cold_values, eventually, founder, order, value};
 use super::{assert_filled, files, fill, refused, write_keys};
 
 fn alone_and_in_a_cluster() -> [Launch; 2] {
     [Launch::bailiwick().unwrap(), founder()]
+}
+
+fn await_status(node: &Server, text: &str) {
+    let mut status = Command::new(bailiwick_program().unwrap());
+    status.args(["status", "--from", &format!("127.0.0.1:{}", node.port())]);
+    let mut output = String::new();
+    let waited = wait_until(text, || {
+        output = String::from_utf8(status.output().unwrap().stdout).unwrap();
+        output.contains(text)
+    });
+    assert!(waited.is_ok(), "no {text} in: {output}");
 }
 
 #[test]
@@ -46,17 +60,13 @@ fn a_node_refuses_writes_while_its_files_are_gone() {
         for path in [data.to_owned(), data.join("log"), data.join("IDENTITY")] {
             let away = data.with_file_name("away");
             fs::rename(&path, &away).unwrap();
-            eventually(
-                client,
-                "CLUSTER INFO",
-                "files of the data directory were removed",
-            );
+            await_status(&node, "files of the data directory were removed");
             let reply = client.call("SET key new");
             assert!(reply.starts_with("-MISCONF"), "{reply}");
             assert_eq!(client.call("GET key"), "$3|old");
             fs::rename(&away, &path).unwrap();
-            eventually(client, "CLUSTER INFO", "node_ready:1");
             eventually(client, "SET other 1", "+OK");
+            await_status(&node, "healthy");
         }
     }
 }
@@ -70,11 +80,7 @@ fn a_node_whose_cold_values_are_removed_is_not_ready() {
     await_cold_values(client, 1);
     order(client, "SAVE");
     fs::remove_dir_all(launch.data_path().join("checkpoint/group-0/values/0/blobs")).unwrap();
-    eventually(
-        client,
-        "CLUSTER INFO",
-        "files of the data directory were removed",
-    );
+    await_status(&node, "files of the data directory were removed");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use bailiwick_replication::{
 use bytes::Bytes;
 use fastrand::Rng;
 
-use crate::Workload;
+use super::Workload;
 
 const GROUPS: usize = 3;
 const CONFIGURATION: ConfigurationId = ConfigurationId(0);

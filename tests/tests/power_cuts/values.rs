@@ -5,7 +5,7 @@ use std::path::Path;
 use bailiwick_value_store::ValueStore;
 use fastrand::Rng;
 
-use crate::Workload;
+use super::Workload;
 
 const IDS: usize = 24;
 

@@ -1,7 +1,9 @@
 //! Seeded power cuts under the log, checkpoint files and the value store.
 //!
-//! This program replaces the C library's `fsync` and `fdatasync`, so the code under test and its
-//! engines run unchanged. A cut comes just before a random sync, and leaves what
+//! This module replaces the C library's `fsync` and `fdatasync` in the whole test program, so the
+//! code under test and its engines run unchanged.
+//!
+//! A cut comes just before a random sync, and leaves what
 //! [`DiskModel`] allows. The work then goes on in the directory that the cut has left.
 
 #![allow(
