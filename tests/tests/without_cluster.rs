@@ -205,7 +205,7 @@ fn prefix_has_help_and_documentation() {
          [COPIES copies] [READ quorum] [WRITE quorum] \
          [CONFLICTS rule] [WITHIN region [region ...]] \
          [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
-         [FEED stream [MAXLEN count] [VALUES [bytes]]] [MAXMEMORY size] \
+         [FEED stream [MAXLEN count] [MAXBYTES size] [VALUES [bytes]]] [MAXMEMORY size] \
          [MAXMEMORY-POLICY policy] [MAXOPS rate] [STORE tier] [MAXDISK size] [LITERAL]",
         "DROP prefix [CONFLICTS rule]",
         "INFO prefix",

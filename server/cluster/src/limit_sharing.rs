@@ -32,6 +32,8 @@ const COUNT_PAUSE: Duration = Duration::from_micros(500);
 /// Time for which keys that have arrived may still be in the reports of their former group. To count
 /// them twice would evict them.
 const SETTLE_NS: u64 = 2 * REPORT_LIFE_NS;
+/// Time in which the groups trim their feeds and report that, after the sum has exceeded a limit.
+const TRIMMING_NS: u64 = 1_000_000_000;
 
 /// What the two threads tell each other.
 #[derive(Default)]
@@ -48,6 +50,9 @@ struct SeenAccount {
     share: Option<AccountShare>,
     arrival: u64,
     settled_at_ns: u64,
+    has_feeds: bool,
+    /// The last time at which the sum was within the limit.
+    had_room_at_ns: u64,
 }
 
 type SeenAccounts = BTreeMap<Vec<u8>, SeenAccount>;
@@ -142,7 +147,13 @@ fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
             Some(known) if known.arrival == account.arrival => known.settled_at_ns,
             _ => now_ns + SETTLE_NS,
         };
+        let is_over = account.usage.bytes > account.share_of(limit_bytes).free_bytes;
         let seen = SeenAccount {
+            has_feeds: state.authority.policies().has_feed_streams_under(prefix),
+            had_room_at_ns: before
+                .get(prefix)
+                .filter(|_| is_over)
+                .map_or(now_ns, |it| it.had_room_at_ns),
             limit_bytes,
             bytes: account.usage.bytes,
             share: account.share,
@@ -163,6 +174,7 @@ fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns:
                 .copied()
                 .fold(it.limit_bytes, u64::saturating_sub),
             fair_bytes: fair_share(it.limit_bytes, others),
+            awaits_trimming: it.has_feeds && now_ns < it.had_room_at_ns + TRIMMING_NS,
         });
         (share != it.share).then_some((name, it, share))
     }));

@@ -13,11 +13,24 @@ use crate::{KeyHash, PrefixMap, Scope, Scopes};
 const HOLDING_BYTES: usize = 512;
 const HASH_BYTES: usize = 16;
 
+/// A full scope is overdrawn once it has grown by half of its share, and by at least this much.
+const OVERDRAFT_BYTES_MIN: u64 = 64 << 10;
+
+/// The mark of a scope that is over its limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fullness {
+    /// Only scripts that also remove data from the scope may add to it.
+    Full,
+    /// The scope has kept growing while it was full, so these scripts are refused as well.
+    Overdrawn,
+}
+
 /// What a keyspace has to know of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AccountRule {
     pub limit_bytes: u64,
-    pub evicts: bool,
+    /// True if it may have keys to evict or feeds to trim.
+    pub can_make_room: bool,
     /// What the access clocks of the keys record; `None` for the same as those of other keys.
     pub counts_frequency: Option<bool>,
 }
@@ -28,6 +41,8 @@ pub struct AccountShare {
     pub free_bytes: u64,
     /// What is left once they have evicted what they have beyond an equal part.
     pub fair_bytes: u64,
+    /// True for a short time after the sum has exceeded the limit, if other groups may trim feeds.
+    pub awaits_trimming: bool,
 }
 
 /// Figures of an account, or of all accounts of a rule.
@@ -47,6 +62,8 @@ pub struct Account {
     pub arrival: u64,
     /// `None` if the whole limit is for this group.
     pub share: Option<AccountShare>,
+    /// Its size when it was marked as full, or was last counted.
+    full_at_bytes: u64,
     /// By slot of the partition, and database.
     pub(crate) holdings: BTreeMap<(usize, usize), Box<Holding>>,
 }
@@ -88,7 +105,7 @@ pub struct Ledger {
     accounts: BTreeMap<Box<[u8]>, Account>,
     /// By prefix of the rule.
     totals: BTreeMap<Box<[u8]>, AccountUsage>,
-    full: PrefixMap<()>,
+    full: PrefixMap<Fullness>,
     /// The scopes that may have to evict, or whose mark may be wrong.
     due: BTreeSet<Box<[u8]>>,
     arrivals: u64,
@@ -104,7 +121,25 @@ impl Account {
         self.share.unwrap_or(AccountShare {
             free_bytes: limit_bytes,
             fair_bytes: limit_bytes,
+            awaits_trimming: false,
         })
+    }
+
+    /// Returns the mark that fits an account that is already marked, and is still over its limit.
+    ///
+    /// The overdraft counts from the size at which it became full. Otherwise, a queue whose limit was
+    /// lowered could not be drained.
+    #[must_use]
+    pub fn fullness(&self, limit_bytes: u64) -> Fullness {
+        let share = self.share_of(limit_bytes);
+        let grown = self
+            .usage
+            .bytes
+            .saturating_sub(self.full_at_bytes.max(share.free_bytes));
+        match grown > (share.fair_bytes / 2).max(OVERDRAFT_BYTES_MIN) {
+            true => Fullness::Overdrawn,
+            false => Fullness::Full,
+        }
     }
 }
 
@@ -150,7 +185,7 @@ impl Ledger {
     /// Returns the scopes that must not grow.
     #[must_use]
     #[inline]
-    pub fn full(&self) -> &PrefixMap<()> {
+    pub fn full(&self) -> &PrefixMap<Fullness> {
         &self.full
     }
 
@@ -172,11 +207,14 @@ impl Ledger {
     }
 
     /// Sets or removes the mark of a full scope.
-    pub fn mark(&mut self, name: &[u8], is_full: bool) {
-        match is_full {
-            true => self.full.insert(name, ()),
-            false => self.full.remove(name),
+    pub fn mark(&mut self, name: &[u8], mark: Option<Fullness>) {
+        let before = match mark {
+            Some(mark) => self.full.insert(name, mark),
+            None => self.full.remove(name),
         };
+        if let Some(account) = self.accounts.get_mut(name).filter(|_| before.is_none()) {
+            account.full_at_bytes = account.usage.bytes;
+        }
         self.review(name);
     }
 
@@ -274,6 +312,7 @@ impl Ledger {
         if booking.is_arrival {
             self.arrivals += 1;
             (account.arrival, account.share) = (self.arrivals, None);
+            account.full_at_bytes = account.usage.bytes;
         }
         let holding = account.holdings.entry(booking.table).or_insert_with(|| {
             self.memory_bytes += HOLDING_BYTES;
@@ -290,7 +329,7 @@ impl Ledger {
         }
         if holding.keys == 0 {
             self.drop_holdings(scope.name, booking.table, booking.table);
-        } else if is_over(account) != was_over {
+        } else if was_over || is_over(account) {
             self.review(scope.name);
         }
     }
@@ -337,8 +376,11 @@ impl Ledger {
             .zip(self.account(name));
         let over =
             both.filter(|(rule, it)| it.usage.bytes > it.share_of(rule.limit_bytes).free_bytes);
-        if over.is_some() != self.full.get(name).is_some() || over.is_some_and(|it| it.0.evicts) {
-            self.due.insert(name.into());
+        let fitting = over.map(|(rule, account)| account.fullness(rule.limit_bytes));
+        if fitting.as_ref() != self.full.get(name) || over.is_some_and(|it| it.0.can_make_room) {
+            if !self.due.contains(name) {
+                self.due.insert(name.into());
+            }
         } else {
             self.due.remove(name);
         }

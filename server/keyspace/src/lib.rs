@@ -83,7 +83,7 @@ pub use garbage::Garbage;
 pub use hash::{Hash, HashField, HashRef};
 pub use key_hash::KeyHash;
 pub use layout::{Layout, Threshold, Thresholds};
-pub use ledger::{Account, AccountRule, AccountShare, AccountUsage, Ledger};
+pub use ledger::{Account, AccountRule, AccountShare, AccountUsage, Fullness, Ledger};
 pub use list::List;
 pub use listing::{FrozenKeyspace, FrozenPartition};
 pub use packed::Parts;

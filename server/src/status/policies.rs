@@ -75,7 +75,7 @@ pub(super) fn full_prefixes(node: &Node) -> BTreeMap<String, String> {
         .values()
         .filter(|it| has_limits && it.standing().leads());
     for state in led.filter_map(|it| it.glance()) {
-        for (name, ()) in state
+        for (name, _) in state
             .keyspace
             .ledger
             .full()

@@ -206,3 +206,20 @@ fn groups_of_one_node_share_the_memory_for_short_commands() {
     assert!(client.call("SETRANGE k 20000000 x").starts_with("-OOM"));
     assert_eq!(client.call("SETRANGE k 10000000 x"), ":10000001");
 }
+
+#[test]
+fn the_member_with_the_most_groups_bounds_the_memory_for_short_commands() {
+    let cluster = shared_by_two_groups("noeviction");
+    let mut client = cluster.lines(2);
+    for name in ["c", "d", "e"] {
+        assert_eq!(client.call(&format!("GROUP CREATE {name} NODES 1")), "+OK");
+    }
+    wait_until("the leader knows the groups of node 1", || {
+        client.call("DEL a:k");
+        client
+            .call("SETRANGE a:k 7000000 x")
+            .contains("far beyond 'maxmemory'")
+    })
+    .unwrap();
+    assert_eq!(client.call("SETRANGE a:k 4000000 x"), ":4000001");
+}

@@ -1,8 +1,10 @@
 //! Limits of prefixes: `memory` and `rates` on a single node, and `places` with several groups.
+//! `remedies` tests that a full prefix can make room again.
 
 mod memory;
 mod places;
 mod rates;
+mod remedies;
 
 use std::ops::Range;
 

@@ -217,7 +217,8 @@ fn a_full_disk_refuses_writes_and_recovers() {
         .find(|it| it.1.starts_with('-'))
         .unwrap();
     assert!(
-        refusal.starts_with("-OOM") || refusal.starts_with("-MISCONF"),
+        refusal.starts_with("-OOM") && refusal.contains("disk is full")
+            || refusal.starts_with("-MISCONF"),
         "{refusal}"
     );
     assert!(written > 100, "{written}");

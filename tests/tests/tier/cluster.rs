@@ -141,6 +141,7 @@ fn a_member_without_room_for_values_stays_within_its_memory_and_gets_no_child() 
     let mut replies = (0..200).map(|key| cluster.lines(3).call(&write(key)));
     let refusal = replies.find(|it| it.starts_with('-')).unwrap();
     assert!(refusal.starts_with("-OOM"), "{refusal}");
+    assert!(refusal.contains("disk is full"), "{refusal}");
     disk.empty().unwrap();
     for key in 0..200 {
         wait_until("room", || client.call(&write(key)) == ":50000").unwrap();

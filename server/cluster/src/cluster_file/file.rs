@@ -81,6 +81,7 @@ const PREFIX_KEYS: &[&str] = &[
     "follow",
     "feed",
     "maxlen",
+    "maxbytes",
     "values",
     "maxmemory",
     "maxmemory-policy",

@@ -376,6 +376,9 @@ impl PrefixEntry {
         if let Some(feed) = &self.policy.feed {
             table["feed"] = value(&*String::from_utf8_lossy(&feed.stream));
             table["maxlen"] = value(feed.max_len as i64);
+            if let Some(bytes) = feed.max_bytes {
+                table["maxbytes"] = value(bytes.to_string());
+            }
             if let Some(bytes) = feed.value_bytes {
                 table["values"] = value(i64::from(bytes));
             }

@@ -13,18 +13,19 @@ const LOCK_ATTEMPTS: usize = 20;
 const LOCK_PAUSE: Duration = Duration::from_micros(200);
 
 impl Group {
-    /// Whether this node leads the group, and its next entry would evict from a prefix or mark one.
+    /// Whether this node leads the group, and its next entry would trim a feed, evict from a prefix or
+    /// mark one.
     #[must_use]
     pub fn has_limits_to_keep(&self) -> bool {
-        let state = self
-            .try_state()
-            .filter(|it| it.keyspace.ledger.has_due() && self.standing().leads());
-        state.is_some_and(|state| {
-            let moment = (self.time_ms(&state), fastrand::u64(..));
-            !LimitKeeper::default()
-                .plan(&state, &self.tuning(), moment, 0, false)
-                .is_empty()
-        })
+        let Some(state) = self.try_state().filter(|_| self.standing().leads()) else {
+            return false;
+        };
+        let now_ms = self.time_ms(&state);
+        let plan = || {
+            LimitKeeper::default().plan(&state, &self.shared, (now_ms, fastrand::u64(..)), 0, false)
+        };
+        state.keyspace.ledger.has_due() && !plan().is_empty()
+            || !self.shared.feeds_to_trim(&state, now_ms).is_empty()
     }
 
     /// Changes the accounts, which are not replicated; nothing happens if the state stays in use.

@@ -16,9 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bailiwick_keyspace::{AccessClock, DefragCursor, DefragStep, Placement};
+use bailiwick_state_machine::commands::Shortage;
+use bailiwick_state_machine::state::State;
 
 use super::write::eviction::coldness;
-use super::{Eviction, Group, Tuning};
+use super::write::feed_trimming::{Excess, FeedTrim, FeedTrimmer};
+use super::{Eviction, Group, Shared, Tuning};
 
 /// The coldest group keeps one part in this many of the limit free.
 const HEADROOM: u64 = 50;
@@ -28,6 +31,8 @@ const OVERDRAFT: u64 = 8;
 const SMALL_GROUP: u64 = 64;
 /// A member reports again when other groups have changed by one part in this many of its limit.
 const CHANGE: u64 = 512;
+/// Feeds leave one part in this many of the limit free, because other groups cannot trim them.
+const FEED_HEADROOM: u64 = 16;
 
 /// The memory of a node's data.
 #[derive(Debug, Default)]
@@ -60,6 +65,11 @@ pub(super) struct GroupMemory {
     others_ceiling_bytes: AtomicU64,
     /// True while another member [is overfull](MemoryPressure::is_overfull).
     pub(super) has_overfull_member: AtomicBool,
+    /// True while another member [lacks disk space](MemoryPressure::lacks_disk).
+    pub(super) has_member_without_disk: AtomicBool,
+    /// The highest number of groups on the node of another member.
+    pub(super) others_sharers: AtomicU64,
+    pub(super) feeds: FeedTrimmer,
 }
 
 /// What else takes memory on a member's node.
@@ -77,6 +87,10 @@ pub(crate) struct MemoryPressure {
     pub(crate) can_spill: bool,
     /// True if it is well above its limit, and cannot. A leader with cold values would not notice.
     pub(crate) is_overfull: bool,
+    /// True if it is over its limit, and fails to move values to disk.
+    pub(crate) lacks_disk: bool,
+    /// Number of groups on the node; 0 from builds below level 8.
+    pub(crate) sharers: u64,
 }
 
 impl MemoryPressure {
@@ -223,6 +237,9 @@ impl GroupMemory {
             others_target_bytes: AtomicU64::new(u64::MAX),
             others_ceiling_bytes: AtomicU64::new(u64::MAX),
             has_overfull_member: AtomicBool::new(false),
+            has_member_without_disk: AtomicBool::new(false),
+            others_sharers: AtomicU64::new(0),
+            feeds: FeedTrimmer::default(),
         };
         memory.note(bytes);
         memory
@@ -239,6 +256,12 @@ impl GroupMemory {
         self.node.groups.load(Ordering::Relaxed)
     }
 
+    /// Returns the highest number of groups that share the memory of any member.
+    pub(super) fn most_sharers(&self) -> u64 {
+        self.sharers()
+            .max(self.others_sharers.load(Ordering::Relaxed))
+    }
+
     /// Returns the pressure on this node.
     pub(super) fn pressure(&self, tuning: &Tuning) -> MemoryPressure {
         let own_bytes = self.bytes.load(Ordering::Relaxed);
@@ -247,6 +270,7 @@ impl GroupMemory {
             others_bytes: self.node.used_bytes().saturating_sub(own_bytes),
             is_coldest: self.is_coldest.load(Ordering::Relaxed),
             others_can_evict: !self.is_only_hope.load(Ordering::Relaxed),
+            sharers: self.sharers(),
             ..MemoryPressure::default()
         }
     }
@@ -281,6 +305,42 @@ impl Drop for GroupMemory {
     fn drop(&mut self) {
         self.note(0);
         self.node.groups.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Shared {
+    /// Returns the reason why memory is short, if it is.
+    #[cold]
+    pub(super) fn shortage(&self) -> Shortage {
+        let lacks_disk = self.pressure(&self.tuning()).lacks_disk
+            || self.memory.has_member_without_disk.load(Ordering::Relaxed);
+        match lacks_disk {
+            true => Shortage::TierDisk,
+            false => Shortage::Memory,
+        }
+    }
+
+    /// Returns the trims with which the group's feeds make room under `maxmemory`.
+    #[inline]
+    pub(super) fn feeds_to_trim(&self, state: &State, now_ms: i64) -> Vec<FeedTrim> {
+        if !state.authority.policies().has_feeds() {
+            return Vec::new();
+        }
+        let tuning = self.tuning();
+        let (limit, target) = (
+            tuning.max_memory_bytes,
+            self.allowance(&tuning).target_bytes,
+        );
+        let headroom = match self.hooks.memory.can_spill.load(Ordering::Relaxed) {
+            true => 0,
+            false => limit / FEED_HEADROOM,
+        };
+        let excess = Excess {
+            scope: None,
+            bytes: (state.memory_bytes() as u64 + headroom).saturating_sub(target),
+            share_bytes: target.max(limit / self.memory.most_sharers()),
+        };
+        self.memory.feeds.plan(state, excess, &[], now_ms)
     }
 }
 
@@ -322,6 +382,12 @@ impl Group {
         let step = state.keyspace.defragment(cursor, placement);
         self.shared.memory.note(state.memory_bytes());
         step
+    }
+
+    /// Returns the reason why writes are refused while the group is over its allowance.
+    #[must_use]
+    pub fn shortage(&self) -> Shortage {
+        self.shared.shortage()
     }
 
     /// Returns how readily the policy gives up keys of this group; `None` if none can be evicted.

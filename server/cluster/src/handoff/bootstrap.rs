@@ -4,7 +4,7 @@
 //! log when everything is done. From then on the file is ignored, so that operators' later changes
 //! persist. Each step can be repeated, so a new leader simply starts over.
 
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::commands::{CommandError, level_command};
 
 use super::order::{self, Decision};
 use super::ranges;
@@ -62,6 +62,12 @@ fn found(node: &NodeCore, root: &Group, cluster: &Cluster) -> Result<(), Command
         .policies()
         .map_err(|it| CommandError::composed(format!("ERR {it}")))?;
     if !policies.is_empty() {
+        let level = order::run(
+            node,
+            ROOT_GROUP,
+            &[level_command(policies.level()).to_vec()],
+        );
+        level.map_err(|failure| order::explain(node, &failure))?;
         let words = [&b"_SETPOLICIES"[..], b"0", &policies.table().content];
         let set = order::run(node, ROOT_GROUP, &words.map(Vec::from));
         set.map_err(|failure| order::explain(node, &failure))?;

@@ -47,7 +47,7 @@ pub enum Kept {
 
 /// A deque of nodes.
 ///
-/// Invariants: IDs are ascending from node to node; `len` and `node_bytes` are sums over all nodes.
+/// Invariants: IDs are ascending from node to node; `len` and the sizes are sums over all nodes.
 /// A node may have no remaining entries: like Redis, we keep it until the next trim or deletion
 /// reaches it.
 #[derive(Clone, Default)]
@@ -55,6 +55,7 @@ pub(super) struct Log {
     links: VecDeque<NodeLink>,
     len: usize,
     node_bytes: usize,
+    entry_bytes: usize,
     /// False if no node is marked as held.
     has_held: bool,
 }
@@ -131,6 +132,7 @@ impl Log {
     fn insert(&mut self, at: usize, node: StreamNode) {
         self.len += node.live as usize;
         self.node_bytes += bytes_of(&node);
+        self.entry_bytes += node.entry_bytes();
         let link = NodeLink {
             first: node.first,
             held: 0,
@@ -212,6 +214,31 @@ impl Log {
             break;
         }
         removed
+    }
+
+    /// Returns the encoded size of all entries.
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.entry_bytes
+    }
+
+    /// Returns the number of the latest entries that fit into this encoded size.
+    pub(super) fn latest_within(&self, bytes: usize) -> usize {
+        let (mut excess, mut kept) = (self.entry_bytes.saturating_sub(bytes), self.len);
+        for NodeLink { node, .. } in &self.links {
+            if excess < node.entry_bytes() {
+                return kept - node.entries_covering(excess);
+            }
+            excess -= node.entry_bytes();
+            kept -= node.live as usize;
+        }
+        kept
+    }
+
+    /// Releases the memory of entries that were trimmed from the first node.
+    pub(super) fn shrink_front(&mut self) {
+        if !self.links.is_empty() {
+            self.edit(0, StreamNode::close);
+        }
     }
 
     /// Removes entries from the first node, which is not removed as a whole.
@@ -334,6 +361,10 @@ impl Log {
             nodes().map(|node| node.live as usize).sum::<usize>()
         );
         assert_eq!(self.node_bytes, nodes().map(bytes_of).sum::<usize>());
+        assert_eq!(
+            self.entry_bytes,
+            nodes().map(StreamNode::entry_bytes).sum::<usize>()
+        );
         let mut before = StreamId::MIN;
         for link in &self.links {
             assert!(before < link.first && link.first == link.node.first);
@@ -353,6 +384,7 @@ impl Log {
         let link = self.links.remove(at).expect("callers name a node");
         self.len -= link.node.live as usize;
         self.node_bytes -= bytes_of(&link.node);
+        self.entry_bytes -= link.node.entry_bytes();
         if self.links.len() * 4 < self.links.capacity() {
             self.links.shrink_to(self.links.len() * 2);
         }
@@ -364,7 +396,9 @@ impl Log {
         *held = 0;
         let before = bytes_of(node);
         let node = Arc::make_mut(node);
+        self.entry_bytes -= node.entry_bytes();
         let result = change(node);
+        self.entry_bytes += node.entry_bytes();
         self.node_bytes = self.node_bytes - before + bytes_of(node);
         result
     }

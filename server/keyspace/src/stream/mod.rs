@@ -128,6 +128,30 @@ impl Stream {
         self.body.log.trim(trim)
     }
 
+    /// Returns the encoded size of the entries. Unlike their memory, it is the same on all replicas.
+    #[must_use]
+    pub fn entry_bytes(&self) -> u64 {
+        self.body.log.entry_bytes() as u64
+    }
+
+    /// Removes the oldest entries until [`Stream::entry_bytes`] is at most `bytes`, or only `min_len`
+    /// entries are left, and releases their memory. Returns their number.
+    pub fn trim_to_bytes(&mut self, bytes: u64, min_len: usize) -> u64 {
+        let fitting = self
+            .body
+            .log
+            .latest_within(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let removed = self.trim(Trim {
+            kept: Kept::Latest(fitting.max(min_len) as u64),
+            whole_nodes: false,
+            limit: 0,
+        });
+        if removed > 0 {
+            self.body.log.shrink_front();
+        }
+        removed
+    }
+
     /// Sets the last ID, which must not be lower than [`Stream::top_id`]; arguments that are `None`
     /// leave their values unchanged.
     pub fn set_last_id(

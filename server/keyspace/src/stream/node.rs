@@ -182,6 +182,20 @@ impl StreamNode {
         }
     }
 
+    /// Encoded size of the entries.
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.bytes.len() - self.names_end as usize
+    }
+
+    /// Number of entries at the front that together have at least this encoded size.
+    pub(super) fn entries_covering(&self, bytes: usize) -> usize {
+        let (mut entries, mut count) = (self.entries(), 0);
+        while self.entry_bytes() - entries.rest.rest.len() < bytes && entries.next().is_some() {
+            count += 1;
+        }
+        count
+    }
+
     /// Bytes of memory behind the node's pointer.
     pub(super) fn heap_bytes(&self) -> usize {
         self.bytes.capacity()

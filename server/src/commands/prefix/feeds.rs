@@ -3,13 +3,29 @@
 use bailiwick_cluster::group::ROOT_GROUP;
 use bailiwick_cluster::handoff::order;
 use bailiwick_cluster::routing::internal_request;
-use bailiwick_state_machine::commands::{CommandError, Outcome};
+use bailiwick_replication::Level;
+use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, Outcome};
 use bailiwick_state_machine::policy::{Feed, Policies, PolicyChange};
 
 use super::children::ask_owner;
 use super::policy::refused;
 use crate::commands::NodeContext;
 use crate::node::Node;
+
+/// Refuses an option that the previous version could not read.
+pub(super) fn check_level(node: &Node, change: &PolicyChange) -> Outcome {
+    let has_size = change
+        .feed
+        .iter()
+        .flatten()
+        .any(|it| it.max_bytes.is_some());
+    match has_size && node.core.lasting_level() < Level::V8 {
+        true => Err(CommandError::composed(format!(
+            "ERR MAXBYTES needs level 8; {FINISH_UPGRADE}"
+        ))),
+        false => Ok(()),
+    }
+}
 
 /// Refuses a feed that would show a user more than it may read, or write where it may not.
 pub(super) fn check_rights(context: &NodeContext<'_>, change: &PolicyChange) -> Outcome {

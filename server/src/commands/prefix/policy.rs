@@ -337,6 +337,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
     if node.core.lasting_level() < Level::V7 {
         return Err(RULES_NEED_UPGRADE);
     }
+    feeds::check_level(node, &change)?;
     feeds::check_rights(context, &change)?;
     limits::check_rights(context, &change)?;
     (change.regions()).try_for_each(|region| planner::order::check_region(&node.core, region))?;

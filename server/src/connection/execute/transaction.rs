@@ -21,7 +21,7 @@ use bailiwick_cluster::routing::Route;
 use bailiwick_cluster::transaction::locks_whole_groups;
 use bailiwick_frame::{Args, Encoder, RequestBuf};
 use bailiwick_keyspace::WatchState;
-use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Flag, Handler, Shortage};
 use bailiwick_state_machine::state::{State, Watched};
 
 use crate::clients::ClientFlag;
@@ -69,7 +69,9 @@ impl Connection {
         }
         if command.may_grow() && self.lacks_memory() {
             self.break_transaction();
-            self.refuse(&CommandError::OUT_OF_MEMORY, args, out);
+            let group = self.guard.worker.node.core.group();
+            let shortage = group.map_or(Shortage::Memory, |it| it.shortage());
+            self.refuse(shortage.error(), args, out);
             return;
         }
         let mut wrapped = RequestBuf::default();

@@ -4,7 +4,7 @@
 //! The owner of the domain checks a new feed against its prefixes, and new prefixes against the feeds
 //! that it has logged.
 
-use bailiwick_keyspace::SlotRange;
+use bailiwick_keyspace::{SlotRange, child_at};
 
 use super::spread::held;
 use super::{Authority, OpenStage, Phase, Place, Refusal, Reshape};
@@ -56,6 +56,26 @@ impl Authority {
         }
         streams.retain(|it| self.may_append(it));
         streams
+    }
+
+    /// Returns the names of the streams of all feeds that begin with `head`, and that this group may
+    /// write now. They need not exist.
+    #[must_use]
+    pub fn feed_streams_under(&self, head: &[u8]) -> Vec<Vec<u8>> {
+        let streams = Feed::with_streams_under(&self.policies, head).flat_map(|feed| {
+            match feed.rule.shape() {
+                // A tenant's stream is found without a pass over all children.
+                FeedShape::PerChild { delimiter, .. }
+                    if head.starts_with(feed.prefix)
+                        && child_at(feed.prefix, delimiter, head).is_some() =>
+                {
+                    let own = feed.rule.stream_of(head).into_owned();
+                    Vec::from_iter(self.may_append(&own).then_some(own))
+                }
+                _ => self.streams_of(feed, |_| true),
+            }
+        });
+        streams.filter(|it| it.starts_with(head)).collect()
     }
 
     /// Whether a feed may write this stream here. A lock does not keep it from that.

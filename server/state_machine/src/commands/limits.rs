@@ -19,7 +19,7 @@ use crate::authority::Authority;
 const CLAIM_SLACK_BYTES: u64 = 4 << 20;
 
 /// The commands that move data from their first key to the second.
-const MOVES: [&str; 7] = [
+pub(super) const MOVES: [&str; 7] = [
     "blmove",
     "brpoplpush",
     "lmove",
@@ -60,19 +60,19 @@ pub(crate) fn check_room(
 ) -> Outcome {
     match keyspace.ledger.full().is_empty() {
         true => Ok(()),
-        false => {
-            full_prefix(keyspace, command, args).map_or(Ok(()), |it| Err(refusal(authority, it)))
-        }
+        false => full_prefixes(keyspace, command, args)
+            .first()
+            .map_or(Ok(()), |it| Err(refusal(authority, it))),
     }
 }
 
-/// The full prefix to which a command may add.
+/// The full prefixes to which a command may add.
 #[cold]
-pub(crate) fn full_prefix<'a>(
+pub(crate) fn full_prefixes<'a>(
     keyspace: &Keyspace,
     command: &Command,
     args: Args<'a>,
-) -> Option<&'a [u8]> {
+) -> SmallVec<[&'a [u8]; 2]> {
     let full_above = |key| keyspace.ledger.full_above(key);
     let is_outside = |at| full_above(args.arg(at)).next().is_none();
     // An internal command is judged by those that it runs.
@@ -80,15 +80,15 @@ pub(crate) fn full_prefix<'a>(
         || command.has(Flag::Internal)
         || is_exempt(keyspace, command)
     {
-        return None;
+        return SmallVec::new();
     }
     match () {
         // The consumers of a queue have to go on, or it would stay full.
-        () if MOVES.contains(&command.name) => {
-            full_above(args.arg(2)).find(|it| !args.arg(1).starts_with(it))
-        }
-        () if command.may_grow() => written_keys(command, args).flat_map(full_above).next(),
-        () => None,
+        () if MOVES.contains(&command.name) => full_above(args.arg(2))
+            .filter(|it| !args.arg(1).starts_with(it))
+            .collect(),
+        () if command.may_grow() => written_keys(command, args).flat_map(full_above).collect(),
+        () => SmallVec::new(),
     }
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn refusal(authority: &Authority, prefix: &[u8]) -> CommandError {
     CommandError::Full(limit_of(authority, prefix).into())
 }
 
-fn limit_of(authority: &Authority, prefix: &[u8]) -> String {
+pub(super) fn limit_of(authority: &Authority, prefix: &[u8]) -> String {
     let rule = if authority.policies().is_maxdisk(prefix) {
         "MAXDISK"
     } else {

@@ -97,6 +97,7 @@ mod set_algebra;
 mod set_options;
 mod set_random;
 mod share;
+mod shortage;
 mod sketch;
 mod snapshot;
 mod sort;
@@ -158,6 +159,7 @@ pub use script::{
     testing_script_view, text_may_ask, trial_of, write_stats as write_function_stats,
 };
 pub use share::{ListingLocks, Page, ScanRequest, scan_request};
+pub use shortage::Shortage;
 pub use sources::{SourceUse, Sources};
 pub use staging::{StageRequest, changes_stage};
 pub use steps::{carrier_of, step_replies};

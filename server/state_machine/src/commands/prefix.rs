@@ -62,7 +62,7 @@ static SUBCOMMANDS: &[Command] = &[
                  [COPIES copies] [READ quorum] [WRITE quorum] \
                  [CONFLICTS rule] [WITHIN region [region ...]] \
                  [READERS region [region ...] [FRESH]] [EACH delimiter [FOLLOW seconds]] \
-                 [FEED stream [MAXLEN count] [VALUES [bytes]]] [MAXMEMORY size] \
+                 [FEED stream [MAXLEN count] [MAXBYTES size] [VALUES [bytes]]] [MAXMEMORY size] \
                  [MAXMEMORY-POLICY policy] [MAXOPS rate] [STORE tier] [MAXDISK size] [LITERAL]",
         handler: Handler::Node(NodeCommand::PrefixCreate),
         ..SUB
@@ -166,7 +166,7 @@ static SUBCOMMANDS: &[Command] = &[
                  FORGET node-id [node-id ...] | COPIES copies | READ quorum | WRITE quorum | \
                  CONFLICTS rule | SPREAD <GROUPS group [group ...] | REGION region | NO> | \
                  WITHIN region [region ...] | READERS region [region ...] [FRESH] | \
-                 EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [VALUES [bytes]] | \
+                 EACH delimiter | FOLLOW seconds | FEED stream [MAXLEN count] [MAXBYTES size] [VALUES [bytes]] | \
                  MAXMEMORY size | MAXMEMORY-POLICY policy | MAXOPS rate | STORE tier | MAXDISK size> \
                  [option [option ...]]",
         handler: Handler::Node(NodeCommand::PrefixSet),

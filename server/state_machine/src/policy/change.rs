@@ -1,6 +1,6 @@
 //! [`PolicyChange`]: the options of `PREFIX SET` that add, replace or remove rules.
 
-use super::{Each, FeedRule, LimitChange, Policy, PolicyError, Readers};
+use super::{Each, FeedRule, LimitChange, Policy, PolicyError, Readers, parse_bytes};
 
 /// The words with which a rule begins.
 const RULE_NAMES: [&str; 10] = [
@@ -143,7 +143,7 @@ impl PolicyError {
         let shown = word[..word.len().min(64)].escape_ascii();
         Self(match is(word, "FRESH") {
             true => "FRESH follows the regions of READERS, as in READERS us ap FRESH".to_owned(),
-            false if is(word, "MAXLEN") || is(word, "VALUES") => {
+            false if is(word, "MAXLEN") || is(word, "MAXBYTES") || is(word, "VALUES") => {
                 format!("{shown} follows the stream of FEED, once")
             }
             false => format!("expected one of {}, not '{shown}'", RULE_NAMES.join(", ")),
@@ -210,15 +210,17 @@ fn take_feed(words: &mut &[&[u8]]) -> Result<Option<FeedRule>, PolicyError> {
     let stream = words.split_off_first().filter(|it| !it.is_empty());
     let stream =
         stream.ok_or_else(|| PolicyError("FEED needs the key of a stream, or NO".to_owned()))?;
-    let (mut max_len, mut value_bytes) = (None, None);
+    let (mut max_len, mut max_bytes, mut value_bytes) = (None, None, None);
     loop {
         if max_len.is_none() && take_keyword(words, "MAXLEN") {
             take_keyword(words, "~");
             max_len = Some(take_number::<i64>(words).unwrap_or(0).max(0).unsigned_abs());
+        } else if max_bytes.is_none() && take_keyword(words, "MAXBYTES") {
+            max_bytes = Some(take_feed_size(words)?);
         } else if value_bytes.is_none() && take_keyword(words, "VALUES") {
             let has_size = words
                 .first()
-                .is_some_and(|it| !is_rule_name(it) && !is(it, "MAXLEN"));
+                .is_some_and(|it| !is_rule_name(it) && !is(it, "MAXLEN") && !is(it, "MAXBYTES"));
             value_bytes = Some(match has_size {
                 true => take_number(words).unwrap_or(0),
                 false => USUAL_VALUE_BYTES,
@@ -234,12 +236,22 @@ fn take_feed(words: &mut &[&[u8]]) -> Result<Option<FeedRule>, PolicyError> {
         (max_len, None | Some(1..=VALUE_BYTES_MAX)) => Ok(Some(FeedRule {
             stream: stream.to_vec(),
             max_len,
+            max_bytes,
             value_bytes,
         })),
         _ => Err(PolicyError(format!(
             "VALUES takes 1 to {VALUE_BYTES_MAX} bytes"
         ))),
     }
+}
+
+fn take_feed_size(words: &mut &[&[u8]]) -> Result<u64, PolicyError> {
+    let size = words
+        .split_off_first()
+        .and_then(|it| parse_bytes(std::str::from_utf8(it).ok()?));
+    size.filter(|it| *it > 0).ok_or_else(|| {
+        PolicyError("MAXBYTES needs a size above 0 as a whole number, as in 10mb".to_owned())
+    })
 }
 
 fn take_number<T: std::str::FromStr>(words: &mut &[&[u8]]) -> Option<T> {

@@ -6,6 +6,7 @@
 //!         | READERS u8 | regions | is fresh u8
 //!         | EACH u8 | delimiter u8 | seconds of FOLLOW, or 0
 //!         | FEED u8 | stream | MAXLEN | bytes of VALUES, or 0
+//!         | FEED_BYTES u8 | MAXBYTES                   after FEED; from level 8 on
 //!         | MAXMEMORY u8 or MAXDISK u8 | bytes
 //!         | STORE u8 | 1 for disk, 0 for memory
 //!         | EVICTION u8 | name of the policy
@@ -31,6 +32,7 @@ const EVICTION: u8 = 6;
 const MAXOPS: u8 = 7;
 const MAXDISK: u8 = 8;
 const STORE: u8 = 9;
+const FEED_BYTES: u8 = 10;
 
 pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
     let mut out = Vec::new();
@@ -54,6 +56,10 @@ pub(super) fn encode(policies: &BTreeMap<Vec<u8>, Policy>) -> Vec<u8> {
             put_bytes(&mut out, &feed.stream);
             put_varint(&mut out, feed.max_len);
             put_varint(&mut out, feed.value_bytes.unwrap_or(0).into());
+            if let Some(bytes) = feed.max_bytes {
+                out.push(FEED_BYTES);
+                put_varint(&mut out, bytes);
+            }
         }
         if let Some(bytes) = policy.limits.memory_bytes {
             out.push(if policy.limits.is_maxdisk {
@@ -115,8 +121,12 @@ fn take_policy(reader: &mut Reader<'_>) -> Result<Policy, DecodeError> {
                 policy.feed = Some(FeedRule {
                     stream,
                     max_len,
+                    max_bytes: None,
                     value_bytes,
                 });
+            }
+            [FEED_BYTES] => {
+                policy.feed.as_mut().ok_or(malformed)?.max_bytes = Some(reader.varint()?)
             }
             [tag @ (MAXMEMORY | MAXDISK)] => {
                 policy.limits.memory_bytes = Some(reader.varint()?);

@@ -36,8 +36,10 @@ static RANGE_TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
 pub struct FeedRule {
     /// The key of the stream. With a star, it stands for one in each child or range of slots.
     pub stream: Vec<u8>,
-    /// Number of entries that a stream keeps at least.
+    /// Number of entries that a stream keeps, unless its size or a lack of memory prevents that.
     pub max_len: u64,
+    /// Maximum size of the entries of a stream; from level 8 on.
+    pub max_bytes: Option<u64>,
     /// Size up to which entries have the new value; `None` if they only name the key.
     pub value_bytes: Option<u32>,
 }
@@ -128,6 +130,19 @@ impl<'a> Feed<'a> {
     /// Returns all feeds, in the order of their prefixes.
     pub fn all(policies: &'a Policies) -> impl Iterator<Item = Self> {
         (policies.feeds.iter()).map(|(prefix, rule)| Self { prefix, rule })
+    }
+
+    /// Returns the feeds that may have a stream whose name begins with these bytes.
+    pub fn with_streams_under(
+        policies: &'a Policies,
+        head: &'a [u8],
+    ) -> impl Iterator<Item = Self> {
+        let heads = &policies.stream_heads;
+        let above = std::iter::successors(heads.parent(head), |it| heads.parent(it.0));
+        above
+            .filter(|(_, (_, rule))| rule.shape() != FeedShape::Single)
+            .chain(heads.under(head))
+            .map(|(_, (prefix, rule))| Self { prefix, rule })
     }
 
     /// Whether keys that begin with these bytes can be among those of this feed.
@@ -232,6 +247,9 @@ impl fmt::Display for FeedRule {
         let stream = self.stream.escape_ascii().to_string().replace(' ', "\\x20");
         let quote = if stream.contains('\\') { "\"" } else { "" };
         write!(f, "FEED {quote}{stream}{quote} MAXLEN {}", self.max_len)?;
+        if let Some(bytes) = self.max_bytes {
+            write!(f, " MAXBYTES {bytes}")?;
+        }
         self.value_bytes
             .map_or(Ok(()), |it| write!(f, " VALUES {it}"))
     }

@@ -208,7 +208,8 @@ impl Policies {
                 let eviction = self.eviction(prefix).unwrap_or_default();
                 let rule = AccountRule {
                     limit_bytes,
-                    evicts: eviction != Eviction::None,
+                    can_make_room: eviction != Eviction::None
+                        || self.has_feed_streams_under(prefix),
                     counts_frequency: eviction.counts_frequency(),
                 };
                 (prefix, delimiter, rule)

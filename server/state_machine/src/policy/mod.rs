@@ -25,6 +25,7 @@ use std::fmt;
 
 use bailiwick_keyspace::codec::DecodeError;
 use bailiwick_keyspace::{PrefixMap, Scopes};
+use bailiwick_replication::Level;
 
 use crate::cluster_table::ClusterTable;
 pub use change::{PolicyChange, is_rule_name};
@@ -207,6 +208,21 @@ impl Policies {
         !self.feeds.is_empty()
     }
 
+    /// Whether the name of a feed's stream may begin with these bytes.
+    #[must_use]
+    pub fn has_feed_streams_under(&self, head: &[u8]) -> bool {
+        Feed::with_streams_under(self, head).next().is_some()
+    }
+
+    /// Returns the lowest level whose builds can read these policies.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match Feed::all(self).any(|it| it.rule.max_bytes.is_some()) {
+            true => Level::V8,
+            false => Level::V7,
+        }
+    }
+
     /// Whether a key may have a feed, or be the stream of one.
     #[must_use]
     #[inline]
@@ -283,6 +299,9 @@ impl Policy {
             [
                 vec!["FEED".into(), it.stream.to_vec()],
                 words(format!("MAXLEN {}", it.max_len)),
+                it.max_bytes
+                    .map(|it| words(format!("MAXBYTES {it}")))
+                    .unwrap_or_default(),
                 values.unwrap_or_default(),
             ]
             .concat()

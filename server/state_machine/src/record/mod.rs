@@ -15,6 +15,7 @@
 //! Records can be compared by their hashes ([`record_hash`]), even between two keyspaces whose
 //! elements are in different orders.
 
+pub(crate) mod full_mark;
 mod import;
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -47,7 +48,9 @@ const EXPIRES: u8 = 0x80;
 /// First byte of an item that stands in place of a record and says that a key is deleted.
 pub(crate) const GONE: u8 = KIND_MASK;
 /// First byte of an item that names a prefix over its `MAXMEMORY`. No record begins with it.
-pub(crate) const FULL: u8 = 0x68;
+const FULL: u8 = 0x68;
+/// The same for a prefix that is overdrawn; from level 8 on.
+const OVERDRAWN: u8 = 0x58;
 /// First byte of an item that stands in place of a record and names the staged partition of the
 /// following records.
 pub(crate) const PARTITION: u8 = KIND_MASK - 1;

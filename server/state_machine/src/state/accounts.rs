@@ -16,11 +16,21 @@ impl State {
         if self.keyspace.ledger.full().is_empty() {
             return None;
         }
-        let name = limits::full_prefix(&self.keyspace, command, args)?;
+        let name = *limits::full_prefixes(&self.keyspace, command, args).first()?;
         let limit_bytes = self.authority.policies().memory_limits().named(name)?.rule;
         let account = self.keyspace.ledger.account(name)?;
         let is_over = account.usage.bytes > account.share_of(limit_bytes).free_bytes;
         (is_over && !self.upstream.is_following()).then(|| limits::refusal(&self.authority, name))
+    }
+
+    /// Measures the overdrafts of full prefixes from their present size. A checkpoint has its marks
+    /// before its keys, which must not count as growth.
+    pub(super) fn renew_overdrafts(&mut self) {
+        let ledger = &mut self.keyspace.ledger;
+        for (name, mark) in ledger.full().clone().iter() {
+            ledger.mark(name, None);
+            ledger.mark(name, Some(*mark));
+        }
     }
 
     /// Brings the accounts a step closer to the rules and the keys, if they are behind.

@@ -13,8 +13,8 @@ use crate::author::Author;
 use crate::authority::Authority;
 use crate::commands::key_change::ChangeKind;
 use crate::commands::{
-    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, WriteContext,
-    check_writable, effects, events, feeds, limits,
+    Command, CommandError, Counters, Flag, Group, Handler, MemoryBudget, ScriptInput, Shortage,
+    WriteContext, check_writable, effects, events, feeds, limits,
 };
 use crate::configuration::Configuration;
 use crate::policy::{FEED_DATABASE, Feed};
@@ -37,9 +37,9 @@ pub(super) struct Applier<'a> {
 pub(super) struct EntryProgress {
     /// Number of writing commands so far, which gives each its own random sequence.
     pub(super) ordinal: u64,
-    /// True if the leader was short of memory when it made the entry. It logs this decision, because
+    /// Set if the leader was short of memory when it made the entry. It logs this decision, because
     /// only its settings count.
-    pub(super) refuses_growth: bool,
+    pub(super) shortage: Option<Shortage>,
     /// What is left of the memory that the leader has allowed.
     pub(super) budget: MemoryBudget,
     pub(super) pipeline: PipelineProgress,
@@ -196,12 +196,12 @@ impl<'a> Applier<'a> {
         }
     }
 
-    /// Whether a command is refused for lack of memory. Below [`Level::V6`] only proxied ones are.
+    /// The shortage for which a command is refused. Below [`Level::V6`] only proxied ones are.
     #[inline]
-    pub(super) fn lacks_memory_for(&self, command: &Command) -> bool {
-        self.progress.refuses_growth
-            && command.may_grow()
-            && (self.is_proxied || self.head.level >= Level::V6)
+    pub(super) fn shortage_for(&self, command: &Command) -> Option<Shortage> {
+        self.progress
+            .shortage
+            .filter(|_| command.may_grow() && (self.is_proxied || self.head.level >= Level::V6))
     }
 
     /// Creates the context of a writing command, without its random sequence.
@@ -230,7 +230,7 @@ impl<'a> Applier<'a> {
             is_scripted: false,
             script,
             is_proxied: self.is_proxied,
-            lacks_memory: self.progress.refuses_growth,
+            lacks_memory: self.progress.shortage.is_some(),
             growth_left: &mut self.progress.budget.growth_bytes,
         }
     }

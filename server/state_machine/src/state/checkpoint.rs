@@ -9,7 +9,7 @@
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
-//!         | [STAGE_ID u8 | id u64] | (FULL u8 | prefix)* | record* | staged*
+//!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
 //! ```
@@ -39,8 +39,8 @@ use std::sync::Arc;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
 use bailiwick_keyspace::{
-    AccessPolicy, CREATION_SLOTS, Frozen, FrozenKeyspace, Layout, PrefixMap, SharedSegment,
-    Thresholds,
+    AccessPolicy, CREATION_SLOTS, Frozen, FrozenKeyspace, Fullness, Layout, PrefixMap,
+    SharedSegment, Thresholds,
 };
 use bailiwick_replication::consensus::Mark;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
@@ -55,7 +55,7 @@ use crate::commands::Scripts;
 use crate::configuration::{Configuration, put_members, take_members};
 use crate::node_numbers::NodeNumbers;
 use crate::record::{
-    FULL, LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, take,
+    LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, full_mark, take,
     take_bytes, take_record,
 };
 use crate::transactions::Transactions;
@@ -108,7 +108,7 @@ pub struct FrozenState {
     fence: u64,
     stage_id: u64,
     /// The prefixes that are over their `MAXMEMORY`.
-    full: PrefixMap<()>,
+    full: PrefixMap<Fullness>,
     thresholds: Thresholds,
     /// Origins and configuration, encoded.
     group: Vec<u8>,
@@ -251,9 +251,8 @@ impl FrozenState {
             out.push(STAGE_ID);
             out.extend_from_slice(&self.stage_id.to_le_bytes());
         }
-        for (prefix, ()) in self.full.iter() {
-            out.push(FULL);
-            put_bytes(&mut out, prefix);
+        for (prefix, mark) in self.full.iter() {
+            full_mark::put(prefix, *mark, &mut out);
         }
         let staged = self.tables.staged.into_iter().flat_map(|(prefix, tables)| {
             let segments = tables.into_iter().flat_map(segments);
@@ -429,6 +428,7 @@ impl Restorer {
                 // The waiters have looked at these keys before the checkpoint was taken. If only
                 // this replica let them look again, its state could diverge from the others.
                 state.keyspace.awaited.take_touched();
+                state.renew_overdrafts();
                 Ok(state)
             }
             _ => Err(RestoreError::Truncated(self.consumed)),
@@ -619,9 +619,8 @@ fn read_record(
         keyspace.raise_stage_id(u64::from_le_bytes(take(rest)?));
         return Ok(());
     }
-    if rest.first() == Some(&FULL) {
-        let [_] = take(rest)?;
-        keyspace.ledger.mark(take_bytes(rest)?, true);
+    if let Some((prefix, mark)) = full_mark::take(rest)? {
+        keyspace.ledger.mark(prefix, Some(mark));
         return Ok(());
     }
     if rest.first() == Some(&SWAPS) {

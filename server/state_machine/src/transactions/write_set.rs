@@ -1,17 +1,17 @@
 //! [`WriteSet`]: keys as a transaction leaves them, or as a group lends them to it.
 //!
 //! ```text
-//! write set = fence | events | count change* | (FULL u8 prefix)* | (record | GONE u8 database key)*
+//! write set = fence | events | count change* | mark of a full prefix* | (record | GONE u8 database key)*
 //! change    = 0 | 1 database | 2 database database | 3 id fence | 4 id prefix
 //! ```
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
-use bailiwick_keyspace::{Entry, Expiry, Layout, Stamp};
+use bailiwick_keyspace::{Entry, Expiry, Fullness, Layout, Stamp};
 
 use crate::record::{
-    FULL, GONE, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
+    GONE, full_mark, put_key_item, put_record_within, take, take_bytes, take_record, take_varint,
 };
 
 /// The new state of one key.
@@ -100,7 +100,7 @@ pub(crate) struct WriteSet {
     pub(crate) databases: Vec<DatabaseChange>,
     pub(crate) writes: Vec<KeyWrite>,
     /// In a loan: the prefixes of its keys that are over their `MAXMEMORY`.
-    pub(crate) full: BTreeSet<Box<[u8]>>,
+    pub(crate) full: BTreeMap<Box<[u8]>, Fullness>,
 }
 
 impl WriteSet {
@@ -117,9 +117,8 @@ impl WriteSet {
         put_bytes(&mut out, &self.events);
         put_varint(&mut out, self.databases.len() as u64);
         self.databases.iter().for_each(|it| it.put(&mut out));
-        for prefix in &self.full {
-            out.push(FULL);
-            put_bytes(&mut out, prefix);
+        for (prefix, mark) in &self.full {
+            full_mark::put(prefix, *mark, &mut out);
         }
         for write in &self.writes {
             match &write.entry {
@@ -146,11 +145,10 @@ impl WriteSet {
                 .map(|_| DatabaseChange::take(rest, databases))
                 .collect::<Option<_>>()?,
             writes: Vec::new(),
-            full: BTreeSet::new(),
+            full: BTreeMap::new(),
         };
-        while rest.first() == Some(&FULL) {
-            let [_] = take(rest).ok()?;
-            set.full.insert(take_bytes(rest).ok()?.into());
+        while let Some((prefix, mark)) = full_mark::take(rest).ok()? {
+            set.full.insert(prefix.into(), mark);
         }
         while let Some(&tag) = rest.first() {
             let (database, key, entry) = if tag == GONE {

@@ -34,11 +34,10 @@ pub(super) fn read(toml: &mut Toml<'_>, entry: &Entry<'_>) -> Option<Policy> {
     if entry.table.contains_key("each") {
         words.extend(["each".to_owned(), toml.string(entry, "each", ":")?.value]);
     }
-    if entry.table.contains_key("feed") {
-        words.extend([
-            "feed".to_owned(),
-            toml.string(entry, "feed", "eu:changes")?.value,
-        ]);
+    for (key, example) in [("feed", "eu:changes"), ("maxbytes", "10mb")] {
+        if entry.table.contains_key(key) {
+            words.extend([key.to_owned(), toml.string(entry, key, example)?.value]);
+        }
     }
     for key in ["maxlen", "values", "follow", "maxops"] {
         if let Some(item) = entry.table.get(key) {

@@ -81,11 +81,13 @@ impl Shared {
     pub(in crate::group) fn pressure(&self, tuning: &Tuning) -> MemoryPressure {
         let (node, limit) = (&self.hooks.memory, tuning.max_memory_bytes);
         let can_spill = self.can_spill() || node.can_spill.load(Relaxed);
+        let lacks_disk = node.used_bytes() > limit && self.hooks.tier.failure.lock().is_some();
         let is_overfull = node.used_bytes() > limit.saturating_add(slack_bytes(tuning))
-            && (!can_spill || self.hooks.tier.failure.lock().is_some());
+            && (!can_spill || lacks_disk);
         MemoryPressure {
             can_spill,
             is_overfull,
+            lacks_disk,
             ..self.memory.pressure(tuning)
         }
     }

@@ -11,6 +11,8 @@ use bailiwick_frame::{RequestBuf, Splices};
 use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{ConfigurationId, GroupId, Level, LogIndex};
+use bailiwick_state_machine::commands::Shortage;
+use bailiwick_state_machine::policy::FEED_DATABASE;
 use bailiwick_state_machine::state::{
     EntryHead, EntryWriter, MAX_DATABASES, Origin, ProposalWriter, State,
 };
@@ -133,7 +135,7 @@ impl EntryBuilder {
         let limits = match draft.request_bytes {
             Some(bytes) if state.keyspace.ledger.has_due() => self.limits.plan(
                 &state,
-                &shared.tuning(),
+                shared,
                 (head.time_ms, head.seed),
                 bytes,
                 !draft.may_evict,
@@ -162,15 +164,21 @@ impl EntryBuilder {
         }
         let idle_items = own.items();
         draft.housekeeping.write(&mut own);
+        for trim in limits.trims.iter().chain(&room.trims) {
+            own.command(FEED_DATABASE, trim.command().get(0));
+        }
         for victim in limits.victims.iter().chain(&room.victims) {
             own.evict(victim.database, &victim.key);
         }
-        for (prefix, is_full) in &limits.marks {
-            own.full(prefix, *is_full);
+        for (prefix, mark) in &limits.marks {
+            own.full(prefix, *mark);
         }
         let has_work = own.items() > idle_items;
         if room.short {
-            own.refuse_growth();
+            match shared.shortage() {
+                Shortage::TierDisk if head.level >= Level::V8 => own.tier_full(),
+                _ => own.refuse_growth(),
+            }
         }
         if let Some(budget) = room.budget.filter(|_| head.level >= Level::V7) {
             own.budget(budget);
@@ -200,7 +208,7 @@ impl EntryBuilder {
         self.time_ms
     }
 
-    /// Finds the keys to evict before new data is written, and whether that is enough.
+    /// Finds the feeds to trim and the keys to evict before a write, and whether that is enough.
     pub(crate) fn make_room(
         &mut self,
         shared: &Shared,
@@ -214,10 +222,13 @@ impl EntryBuilder {
         let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
         let (allowance, random) = (shared.allowance(&tuning), || self.random.u64(..));
         let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
+        let trims = shared.feeds_to_trim(state, now_ms);
+        let allowance = allowance.more(trims.iter().map(|it| it.freed_bytes).sum());
         let mut room = make_room(state, allowance, &tuning, &clock, random);
+        room.trims = trims;
         if let Some(budget) = &mut room.budget {
-            // The node's other groups see the same free memory, and may be using it at this moment.
-            budget.growth_bytes /= shared.memory.sharers();
+            // A member's other groups see the same free memory, and may be using it at this moment.
+            budget.growth_bytes /= shared.memory.most_sharers();
         }
         room
     }

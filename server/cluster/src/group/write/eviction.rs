@@ -9,6 +9,7 @@ use bailiwick_state_machine::commands::MemoryBudget;
 use bailiwick_state_machine::policy::Feed;
 use bailiwick_state_machine::state::State;
 
+use super::feed_trimming::FeedTrim;
 use crate::group::memory::Allowance;
 use crate::group::tuning::{Eviction, Tuning};
 
@@ -36,6 +37,7 @@ pub struct Victim {
 /// The evictions that are needed to get the keyspace within its allowance.
 #[derive(Default)]
 pub struct EvictionPlan {
+    pub trims: Vec<FeedTrim>,
     /// Keys to remove first.
     pub victims: Vec<Victim>,
     /// True if the keyspace will still be too large afterwards.
@@ -145,7 +147,7 @@ pub(super) fn priority(
     clock: &AccessClock,
 ) -> Option<u64> {
     let (policies, key) = (state.authority.policies(), entry.key());
-    // The stream of a feed would take the entries about evictions with it, and MAXLEN bounds it. The
+    // The stream of a feed would take the entries about evictions with it, and is trimmed instead. The
     // readers of a fresh key could not be told in time.
     if !eviction.allows(entry)
         || policies.spares(entry)

@@ -1,16 +1,20 @@
 //! [`LimitKeeper`]: decides what a log entry does about prefixes over their `MAXMEMORY`.
 //!
-//! It evicts their keys as `eviction` does for the node, and marks those as full that have none to
-//! give. A mark stays until another entry removes it, so a full prefix costs later entries nothing.
+//! It trims their feeds, evicts their keys as `eviction` does for the node, and marks those as full
+//! that have nothing to give.
+//! A mark stays until another entry removes it, so a full prefix costs later entries nothing.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use bailiwick_keyspace::{AccessClock, AccountSampler, Entry};
+use bailiwick_keyspace::{AccessClock, AccountSampler, Entry, Fullness};
+use bailiwick_replication::Level;
 use bailiwick_state_machine::state::State;
 
 use super::eviction::{MAX_MISSES, MAX_VICTIMS, Victim, priority};
-use crate::group::{Eviction, Tuning};
+use super::feed_trimming::{Excess, FeedTrim, FeedTrimmer};
+use crate::group::{Eviction, Shared};
 
 /// Maximum number of prefixes that one entry looks at. They take turns.
 const PREFIXES_MAX: usize = 64;
@@ -28,14 +32,15 @@ const BACKLOG_FACTOR: u64 = 2;
 /// The items for one entry.
 #[derive(Default)]
 pub(in crate::group) struct LimitPlan {
+    pub(super) trims: Vec<FeedTrim>,
     pub(super) victims: Vec<Victim>,
     /// Prefixes, and whether they are full from now on.
-    pub(super) marks: Vec<(Vec<u8>, bool)>,
+    pub(super) marks: Vec<(Vec<u8>, Option<Fullness>)>,
 }
 
 impl LimitPlan {
     pub(in crate::group) fn is_empty(&self) -> bool {
-        self.victims.is_empty() && self.marks.is_empty()
+        self.trims.is_empty() && self.victims.is_empty() && self.marks.is_empty()
     }
 }
 
@@ -56,7 +61,7 @@ struct VictimSearch<'a> {
     samples: usize,
     taken: BTreeSet<(usize, &'a [u8])>,
     /// What they free in each scope.
-    freed: BTreeMap<&'a [u8], u64>,
+    freed: BTreeMap<Cow<'a, [u8]>, u64>,
 }
 
 impl LimitKeeper {
@@ -64,7 +69,7 @@ impl LimitKeeper {
     pub(in crate::group) fn plan(
         &mut self,
         state: &State,
-        tuning: &Tuning,
+        shared: &Shared,
         (now_ms, seed): (i64, u64),
         request_bytes: usize,
         overlaps: bool,
@@ -74,6 +79,7 @@ impl LimitKeeper {
         if overlaps && state.time_ms <= self.acted_at_ms || state.upstream.is_following() {
             return plan;
         }
+        let tuning = shared.tuning();
         let mut search = VictimSearch {
             state,
             clock: AccessClock::new(tuning.access, now_ms, seed),
@@ -92,15 +98,17 @@ impl LimitKeeper {
         let victims = (BASE_VICTIMS + request_bytes / REQUEST_BYTES_PER_VICTIM).min(MAX_VICTIMS);
         let may_retry = now_ms >= self.retry_at_ms;
         for name in &names {
-            let (was_full, before) = (ledger.full().get(name).is_some(), search.taken.len());
-            let victims = if was_full && !may_retry {
+            let (old, before) = (ledger.full().get(name).copied(), search.taken.len());
+            let victims = if old.is_some() && !may_retry {
                 0
             } else {
+                search.trim_feeds(&shared.memory.feeds, name, now_ms, &mut plan.trims);
                 victims / names.len()
             };
-            let is_full = search.relieve(name, victims).unwrap_or(was_full);
-            if is_full != was_full {
-                plan.marks.push((name.to_vec(), is_full));
+            let is_full = search.relieve(name, victims).unwrap_or(old.is_some());
+            let mark = is_full.then(|| old.and(next_mark(state, name)).unwrap_or(Fullness::Full));
+            if mark != old {
+                plan.marks.push((name.to_vec(), mark));
             } else if is_full && may_retry && search.taken.len() == before {
                 self.retry_at_ms = now_ms + RETRY_MS;
             }
@@ -117,7 +125,47 @@ impl LimitKeeper {
     }
 }
 
+/// The mark for a scope that stays full; `None` if the level has only one.
+fn next_mark(state: &State, name: &[u8]) -> Option<Fullness> {
+    let ledger = &state.keyspace.ledger;
+    let limit_bytes = state.authority.policies().memory_limits().named(name)?.rule;
+    let account = ledger.account(name).filter(|_| state.level >= Level::V8)?;
+    Some(account.fullness(limit_bytes))
+}
+
 impl<'a> VictimSearch<'a> {
+    /// Adds the trims with which feeds make room in a scope.
+    fn trim_feeds(
+        &mut self,
+        trimmer: &FeedTrimmer,
+        name: &[u8],
+        now_ms: i64,
+        trims: &mut Vec<FeedTrim>,
+    ) {
+        let limits = self.state.authority.policies().memory_limits();
+        let Some((scope, account)) = limits
+            .named(name)
+            .zip(self.state.keyspace.ledger.account(name))
+        else {
+            return;
+        };
+        let (share, freed) = (
+            account.share_of(scope.rule),
+            self.freed.get(name).copied().unwrap_or(0),
+        );
+        let excess = Excess {
+            scope: Some(name),
+            bytes: account.usage.bytes.saturating_sub(freed + share.free_bytes),
+            share_bytes: share.fair_bytes,
+        };
+        for trim in trimmer.plan(self.state, excess, trims, now_ms) {
+            for scope in limits.of(&trim.stream) {
+                *self.freed.entry(scope.name.to_vec().into()).or_default() += trim.freed_bytes;
+            }
+            trims.push(trim);
+        }
+    }
+
     /// Takes up to so many victims from a scope. Returns whether it is full then, if that is known.
     fn relieve(&mut self, name: &[u8], victims: usize) -> Option<bool> {
         let (keyspace, policies) = (&self.state.keyspace, self.state.authority.policies());
@@ -136,6 +184,9 @@ impl<'a> VictimSearch<'a> {
         let eviction = policies.eviction(scope.prefix).unwrap_or_default();
         match () {
             () if bytes <= share.free_bytes => return has_room,
+            () if eviction == Eviction::None && share.awaits_trimming && bytes <= scope.rule => {
+                return None;
+            }
             () if eviction == Eviction::None => return Some(true),
             () if victims == 0 => return None,
             () => {}
@@ -150,7 +201,7 @@ impl<'a> VictimSearch<'a> {
                 bytes = bytes.saturating_sub(entry.booked_bytes());
                 self.taken.insert((database, entry.key()));
                 for scope in policies.memory_limits().of(entry.key()) {
-                    *self.freed.entry(scope.name).or_default() += entry.booked_bytes();
+                    *self.freed.entry(scope.name.into()).or_default() += entry.booked_bytes();
                 }
             }
             if bytes <= share.fair_bytes {

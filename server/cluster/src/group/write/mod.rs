@@ -1,7 +1,7 @@
 //! The way of a write through a group, whoever orders the entries.
 //!
-//! 1. `build` makes an entry: its head, the group's housekeeping (`eviction`, `limits`), and proposals
-//!    (`encode`), without the writes that are refused (`refusal`).
+//! 1. `build` makes an entry: its head, the group's housekeeping (`feed_trimming`, `eviction`,
+//!    `limits`), and proposals (`encode`), without the writes that are refused (`refusal`).
 //! 2. The entry is ordered and stored (`order`).
 //! 3. The state machine's [`Executor`](bailiwick_state_machine::state::Executor) runs it, and hands
 //!    the replies for this node's clients to `replies`.
@@ -11,6 +11,7 @@ pub(super) mod applied;
 pub(super) mod build;
 pub(super) mod encode;
 pub(super) mod eviction;
+pub(super) mod feed_trimming;
 pub(super) mod limits;
 pub(super) mod refusal;
 pub(super) mod replies;

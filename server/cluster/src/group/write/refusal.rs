@@ -1,13 +1,10 @@
 //! Decides which commands of a commit are refused, and why.
 
 use bailiwick_replication::{Level, WalError};
-use bailiwick_state_machine::commands::{CommandError, CommandRef};
+use bailiwick_state_machine::commands::{CommandError, CommandRef, Shortage};
 use bailiwick_state_machine::state::is_removal;
 
 use crate::proposal::{Item, Proposal, Transaction, TransactionStep};
-
-/// The error for commands that need memory when there is none.
-pub(crate) static OUT_OF_MEMORY: CommandError = CommandError::OUT_OF_MEMORY;
 
 /// The error for commands that the previous build could not replay.
 static TOO_NEW: CommandError = CommandError::text(
@@ -45,6 +42,8 @@ pub(crate) struct Refusals {
     pub(crate) spares_removals: bool,
     /// True if writes that need memory are refused.
     pub(crate) growth: bool,
+    /// The reason for that.
+    pub(crate) shortage: Shortage,
     /// The level at which a node that runs alone is held; newer writes are refused.
     pub(crate) above: Option<Level>,
 }
@@ -58,7 +57,9 @@ impl Refusals {
             return Some(&TOO_NEW);
         }
         let grows = self.growth && command.may_grow();
-        self.writes.as_ref().or(grows.then_some(&OUT_OF_MEMORY))
+        self.writes
+            .as_ref()
+            .or(grows.then(|| self.shortage.error()))
     }
 
     pub(crate) fn of_transaction(&self, transaction: &Transaction) -> Option<&CommandError> {

@@ -15,7 +15,7 @@ const NAMES: [&str; 6] = ["", "a:", "a:0:", "a:1:", "a:2:", "b"];
 fn rules(mask: usize) -> Scopes<AccountRule> {
     let rule = AccountRule {
         limit_bytes: 500,
-        evicts: false,
+        can_make_room: false,
         counts_frequency: None,
     };
     let chosen = RULES.iter().enumerate().filter(|it| mask >> it.0 & 1 == 1);

@@ -138,7 +138,9 @@ impl<'a> ParsedPart<'a> {
         });
         let full = lent.iter().flat_map(|key| keyspace.ledger.full_above(key));
         let values = WriteSet {
-            full: full.map(Box::from).collect(),
+            full: full
+                .filter_map(|it| Some((it.into(), *keyspace.ledger.full().get(it)?)))
+                .collect(),
             fence: keyspace.fence(),
             writes: writes.collect(),
             ..WriteSet::default()

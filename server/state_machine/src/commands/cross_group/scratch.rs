@@ -59,8 +59,8 @@ impl<'a> Scratch<'a> {
             let values = WriteSet::decode(loan.values, from.seed(), from.databases());
             let values = values.ok_or(MALFORMED)?;
             scratch.keyspace.raise_fence(values.fence);
-            for prefix in &values.full {
-                scratch.keyspace.ledger.mark(prefix, true);
+            for (prefix, mark) in &values.full {
+                scratch.keyspace.ledger.mark(prefix, Some(*mark));
             }
             for write in &values.writes {
                 scratch.add(write.database, write.entry.as_ref().ok_or(MALFORMED)?);

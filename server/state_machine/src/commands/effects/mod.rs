@@ -40,6 +40,18 @@ pub(crate) fn run(
     out: &mut Encoder<'_>,
 ) -> Outcome {
     super::limits::check_room(ctx.keyspace, ctx.authority, command, args)?;
+    run_admitted(ctx, command, handler, args, out)
+}
+
+/// Like [`run`], for a command that has been checked against full prefixes.
+#[inline(always)]
+pub(crate) fn run_admitted(
+    ctx: &mut WriteContext<'_>,
+    command: &Command,
+    handler: WriteHandler,
+    args: Args<'_>,
+    out: &mut Encoder<'_>,
+) -> Outcome {
     match ctx.counters.effects.is_on() {
         true => run_recorded(ctx, command, handler, args, out),
         false => handler(ctx, args, out),

@@ -10,6 +10,7 @@ use bailiwick_keyspace::stream::{Kept, Stream, Trim};
 use bailiwick_keyspace::{Aggregate, Entry, NewValue, StreamId};
 
 use super::marks::{FLUSHES, START};
+use super::trim;
 use super::value::NewState;
 use crate::author::Author;
 use crate::commands::context::held;
@@ -208,15 +209,17 @@ fn append_transaction(ctx: &mut WriteContext<'_>, entries: &[FeedEntry<'_>], acr
             }
         }
         let kept = Kept::Latest(feed.map_or(u64::MAX, |it| it.rule.max_len));
-        if stream.trim(Trim {
+        let mut trimmed = stream.trim(Trim {
             kept,
             whole_nodes: true,
             limit: 0,
-        }) > 0
-            && effects.is_on()
-        {
-            let len = stream.len().to_string();
-            effects.push(FEED_DATABASE, &[b"XTRIM", name, b"MAXLEN", len.as_bytes()]);
+        });
+        if let Some(bytes) = feed.and_then(|it| it.rule.max_bytes) {
+            // A consumer that keeps up must be able to read even a large transaction.
+            trimmed += stream.trim_to_bytes(bytes, entries.len());
+        }
+        if trimmed > 0 {
+            trim::record_effect(effects, name, stream);
         }
         ((), 1)
     });

@@ -3,11 +3,12 @@
 //! While an item of the log runs, its changes are only [recorded](super::key_change), so whatever
 //! undoes a script also takes them back. At its end, `append` turns the records into entries. `marks`
 //! has the events about a whole prefix, `value` the fields about new values, and `gap` tells consumers
-//! that they have missed entries.
+//! that they have missed entries. `trim` frees memory.
 
 mod append;
 mod gap;
 mod marks;
+mod trim;
 mod value;
 
 use bailiwick_frame::{Args, Encoder};
@@ -21,7 +22,7 @@ pub(super) use marks::{adopt_rules, around_flush};
 
 use super::authority::MALFORMED;
 use super::context::held;
-use super::flags::{INTERNAL, READONLY};
+use super::flags::{INTERNAL, LEVEL_8, READONLY, WRITE};
 use super::{Command, CommandError, DEFAULT, Flag, Handler, Outcome, ReadContext};
 use crate::cluster_table::ClusterTable;
 use crate::policy::{FEED_DATABASE, Feed, Policies};
@@ -33,6 +34,14 @@ pub(super) static COMMANDS: &[Command] = &[
         arity: 3,
         flags: READONLY | INTERNAL | Flag::Level7 as u32,
         handler: Handler::Read(check_feed),
+        ..DEFAULT
+    },
+    // From the leader: stream bytes-to-keep -> OK.
+    Command {
+        name: "_trimfeed",
+        arity: 3,
+        flags: WRITE | INTERNAL | LEVEL_8,
+        handler: Handler::Write(trim::trim_feed),
         ..DEFAULT
     },
 ];

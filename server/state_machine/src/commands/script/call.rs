@@ -38,7 +38,7 @@ use crate::commands::not_served_of;
 use crate::commands::registry::{find, lookup};
 use crate::commands::{
     Command, CommandError, CommandRef, Counters, Flag, Handler, Keys, NO_MIGRATE, ReadContext,
-    effects, events,
+    events,
 };
 
 const NO_ARGUMENT: CommandError =
@@ -552,7 +552,7 @@ fn run_keyspace_command(
             let before = (context.database, context.may_wait);
             (context.database, context.may_wait, context.is_scripted) = (database, false, true);
             let outcome = noted(context.counters, command, args, || {
-                claimed.and_then(|()| effects::run(context, command, handler, args, out))
+                claimed.and_then(|()| running.overdraft.run(context, command, handler, args, out))
             });
             (context.database, context.may_wait) = before;
             context.is_scripted = false;

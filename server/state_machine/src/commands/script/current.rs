@@ -15,6 +15,7 @@ use super::input::ScriptInput;
 use super::library::Registration;
 use super::observer::{LOOK_STEPS, ScriptView};
 use super::operators::Sampler;
+use super::overdraft::Overdraft;
 use super::random::Lrand;
 use super::run::{Name, RunOptions};
 use crate::authority::NotServed;
@@ -83,6 +84,7 @@ pub(super) struct Running<'a, 'b> {
     /// Whether it may call commands that need memory: memory is available, or its flags allow it,
     /// or it has already written and should not stop halfway.
     pub(super) may_grow: bool,
+    pub(super) overdraft: Overdraft,
     /// Protocol version of the replies that it receives and returns.
     pub(super) protocol: Protocol,
     /// The database that SELECT has chosen for it.

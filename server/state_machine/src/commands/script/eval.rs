@@ -8,7 +8,7 @@ use super::api::hex;
 use super::compiled::{Digest, ScriptSource, SourceKind};
 use super::current::Access;
 use super::engine::Job;
-use super::flags::{self, NO_WRITES};
+use super::flags::{self, ALLOW_OOM, NO_WRITES};
 use super::run::{self, Name, RunOptions};
 use super::store::digest_of;
 use super::texts::script_digest;
@@ -283,6 +283,7 @@ fn run_script(
         name: Name::Script(&digest),
         may_write: flags.is_none_or(|flags| flags & NO_WRITES == 0),
         may_grow: !ctx.lacks_memory || flags.is_some(),
+        allows_oom: flags.is_some_and(|flags| flags & ALLOW_OOM != 0),
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
@@ -313,6 +314,7 @@ fn read_script(
         name: Name::Script(&digest),
         may_write: false,
         may_grow: true,
+        allows_oom: false,
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };

@@ -8,7 +8,7 @@ use super::compiled::{ScriptSource, SourceKind};
 use super::current::Access;
 use super::engine::Job;
 use super::eval::{CANNOT_WRITE, Call, RUNS};
-use super::flags::{self, NO_WRITES};
+use super::flags::{self, ALLOW_OOM, NO_WRITES};
 use super::mentions::names_question;
 use super::payload;
 use super::run::{self, Name, RunOptions};
@@ -210,6 +210,7 @@ fn fcall(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
         name: Name::Function(&name),
         may_write: flags & NO_WRITES == 0,
         may_grow: true,
+        allows_oom: flags & ALLOW_OOM != 0,
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };
@@ -228,6 +229,7 @@ fn fcall_ro(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         name: Name::Function(&name),
         may_write: false,
         may_grow: true,
+        allows_oom: false,
         is_trial: false,
         is_at_home: !call.keys.is_empty(),
     };

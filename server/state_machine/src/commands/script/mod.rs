@@ -68,6 +68,7 @@ mod mentions;
 mod node_calls;
 mod observer;
 mod operators;
+mod overdraft;
 mod pack;
 mod patterns;
 mod payload;

@@ -22,6 +22,7 @@ use super::input::ScriptInput;
 use super::library;
 use super::observer::LOOK_STEPS;
 use super::operators::Sampler;
+use super::overdraft::Overdraft;
 use super::random::Lrand;
 use super::store::FunctionInfo;
 use crate::authority::NotServed;
@@ -59,6 +60,8 @@ pub(super) struct RunOptions<'a> {
     pub(super) may_write: bool,
     /// Its first write may need memory.
     pub(super) may_grow: bool,
+    /// It has the flag `allow-oom`.
+    pub(super) allows_oom: bool,
     /// This is a trial run, to find out whether it must be logged ([`super::trial`]).
     pub(super) is_trial: bool,
     /// It named keys, all of which the group serves.
@@ -237,7 +240,15 @@ fn attempt(
     let ended = if is_exceeded {
         Some(Ended::Budget)
     } else {
-        running.ended.take()
+        running
+            .ended
+            .take()
+            .or_else(|| match (&attempt, &running.access) {
+                (Attempt::Done(_), Access::Write(context)) => {
+                    running.overdraft.violation(context.authority)
+                }
+                _ => None,
+            })
     };
     drop(running);
     let attempt = match (attempt, ended) {
@@ -358,6 +369,7 @@ impl<'a, 'b> Running<'a, 'b> {
             level,
             may_write: terms.is_some_and(|terms| terms.may_write) && !input.is_read_only,
             may_grow: terms.is_none_or(|terms| terms.may_grow),
+            overdraft: Overdraft::new(terms.is_some_and(|terms| terms.allows_oom)),
             protocol: Protocol::Resp2,
             database,
             chance: Cell::new(seed),

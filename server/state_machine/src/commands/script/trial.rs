@@ -160,6 +160,7 @@ fn try_job<const BOUNDED: bool>(
         name,
         may_write: !has(NO_WRITES),
         may_grow: true,
+        allows_oom: has(ALLOW_OOM),
         is_trial: true,
         is_at_home: !call.keys.is_empty(),
     };

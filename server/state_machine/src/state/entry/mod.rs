@@ -18,7 +18,8 @@
 //!           | AUTHOR 2^63 + 4 requests + flags      the following requests are one pipeline
 //!           | BUDGET growth script                  memory for the following items, in bytes
 //!           | MOMENT milliseconds                   lead of the entry's moment over its time
-//!           | FULL prefix is-full u8                a prefix is over its MAXMEMORY, or no longer
+//!           | FULL prefix mark u8                   a prefix has room (0), is full (1) or overdrawn (2)
+//!           | TIER_FULL                             like REFUSE_GROWTH, because values cannot go to disk
 //! ```
 //!
 //! Fixed-size numbers are little-endian, the others LEB128; byte strings are preceded by their
@@ -51,6 +52,7 @@
 //! as it was first run. A leader writes entries that all members can read
 //! ([`State::next_level`](super::State::next_level)).
 //!
+//! **Version 7** had no TIER_FULL, and no overdrawn prefixes.
 //! **Versions 5 and 6** had no BUDGET, MOMENT or FULL. **Version 4** had no AUTHOR. **Version 3** had no
 //! REFUSE_GROWTH. **Version 2** had no group in its GENESIS, as there was only group 0, and left
 //! reads out of transactions; it had no fencing. **Version 1**, which single nodes wrote, had
@@ -103,6 +105,7 @@ const AUTHOR: u8 = 11;
 const BUDGET: u8 = 12;
 const MOMENT: u8 = 13;
 const FULL: u8 = 14;
+const TIER_FULL: u8 = 15;
 
 /// The bit of an author that makes it the head of a pipeline.
 const PIPELINE: u64 = 1 << 63;

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bailiwick_frame::{ArgRange, Args, LARGE_BYTES, Protocol, Splices};
 use bailiwick_keyspace::codec::{DecodeError, Reader};
-use bailiwick_keyspace::{LOOK_AHEAD, WatchState, same_bytes};
+use bailiwick_keyspace::{Fullness, LOOK_AHEAD, WatchState, same_bytes};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 
 use super::super::Member;
@@ -12,9 +12,9 @@ use super::heads::{ProposalHead, VERSION_1, entry_head, origin, proposal_head};
 use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, ENTRY_VERSION, EVICT, EXPIRE, EntryBytes, EntryHead, FULL,
     GENESIS, MOMENT, NO_SPLICES, PIPELINE, PROXIED_COMMAND, PROXIED_TRANSACTION, PipelineHead,
-    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TRANSACTION, Watched,
+    REFUSE_GROWTH, SEAL, STEP_ANSWERED, STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
-use crate::commands::MemoryBudget;
+use crate::commands::{MemoryBudget, Shortage};
 use crate::configuration::take_members;
 
 /// The last version without group numbers in the log.
@@ -29,9 +29,9 @@ const REPEATED_ARGS: usize = 16;
 pub(crate) enum LoggedItem<'a> {
     Command(LoggedCall, Option<Protocol>),
     Transaction(Box<LoggedTransaction<'a>>, Option<Protocol>),
-    RefuseGrowth,
+    RefuseGrowth(Shortage),
     /// Whether a prefix is over its `MAXMEMORY` from now on.
-    Full(&'a [u8], bool),
+    Full(&'a [u8], Option<Fullness>),
     Budget(MemoryBudget),
     /// See [`moment_of`](super::moment_of). No state depends on it.
     Moment,
@@ -330,8 +330,16 @@ impl<'a> ItemReader<'a> {
                 let protocol = protocol(reader)?;
                 LoggedItem::Transaction(self.transaction(true)?, Some(protocol))
             }
-            REFUSE_GROWTH => LoggedItem::RefuseGrowth,
-            FULL => LoggedItem::Full(reader.string()?, reader.array()? != [0]),
+            REFUSE_GROWTH => LoggedItem::RefuseGrowth(Shortage::Memory),
+            TIER_FULL => LoggedItem::RefuseGrowth(Shortage::TierDisk),
+            FULL => LoggedItem::Full(
+                reader.string()?,
+                match reader.array()? {
+                    [0] => None,
+                    [1] => Some(Fullness::Full),
+                    _ => Some(Fullness::Overdrawn),
+                },
+            ),
             BUDGET => LoggedItem::Budget(MemoryBudget {
                 growth_bytes: reader.varint()?,
                 script_bytes: reader.varint()?,

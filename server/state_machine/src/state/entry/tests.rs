@@ -32,9 +32,9 @@ fn item_text(reader: &ItemReader<'_>, item: &LoggedItem<'_>) -> String {
             let steps: Vec<_> = steps.collect();
             format!("proxied {protocol:?} {watched:?} {steps:?}")
         }
-        LoggedItem::Full(prefix, is_full) => format!("full {prefix:?} {is_full}"),
+        LoggedItem::Full(prefix, mark) => format!("full {prefix:?} {mark:?}"),
         LoggedItem::Moment => "moment".to_owned(),
-        LoggedItem::RefuseGrowth => "refuse growth".to_owned(),
+        LoggedItem::RefuseGrowth(_) => "refuse growth".to_owned(),
         LoggedItem::Budget(budget) => format!("{budget:?}"),
         LoggedItem::Author(number) => format!("author {number}"),
         LoggedItem::Pipeline(head) => format!("{head:?}"),

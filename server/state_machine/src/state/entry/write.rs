@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Protocol, Splices};
+use bailiwick_keyspace::Fullness;
 use bailiwick_keyspace::codec::{put_bytes, put_varint};
 use bailiwick_replication::{ConfigurationId, GroupId, LogIndex};
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use super::{
     AUTHOR, BUDGET, COMMAND, DIGEST, EVICT, EXPIRE, EntryHead, FULL, GENESIS,
     MAX_PENDING_PROPOSALS, MOMENT, Origin, PROPOSAL_HEAD_BYTES, PROXIED_COMMAND,
     PROXIED_TRANSACTION, PipelineHead, ProxiedStep, REFUSE_GROWTH, SEAL, STEP_ANSWERED,
-    STEP_COMMAND, TRANSACTION, Watched,
+    STEP_COMMAND, TIER_FULL, TRANSACTION, Watched,
 };
 use crate::commands::{Answers, Keys, MemoryBudget, lookup_logged};
 use crate::configuration::put_members;
@@ -203,11 +204,20 @@ impl<'a> ProposalWriter<'a> {
         self.item(REFUSE_GROWTH);
     }
 
+    /// Like [`ProposalWriter::refuse_growth`], because values cannot go to disk; from level 8 on.
+    pub fn tier_full(&mut self) {
+        self.item(TIER_FULL);
+    }
+
     /// Adds whether a prefix is over its `MAXMEMORY` until further notice; from level 7 on.
-    pub fn full(&mut self, prefix: &[u8], is_full: bool) {
+    pub fn full(&mut self, prefix: &[u8], mark: Option<Fullness>) {
         self.item(FULL);
         put_bytes(self.out, prefix);
-        self.out.push(is_full.into());
+        self.out.push(match mark {
+            None => 0,
+            Some(Fullness::Full) => 1,
+            Some(Fullness::Overdrawn) => 2,
+        });
     }
 
     /// Adds the lead of the entry's [moment](super::moment_of) over its time, as its first item; from

@@ -211,8 +211,8 @@ impl<'a> Execution<'a> {
             let (before, mut is_served) = (done, true);
             applier.is_proxied = calls.protocol.is_some();
             sink.commands(|out| {
-                let ran = if applier.lacks_memory_for(command) {
-                    Ran::once(out, |out| refuse(CommandError::OUT_OF_MEMORY, out))
+                let ran = if let Some(shortage) = applier.shortage_for(command) {
+                    Ran::once(out, |out| refuse(shortage.error().clone(), out))
                 } else if let Some(steps_left) = &mut self.steps_left
                     && command.runs_script()
                 {
@@ -286,10 +286,8 @@ impl<'a> Execution<'a> {
                 self.applier.serve();
             }
             LoggedItem::Moment => {}
-            LoggedItem::Full(prefix, is_full) => {
-                applier.state.keyspace.ledger.mark(prefix, is_full)
-            }
-            LoggedItem::RefuseGrowth => applier.progress.refuses_growth = true,
+            LoggedItem::Full(prefix, mark) => applier.state.keyspace.ledger.mark(prefix, mark),
+            LoggedItem::RefuseGrowth(shortage) => applier.progress.shortage = Some(shortage),
             LoggedItem::Budget(budget) => {
                 (applier.progress.budget, self.script.memory_bytes) = (budget, budget.script_bytes);
             }

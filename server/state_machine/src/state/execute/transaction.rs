@@ -53,18 +53,14 @@ impl Execution<'_> {
         }
         let applier = &mut self.applier;
         applier.is_proxied = protocol.is_some();
-        let lacks_memory = commands.iter().any(|(it, _)| applier.lacks_memory_for(it));
+        let shortage = commands.iter().find_map(|(it, _)| applier.shortage_for(it));
         applier.is_proxied = false;
         let all = commands.iter().map(|(command, args)| (&**command, *args));
         let room = all.clone().try_for_each(|(it, args)| {
             limits::check_room(&applier.state.keyspace, &applier.state.authority, it, args)
         });
         let refusal = applier.view().check_transaction(&transaction.watched, all);
-        let no_memory = if lacks_memory {
-            Some(CommandError::OUT_OF_MEMORY)
-        } else {
-            room.err()
-        };
+        let no_memory = shortage.map(|it| it.error().clone()).or(room.err());
         let no_memory = no_memory.map(|it| TransactionRefusal::Failed(it.aborting_exec()));
         if let Some(refusal) = refusal.err().or(no_memory) {
             let is_served = !matches!(refusal, TransactionRefusal::NotServed(_));

@@ -228,6 +228,9 @@ impl LocalOrder {
                 return false;
             }
             refusals.growth = is_short;
+            if is_short {
+                refusals.shortage = shared.shortage();
+            }
             let mut writer = entry.proposal(origin, floor + 2, floor + 1);
             encode_items(&mut writer, proposals, refusals);
             match writer.items() {

@@ -196,6 +196,9 @@ impl Member {
                 proposals.push(proposal);
             }
             let mut refusals = self.refusals();
+            if refusals.growth {
+                refusals.shortage = self.shared.shortage();
+            }
             self.add_disk_refusals(&mut refusals);
             let traces: Vec<_> = proposals.iter().filter_map(|it| it.request.trace).collect();
             let noted = self.note_clients(&proposals, &refusals);

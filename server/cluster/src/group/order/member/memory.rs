@@ -59,7 +59,19 @@ impl Member {
             .values()
             .map(|(it, _)| Allowance::under(&tuning, *it));
         let smallest = allowances.fold(Allowance::UNLIMITED, Allowance::min);
-        self.shared.memory.note_others(smallest);
+        let memory = &self.shared.memory;
+        memory.note_others(smallest);
+        let limited = || {
+            reports
+                .values()
+                .map(|it| it.0)
+                .filter(|it| it.limit_bytes > 0)
+        };
+        let sharers = limited().map(|it| it.sharers).max().unwrap_or(0);
+        memory.others_sharers.store(sharers, Ordering::Relaxed);
+        memory
+            .has_member_without_disk
+            .store(limited().any(|it| it.lacks_disk), Ordering::Relaxed);
         // One whose log is full takes no more writes anyway, and no removals that would relieve it.
         let is_overfull = reports.iter().any(|(node, (it, _))| {
             it.is_overfull

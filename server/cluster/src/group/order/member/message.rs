@@ -157,10 +157,13 @@ impl Message {
                 put_tagged(&mut out, REPORT, &fields);
             }
             Self::Pressure(it) => {
+                // Builds of level 7 ignore all but the lowest four bits.
                 let flags = u64::from(it.is_coldest)
                     | u64::from(it.others_can_evict) << 1
                     | u64::from(it.can_spill) << 2
-                    | u64::from(it.is_overfull) << 3;
+                    | u64::from(it.is_overfull) << 3
+                    | u64::from(it.lacks_disk) << 4
+                    | it.sharers << 8;
                 put_tagged(
                     &mut out,
                     PRESSURE,
@@ -252,6 +255,8 @@ impl Message {
                     others_can_evict: flags & 2 != 0,
                     can_spill: flags & 4 != 0,
                     is_overfull: flags & 8 != 0,
+                    lacks_disk: flags & 16 != 0,
+                    sharers: flags >> 8,
                 })
             }
             READS => Self::Reads(rest(payload, &reader)),
@@ -358,6 +363,8 @@ mod tests {
                 others_can_evict: true,
                 can_spill: false,
                 is_overfull: true,
+                lacks_disk: true,
+                sharers: 300,
             }),
             Message::Reads(Bytes::from_static(b"notes")),
             Message::Chosen,

@@ -1,0 +1,86 @@
+//! [`Overdraft`]: lets a script that consumes data of a full prefix also write to it.
+//!
+//! The worker of a queue pops a job and records it elsewhere in one script. If that were refused, the
+//! prefix would stay full. As under Redis's `maxmemory`, a script may therefore add data after its first
+//! write, or with the flag `allow-oom`. Two conditions keep a tenant from evading its limit in this way:
+//! the script is undone unless it also consumes data of the prefix, and a prefix that keeps growing is
+//! marked as [overdrawn](Fullness::Overdrawn).
+
+use std::collections::BTreeSet;
+
+use bailiwick_frame::{Args, Encoder};
+use bailiwick_keyspace::Fullness;
+use bailiwick_replication::Level;
+
+use super::current::Ended;
+use crate::authority::Authority;
+use crate::commands::limits::{MOVES, full_prefixes, limit_of, refusal};
+use crate::commands::{Command, Group, Outcome, WriteContext, WriteHandler, effects};
+
+/// What one run of a script has done in full prefixes.
+#[derive(Default)]
+pub(super) struct Overdraft {
+    may_add: bool,
+    added_to: BTreeSet<Box<[u8]>>,
+    consumed_from: BTreeSet<Box<[u8]>>,
+}
+
+impl Overdraft {
+    pub(super) fn new(allows_oom: bool) -> Self {
+        Self {
+            may_add: allows_oom,
+            ..Self::default()
+        }
+    }
+
+    /// Runs a writing command of the script, unless a full prefix refuses it.
+    #[inline]
+    pub(super) fn run(
+        &mut self,
+        ctx: &mut WriteContext<'_>,
+        command: &Command,
+        handler: WriteHandler,
+        args: Args<'_>,
+        out: &mut Encoder<'_>,
+    ) -> Outcome {
+        if ctx.keyspace.ledger.full().is_empty() || ctx.level < Level::V8 {
+            return effects::run(ctx, command, handler, args, out);
+        }
+        for prefix in full_prefixes(ctx.keyspace, command, args) {
+            let mark = ctx.keyspace.ledger.full().get(prefix);
+            if !self.may_add || mark == Some(&Fullness::Overdrawn) {
+                return Err(refusal(ctx.authority, prefix));
+            }
+            self.added_to.insert(prefix.into());
+        }
+        self.may_add = true;
+        let changes = ctx.counters.changes.get();
+        effects::run_admitted(ctx, command, handler, args, out)?;
+        if ctx.counters.changes.get() != changes {
+            let sources = command.keys.indexes(args).take(consumed_keys(command));
+            let full = sources.flat_map(|at| ctx.keyspace.ledger.full_above(args.arg(at)));
+            self.consumed_from.extend(full.map(Box::from));
+        }
+        Ok(())
+    }
+
+    /// Returns the reason to undo a finished script: it has only added to a full prefix.
+    pub(super) fn violation(&self, authority: &Authority) -> Option<Ended> {
+        let prefix = self
+            .added_to
+            .iter()
+            .find(|it| !self.consumed_from.contains(*it))?;
+        Some(Ended::Full(limit_of(authority, prefix).into()))
+    }
+}
+
+/// The number of leading keys from which a command removes, moves or delivers data.
+fn consumed_keys(command: &Command) -> usize {
+    match command.name {
+        name if MOVES.contains(&name) => 1,
+        "del" | "unlink" | "delex" | "delifeq" => usize::MAX,
+        // The other generic commands only set expiries, or change the database.
+        _ if command.may_grow() || command.group == Group::Generic => 0,
+        _ => usize::MAX,
+    }
+}
