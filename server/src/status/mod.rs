@@ -7,6 +7,7 @@
 //! **It never waits for a group**, so it still answers when regions are lost. The status is for
 //! people: nothing is decided by it, and a missing report leaves a gap.
 
+mod children;
 mod exchange;
 pub(crate) mod plan;
 pub(crate) mod policies;
@@ -40,7 +41,7 @@ pub(crate) async fn recent(node: &Arc<Node>) -> ClusterStatus {
     while is_first && is_awaited(node, started) {
         tokio::time::sleep(CHECK_EVERY).await;
     }
-    snapshot::of(node, &exchange::latest(node))
+    of_latest_reports(node)
 }
 
 /// Returns the status from reports that arrive from now on. Blocks.
@@ -49,7 +50,13 @@ pub(crate) fn fresh(node: &Arc<Node>) -> ClusterStatus {
     while is_awaited(node, started) {
         std::thread::sleep(CHECK_EVERY);
     }
-    snapshot::of(node, &exchange::latest(node))
+    of_latest_reports(node)
+}
+
+fn of_latest_reports(node: &Arc<Node>) -> ClusterStatus {
+    let mut status = snapshot::of(node, &exchange::latest(node));
+    children::add_to_parents(&mut status);
+    status
 }
 
 /// Whether a node within reach has yet to report, and there is time for it. If so, asks again.

@@ -11,6 +11,7 @@ use bailiwick_state_machine::authority::Placement;
 use bailiwick_state_machine::state::State;
 use serde::{Deserialize, Serialize};
 
+use super::children::{self, ChildSizes};
 use super::plan::PlanReport;
 use super::readers::{self, ReaderReport};
 use super::spread::{self, RangesReport};
@@ -131,6 +132,8 @@ pub(crate) struct GroupReport {
     /// The number of children of prefixes with `EACH` that it serves, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) children: Option<u64>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) child_sizes: ByPrefix<ChildSizes>,
     /// The numbers of transactions in doubt, by the names of their deciders.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) in_doubt: BTreeMap<String, u64>,
@@ -310,6 +313,7 @@ fn of_group(node: &Node, group: &Group, prefixes: &[(Vec<u8>, GroupId)]) -> Grou
         name: node.core.group_name(group.id()),
         members: of_members(&members),
         ranges: spread::ranges(node, group, prefixes),
+        child_sizes: children::of_group(node, group),
         readers: readers::of_group(node, group.id()),
         ..GroupReport::default()
     };

@@ -167,3 +167,22 @@ fn shards_share_the_limit_of_a_cache() {
     .unwrap();
     assert_eq!(present(client, "kept:", 0..50), 50);
 }
+
+#[test]
+fn the_status_counts_the_keys_of_children_in_all_groups() {
+    let world = two_regions();
+    let client = &mut world.cluster.lines(1);
+    expect(
+        client,
+        &[("PREFIX SET t: EACH :", "+OK"), ("SET t:count 1", "+OK")],
+    );
+    fill(client, "t:1:", 0..10);
+    fill(&mut world.cluster.lines(2), "t:2:", 0..20);
+    // Prefixes are named in base64.
+    wait_until("the sum", || {
+        client
+            .call("CLUSTER STATUS")
+            .contains(r#""dDo=":{"keys":31,"#)
+    })
+    .unwrap();
+}
