@@ -95,7 +95,10 @@ fn a_full_group_only_refuses_what_would_grow_in_it() {
         "RENAME ap:a us:b",
     ] {
         let reply = client.call(line);
-        assert!(reply.starts_with("-OOM"), "{line}: {reply}");
+        assert_eq!(
+            reply, "-OOM command not allowed when used memory > 'maxmemory'. (group 'us')",
+            "{line}"
+        );
     }
     assert_eq!(exec(client, &["GET us:a", "SET ap:a 2"]), "*2|$1|1|+OK");
     expect_all(

@@ -159,7 +159,7 @@ impl<'a, G: GroupAccess> TransactionAttempt<'a, G> {
         for (from, sent) in from.iter().zip(sent) {
             match self.judge(from, sent.await) {
                 Ok(answer) => answers.push(answer),
-                Err(setback) => setbacks.push(setback),
+                Err(setback) => setbacks.push(self.name_shortage(setback, from.group, &[])),
             }
         }
         let loans = from

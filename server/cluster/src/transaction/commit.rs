@@ -86,7 +86,7 @@ impl<G: GroupAccess> TransactionAttempt<'_, G> {
         };
         let decided = self.judge(decider, self.send(decide, decider, &answers).await);
         let decided = decided.map_err(|setback| {
-            let setbacks = vec![setback];
+            let setbacks = vec![self.name_shortage(setback, decider.group, &answers)];
             if !may_have_committed(&setbacks[0])
                 || injected_bug::is_on(InjectedBug::AbortedWhenUncertain)
             {

@@ -18,6 +18,7 @@ mod plan;
 mod reply;
 mod request;
 mod residency;
+mod shortage;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,11 @@ pub trait GroupAccess {
 
     /// The rules of prefixes, if there are any.
     fn policies(&self) -> Option<Arc<Policies>> {
+        None
+    }
+
+    /// The name of a group; `None` if it would tell clients nothing, as among the shards of one node.
+    fn name_in_errors(&self, _: GroupId) -> Option<String> {
         None
     }
 

@@ -117,6 +117,11 @@ impl GroupAccess for NodeGroups {
         (!policies.is_empty()).then(|| policies.clone())
     }
 
+    fn name_in_errors(&self, group: GroupId) -> Option<String> {
+        let core = &self.worker.node.core;
+        (core.host()?.cluster().nodes.len() > 1).then(|| core.group_name(group))
+    }
+
     fn distance(&self, group: GroupId) -> Distance {
         let core = &self.worker.node.core;
         match core

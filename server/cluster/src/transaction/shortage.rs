@@ -1,0 +1,49 @@
+//! Says which of a transaction's groups lacks memory or disk space.
+//!
+//! The name is appended on the client's node. So the error still begins with the text that clients
+//! match on, and neither the log nor a script ever sees it.
+
+use bailiwick_replication::GroupId;
+use bailiwick_state_machine::commands::CommandError;
+use bailiwick_state_machine::transactions::PartReport;
+
+use super::GroupAccess;
+use super::attempt::{Setback, TransactionAttempt};
+use super::reply::PartAnswer;
+
+impl<G: GroupAccess> TransactionAttempt<'_, G> {
+    /// Adds the group to an error about a shortage. A decider also refuses for the participants that
+    /// have lent it keys; `answers` are theirs.
+    pub(super) fn name_shortage(
+        &self,
+        setback: Setback,
+        from: GroupId,
+        answers: &[PartAnswer],
+    ) -> Setback {
+        let Setback::Failed(error) = &setback else {
+            return setback;
+        };
+        let text = error.to_string();
+        let group = if text.starts_with(&CommandError::OUT_OF_MEMORY.to_string()) {
+            let mut participants = self.plan.participants.iter().zip(answers);
+            let lender = participants.find(|(it, answer)| {
+                !it.lent.is_empty()
+                    && matches!(
+                        answer.report(),
+                        PartReport::Ready {
+                            lacks_memory: true,
+                            ..
+                        }
+                    )
+            });
+            lender.map_or(from, |it| it.0.group)
+        } else if text.starts_with("MISCONF ") {
+            from
+        } else {
+            return setback;
+        };
+        self.groups.name_in_errors(group).map_or(setback, |name| {
+            Setback::Failed(CommandError::composed(format!("{text} (group '{name}')")))
+        })
+    }
+}
