@@ -15,6 +15,7 @@ use bailiwick_state_machine::authority::{
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::feeds::FeedLeftover;
 use super::marks;
 use crate::backup;
 use crate::node::Node;
@@ -33,6 +34,8 @@ pub(crate) struct Holding {
     pub(crate) is_moving: bool,
     /// What it knows as a member of groups that have, or have had, to do with such keys.
     pub(super) groups: Vec<GroupHolding>,
+    /// After a purge, the streams that still have former values or deleted keys.
+    pub(super) feeds: Vec<FeedLeftover>,
 }
 
 /// What a member knows of its group.

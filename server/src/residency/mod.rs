@@ -6,6 +6,7 @@
 //! `docs/internals/residency.md` has the invariants.
 
 pub(crate) mod breaches;
+mod feeds;
 pub(crate) mod holding;
 mod marks;
 pub(crate) mod purge;

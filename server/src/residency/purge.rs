@@ -7,7 +7,7 @@ use bailiwick_cluster::routing::internal_request;
 use parking_lot::Mutex;
 
 use super::holding::{self, Holding};
-use super::marks;
+use super::{feeds, marks};
 use crate::backup::{self, Saving};
 use crate::node::Node;
 
@@ -23,7 +23,11 @@ pub(crate) fn here(node: &Node, head: &[u8]) -> Result<Holding, String> {
     let _turn = TURN.lock();
     let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());
     catch_up(node, &groups)?;
-    let (before, history) = (holding::of(node, head), holding::history(node, head));
+    let (mut before, history) = (holding::of(node, head), holding::history(node, head));
+    // First, because entries that are trimmed from now on may be in the new checkpoints.
+    for group in &groups {
+        before.feeds.extend(feeds::leftovers(group, head)?);
+    }
     purge_files(&groups)?;
     for (prefix, _) in holding::open_copies(node, head) {
         if !node.core.open_prefixes.purge(&prefix) {

@@ -12,6 +12,7 @@ use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use parking_lot::Mutex;
 
+use super::feeds::LEFTOVERS_MAX;
 use super::holding::{self, Holding};
 use super::purge;
 use crate::node::Node;
@@ -70,7 +71,7 @@ pub(crate) fn purge(node: &Node, head: &[u8]) -> Outcome {
     };
     let failures = Vec::from_iter(survey.iter().filter_map(failed));
     if failures.is_empty() {
-        return Ok(());
+        return check_feeds(&survey, head).and(check_forgotten(node, head));
     }
     Err(CommandError::composed(format!(
         "TRYAGAIN {} of {} nodes may still have leftovers of '{}'; the others are purged. See to \
@@ -79,6 +80,70 @@ pub(crate) fn purge(node: &Node, head: &[u8]) -> Outcome {
         survey.len(),
         head.escape_ascii(),
         failures[..failures.len().min(NAMED_MAX)].join("; ")
+    )))
+}
+
+/// Purges a node that is about to be forgotten, and so will not be asked again. Returns whether it has
+/// no data left.
+pub(crate) fn erase(node: &Node, id: NodeId) -> bool {
+    let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
+    loop {
+        match ask(node, id, &RemoteRequest::Check(Vec::new())) {
+            // Its replicas retire shortly after it has left their groups.
+            Ok(holding) if !holding.keys.is_empty() && Instant::now() < until => {
+                thread::sleep(LOOK_AGAIN)
+            }
+            Ok(_) => {
+                return ask(node, id, &RemoteRequest::Purge(Vec::new()))
+                    .is_ok_and(|it| it.keys.is_empty());
+            }
+            Err(_) => return false,
+        }
+    }
+}
+
+/// Returns the forgotten nodes whose data directories may still have data.
+pub(crate) fn forgotten(node: &Node) -> Survey {
+    let entries = node.roster.get().into_iter().flat_map(|it| it.unerased());
+    entries
+        .map(|entry| {
+            let holding = Holding {
+                region: entry.region,
+                leftovers: Some("it was forgotten without being purged".to_owned()),
+                ..Holding::default()
+            };
+            (entry.id, Ok(holding))
+        })
+        .collect()
+}
+
+fn check_forgotten(node: &Node, head: &[u8]) -> Outcome {
+    let named = Vec::from_iter(
+        forgotten(node)
+            .into_keys()
+            .take(NAMED_MAX)
+            .map(|id| format!("node {id}")),
+    );
+    named.is_empty().then_some(()).ok_or_else(|| CommandError::composed(format!(
+        "ERR the present nodes are purged, but forgotten ones may still have leftovers of '{}': {}. Delete \
+         their data directories, and confirm that with CLUSTER FORGET node-id ERASED",
+        head.escape_ascii(),
+        named.join(", ")
+    )))
+}
+
+fn check_feeds(survey: &Survey, head: &[u8]) -> Outcome {
+    let leftovers = survey.values().flatten().flat_map(|it| &it.feeds);
+    let streams = BTreeMap::from_iter(leftovers.map(|it| (&it.stream, &it.min_id)));
+    let trims = streams
+        .iter()
+        .take(LEFTOVERS_MAX)
+        .map(|(stream, id)| format!("XTRIM \"{stream}\" MINID {id}"));
+    streams.is_empty().then_some(()).ok_or_else(|| CommandError::composed(format!(
+        "ERR old files are purged, but feeds still have former values or deleted keys of '{}'. When their \
+         consumers have caught up, trim them and repeat the purge: {}",
+        head.escape_ascii(),
+        Vec::from_iter(trims).join("; ")
     )))
 }
 

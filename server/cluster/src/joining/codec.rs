@@ -79,8 +79,14 @@ impl RosterRow {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         put_varint(out, self.entry.id.0);
         put_varint(out, self.version);
-        let flags = [self.is_joined, self.was_in_root, self.is_forgotten].map(u8::from);
-        out.push(flags[0] | flags[1] << 1 | flags[2] << 2);
+        let flags = [
+            self.is_joined,
+            self.was_in_root,
+            self.is_forgotten,
+            self.is_erased,
+        ]
+        .map(u8::from);
+        out.push(flags[0] | flags[1] << 1 | flags[2] << 2 | flags[3] << 3);
         for text in self.description() {
             put_bytes(out, text.as_bytes());
         }
@@ -118,6 +124,7 @@ impl RosterRow {
             is_joined: flags & 1 != 0,
             was_in_root: flags & 2 != 0,
             is_forgotten: flags & 4 != 0,
+            is_erased: flags & 8 != 0,
         })
     }
 }

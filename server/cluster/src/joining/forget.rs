@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_replication::{GroupId, Level, NodeId};
 
-use super::{JoinError, RosterService};
+use super::{JoinError, RosterRow, RosterService};
+use crate::cluster_file::NodeEntry;
 use crate::group::ROOT_GROUP;
 use crate::open::OpenSettings;
 use crate::routing::internal_request::{self, Reply};
@@ -25,14 +26,15 @@ const REPORT_DELAY: Duration = Duration::from_millis(500);
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl RosterService {
-    /// Makes the cluster forget another node. Blocks.
+    /// Makes the cluster forget another node. `erase` is called once the node has left all groups, and
+    /// returns whether its files have no data any more. Blocks.
     ///
     /// # Errors
     /// The node holds something, or a group does not answer.
-    pub fn forget(&self, node: NodeId) -> Result<(), JoinError> {
+    pub fn forget(&self, node: NodeId, erase: impl Fn() -> bool) -> Result<(), JoinError> {
         assert_ne!(node, self.host.me().node);
         let (until, number) = (Instant::now() + PATIENCE, node.to_string());
-        loop {
+        let is_erased = loop {
             thread::sleep(REPORT_DELAY);
             let holdings = match self.holdings(node) {
                 None => self
@@ -40,22 +42,51 @@ impl RosterService {
                     .map(|group| self.is_member(node, group)),
                 known => known,
             };
+            let is_erased = holdings.is_none() && erase();
             let reason = match holdings {
                 Some(reason) => reason,
                 None => match self.decide(&[b"_NODEFORGET", number.as_bytes()])? {
                     Reply::Integer(group) => self.is_member(node, GroupId(group as u32)),
-                    _ => break,
+                    _ => break is_erased,
                 },
             };
             if Instant::now() >= until {
                 return Err(JoinError::Refused(reason));
             }
-        }
+        };
         self.update(&mut |exchange| {
             exchange.merge(&self.given_rows);
             exchange.forget(node);
         });
+        if is_erased {
+            self.note_erased(node);
+        }
         Ok(())
+    }
+
+    /// Records that a forgotten node has no data any more, if the cluster's level allows that.
+    pub fn note_erased(&self, node: NodeId) {
+        if self.core.lasting_level() < Level::V8 {
+            return;
+        }
+        self.update(&mut |exchange| {
+            let row = exchange.roster().row(node).filter(|it| it.is_forgotten);
+            let row = row.map(|it| RosterRow {
+                is_erased: true,
+                ..it.clone()
+            });
+            exchange.merge(row.as_slice());
+        });
+    }
+
+    /// Returns the forgotten nodes that may still have data; none below level 8, which does not record it.
+    #[must_use]
+    pub fn unerased(&self) -> Vec<NodeEntry> {
+        let (roster, is_recorded) = (self.roster(), self.core.lasting_level() >= Level::V8);
+        let rows = roster
+            .rows()
+            .filter(|it| is_recorded && it.is_forgotten && !it.is_erased);
+        rows.map(|it| it.entry.clone()).collect()
     }
 
     /// Asks all groups at once, and returns one that has the node as a member.

@@ -38,6 +38,8 @@ pub struct RosterRow {
     /// True once it has been a member of the root group, whose records it may then have signed.
     pub was_in_root: bool,
     pub is_forgotten: bool,
+    /// True if it is forgotten, and its data directory is known to have no data; from level 8 on.
+    pub is_erased: bool,
 }
 
 impl RosterRow {
@@ -55,6 +57,7 @@ impl RosterRow {
             is_joined: false,
             was_in_root: false,
             is_forgotten: false,
+            is_erased: false,
         }
     }
 
@@ -89,6 +92,7 @@ impl RosterRow {
         Self {
             was_in_root: self.was_in_root || other.was_in_root,
             is_forgotten: self.is_forgotten || other.is_forgotten,
+            is_erased: self.is_erased || other.is_erased,
             ..std::cmp::max_by_key(self, other, rank).clone()
         }
     }
@@ -155,6 +159,7 @@ impl Roster {
             is_joined: known.is_joined,
             was_in_root: known.was_in_root || own.was_in_root,
             is_forgotten: known.is_forgotten,
+            is_erased: known.is_erased,
             ..own.clone()
         };
         if known.is_joined {

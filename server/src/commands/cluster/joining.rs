@@ -2,12 +2,13 @@
 
 use bailiwick_cluster::cluster_file::{Address, Cluster, is_name};
 use bailiwick_cluster::joining::JoinError;
-use bailiwick_replication::NodeId;
-use bailiwick_state_machine::commands::CommandError;
+use bailiwick_replication::{Level, NodeId};
+use bailiwick_state_machine::commands::{CommandError, FINISH_UPGRADE, is_option};
 
 use super::links::NO_CLUSTER;
 use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
 use crate::node::topology::node_name;
+use crate::residency::survey;
 
 pub(crate) fn found(context: &mut NodeContext<'_>) -> NodeOutcome {
     if context.args.len() > 3 {
@@ -62,16 +63,32 @@ pub(crate) fn meet(context: &mut NodeContext<'_>) -> NodeOutcome {
     })
 }
 
+/// With `ERASED`, the operator confirms that the node's data directory is gone.
 pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
+    let is_erased = context.args.len() == 4 && is_option(context.args, 3, "erased");
+    if context.args.len() > 3 && !is_erased {
+        return Err(CommandError::arity("cluster|forget"));
+    }
+    if is_erased && context.node.core.lasting_level() < Level::V8 {
+        return Err(CommandError::composed(format!(
+            "ERR ERASED needs level 8; {FINISH_UPGRADE}"
+        )));
+    }
     let (cluster, own) = context.node.settings.cluster().ok_or(NO_CLUSTER)?;
     let name = shown(context.args.arg(2));
     let number = name.parse().ok().map(NodeId);
-    if number
-        .zip(context.node.roster.get())
-        .is_some_and(|(id, it)| it.is_forgotten(id))
+    if let Some((id, roster)) = number.zip(context.node.roster.get().cloned())
+        && roster.is_forgotten(id)
     {
         // An order whose reply was lost can be repeated.
-        return context.ok();
+        if !is_erased {
+            return context.ok();
+        }
+        return context.blocking(move |out| {
+            roster.note_erased(id);
+            out.ok();
+            Ok(())
+        });
     }
     let id = named_node(&cluster, context.args.arg(2))?;
     if id == own {
@@ -87,8 +104,11 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
         .ok_or(CommandError::Loading)?;
     let client = &context.session.client.address;
     tracing::info!(client, node = id.0, "ordered to forget a node");
+    let node = context.node.clone();
     context.blocking(move |out| {
-        roster.forget(id).map_err(refusal)?;
+        roster
+            .forget(id, || survey::erase(&node, id) || is_erased)
+            .map_err(refusal)?;
         out.ok();
         Ok(())
     })

@@ -34,7 +34,9 @@ struct Holder {
 pub(crate) fn check(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, head) = (context.node.clone(), head(context)?);
     context.blocking(move |out| {
-        let answers = survey::check(&node, &head).into_iter();
+        let answers = survey::check(&node, &head)
+            .into_iter()
+            .chain(survey::forgotten(&node));
         let holders = Vec::from_iter(answers.filter_map(|(id, it)| Holder::of(&node, id, it)));
         let policies = node.core.policies().clone();
         let rule = Within::of(&policies, &head);

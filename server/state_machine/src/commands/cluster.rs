@@ -164,10 +164,10 @@ static CLUSTER_SUBCOMMANDS: &[Command] = &[
     },
     Command {
         name: "forget",
-        arity: 3,
+        arity: -3,
         since: "3.0.0",
         summary: "Removes a node that holds nothing from the cluster, for good.",
-        syntax: "node-id",
+        syntax: "node-id [ERASED]",
         handler: Handler::Node(NodeCommand::ClusterForget),
         ..CHANGES_NODES
     },

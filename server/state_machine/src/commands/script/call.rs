@@ -316,7 +316,7 @@ fn admitted(
         return Err(UNKNOWN);
     }
     let is_released = running.level < Level::V6;
-    if running.level < Level::V7 && !released::takes(&command, args.len(), running.level) {
+    if running.level < Level::V8 && !released::takes(&command, args.len(), running.level) {
         return Err(WRONG_ARITY);
     }
     if let Some(limits) = running.input.limits {

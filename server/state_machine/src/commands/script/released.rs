@@ -60,6 +60,8 @@ pub(super) fn lacks(args: Args<'_>, level: Level) -> bool {
 /// Whether the released build of this level also accepts this number of words for a command.
 pub(super) fn takes(command: &Command, words: usize, level: Level) -> bool {
     match (command.parent, command.name) {
+        ("cluster", "forget") => words == 3,
+        _ if level >= Level::V7 => true,
         ("", "replicaof" | "slaveof") => words == 3,
         ("group", "replace") => words == 4,
         ("", "readonly") => words == 1,
