@@ -1,10 +1,13 @@
 //! Where the bytes of a prefix are, by a search of the nodes' files.
 //!
 //! `purging` tests `PREFIX CHECK` and `PREFIX PURGE`, `rule` what `WITHIN` refuses, and `faults` that
-//! it holds whatever happens.
+//! it holds whatever happens. `erasing` has the places that a purge cannot reach, and `refusals` the
+//! commands that must change nothing.
 
+mod erasing;
 mod faults;
 mod purging;
+mod refusals;
 mod rule;
 
 use std::fs;

@@ -10,7 +10,7 @@ use bailiwick_cluster::NodeCore;
 use bailiwick_cluster::handoff::{self, DropError, Evacuation, order};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_state_machine::authority::{GroupUse, ROOT_NAME, UseKind};
-use bailiwick_state_machine::commands::{CommandError, is_option};
+use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
 use crate::commands::{NodeContext, NodeOutcome, SHOWN_MAX_BYTES};
 
@@ -26,35 +26,39 @@ pub(crate) fn drop_group(context: &mut NodeContext<'_>) -> NodeOutcome {
         return Err(CommandError::Syntax);
     }
     let (node, name) = (context.node.clone(), context.args.arg(2).to_vec());
-    let shown = name[..name.len().min(SHOWN_MAX_BYTES)]
-        .escape_ascii()
-        .to_string();
     let client = &context.session.client.address;
-    tracing::info!(client, group = shown, "ordered to drop a group");
-    context.blocking(move |out| {
-        let core = &node.core;
-        let directory = &order::cluster_node(core)?.directory;
-        let name = match name == core.root_name().as_bytes() {
-            true => ROOT_NAME.as_bytes(),
-            false => &name,
-        };
-        let mut evacuation = Evacuation::new(core);
-        let mut evacuate = |group| evacuation.pass(group);
-        let dropped = handoff::drop_evacuated(
-            &mut |groups, command| order::ask_groups(core, groups, command),
-            name,
-            evacuates.then_some(&mut evacuate),
-        );
-        let id = dropped.map_err(|error| explain(core, &shown, &error))?;
-        // So the next command on this node does not see the group any more.
-        let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();
-        let until = Instant::now() + TIMEOUT;
-        while !is_gone() && Instant::now() < until {
-            thread::sleep(LOOK_AGAIN);
-        }
-        out.ok();
-        Ok(())
-    })
+    tracing::info!(client, group = shown(&name), "ordered to drop a group");
+    context.blocking(move |out| drop_named(&node.core, &name, evacuates).map(|()| out.ok()))
+}
+
+/// Drops a group, and waits until this node has heard of that.
+pub(crate) fn drop_named(core: &NodeCore, name: &[u8], evacuates: bool) -> Outcome {
+    let directory = &order::cluster_node(core)?.directory;
+    let name = match name == core.root_name().as_bytes() {
+        true => ROOT_NAME.as_bytes(),
+        false => name,
+    };
+    let mut evacuation = Evacuation::new(core);
+    let mut evacuate = |group| evacuation.pass(group);
+    let dropped = handoff::drop_evacuated(
+        &mut |groups, command| order::ask_groups(core, groups, command),
+        name,
+        evacuates.then_some(&mut evacuate),
+    );
+    let id = dropped.map_err(|error| explain(core, &shown(name), &error))?;
+    // So the next command on this node does not see the group any more.
+    let is_gone = || directory.view().is_dropped(id) && core.group_replicas.get(id).is_none();
+    let until = Instant::now() + TIMEOUT;
+    while !is_gone() && Instant::now() < until {
+        thread::sleep(LOOK_AGAIN);
+    }
+    Ok(())
+}
+
+fn shown(name: &[u8]) -> String {
+    name[..name.len().min(SHOWN_MAX_BYTES)]
+        .escape_ascii()
+        .to_string()
 }
 
 fn explain(node: &NodeCore, name: &str, error: &DropError) -> CommandError {

@@ -12,6 +12,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{ChildRecord, NotServed, child_of};
 use bailiwick_state_machine::commands::{CommandError, Outcome, is_option};
 
+use super::creation::Creation;
 use super::open_info::text;
 use super::{Row, is_prefix, under, write_map};
 use crate::commands::{NodeContext, NodeOutcome};
@@ -132,8 +133,8 @@ pub(super) fn relocate(node: &Node, child: &[u8], to: GroupId) -> Outcome {
     })
 }
 
-/// Refuses `EACH` for a prefix that cannot have children, and creates the prefix if it is new.
-pub(super) fn prepare_each(node: &Node, prefix: &[u8]) -> Outcome {
+/// Refuses `EACH` for a prefix that cannot have children.
+pub(super) fn check_each(node: &Node, prefix: &[u8]) -> Outcome {
     let groups = node.core.group_replicas.all().clone();
     if groups
         .values()
@@ -150,7 +151,15 @@ pub(super) fn prepare_each(node: &Node, prefix: &[u8]) -> Outcome {
             below.escape_ascii()
         )));
     }
+    Ok(())
+}
+
+/// Creates a prefix that is to get `EACH`, if it is new, and asks its owner whether it can have children.
+pub(super) fn prepare_each(creation: &mut Creation<'_>) -> Outcome {
+    let (node, prefix) = (creation.node, creation.prefix);
     if !is_prefix(node, prefix) {
+        creation.begin_prefix()?;
+        let view = order::cluster_node(&node.core)?.directory.snapshot();
         order::decide(
             &node.core,
             prefix,
@@ -183,7 +192,8 @@ pub(super) fn check_drop(node: &Node, prefix: &[u8]) -> Outcome {
     }
 }
 
-fn wait(node: &Node, is_over: impl Fn() -> bool) -> bool {
+/// Polls a condition for up to `request-timeout`, and returns whether it became true.
+pub(super) fn wait(node: &Node, is_over: impl Fn() -> bool) -> bool {
     let until = Instant::now() + Duration::from_millis(node.settings.load().request_timeout_ms);
     while !is_over() {
         if Instant::now() >= until {

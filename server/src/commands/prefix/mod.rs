@@ -5,6 +5,7 @@
 //! may block. The keys then begin to move, which is not waited for.
 
 pub(super) mod children;
+mod creation;
 mod feeds;
 mod in_doubt;
 mod limits;
@@ -14,6 +15,7 @@ mod readers;
 pub(super) mod reclaim;
 mod report;
 pub(super) mod residency;
+mod rights;
 pub(super) mod spread;
 
 use std::fmt;
@@ -35,8 +37,10 @@ use super::group::node_id;
 use super::{Flow, NodeContext, NodeOutcome};
 use crate::node::Node;
 use bailiwick_cluster::residency::{check_group, check_nodes};
+use creation::{Creation, existing_group};
 use policy::FirstRules;
 use report::Report;
+use rights::{Destination, Rights};
 
 /// The epoch of the only prefix of a node without a cluster.
 const ONLY_EPOCH: u64 = 1;
@@ -87,28 +91,46 @@ pub(super) fn create(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let target = target(&words)?;
     tell(context, &target.to_string());
-    let node = context.node.clone();
+    let (node, rights) = (context.node.clone(), Rights::of(context));
     context.blocking(move |out| {
-        rules.check_feeds(&node, &prefix, |feed, all| feed.check_prefix(all, &prefix))?;
-        let policies = rules.policies(&node, &prefix)?;
-        let to = match target {
-            NewOwner::Group(name) => order::group_named(&node.core, &name)?,
-            NewOwner::Nodes(nodes, name) => {
-                check_nodes(&node.core, &policies, &prefix, nodes.iter().copied())?;
-                let name = name.unwrap_or_else(|| order::name_after(&prefix));
-                order::create_group(&node.core, &name, &nodes, None)?
-            }
-        };
-        check_group(&node.core, &policies, &prefix, to)?;
-        rules.set_feed_early(&node, &prefix)?;
-        order::decide(&node.core, &prefix, Decision::Create(to))?;
-        rules.set(&node, &prefix, Some(to))?;
+        let to = Creation::attempt(&node, &prefix, |it| hand_out(it, target, &rules, rights))?;
         match shared_slot(&node, &prefix, to) {
             Some(report) => out.simple(&report),
             None => out.ok(),
         }
         Ok(())
     })
+}
+
+/// Gives a new prefix to a group, sets its rules, and returns the group. Blocks.
+fn hand_out(
+    creation: &mut Creation<'_>,
+    target: NewOwner,
+    rules: &FirstRules,
+    rights: Rights,
+) -> Result<GroupId, CommandError> {
+    let (node, prefix) = (creation.node, creation.prefix);
+    rules.check_feeds(node, prefix, |feed, all| feed.check_prefix(all, prefix))?;
+    let policies = rules.policies(node, prefix)?;
+    let to = match target {
+        NewOwner::Group(name) => order::group_named(&node.core, &name)?,
+        NewOwner::Nodes(nodes, name) => {
+            check_nodes(&node.core, &policies, prefix, nodes.iter().copied())?;
+            let name = name.unwrap_or_else(|| order::name_after(prefix));
+            if let Err(denied) = rights.check_new_group("NODES") {
+                existing_group(node, &name)?.ok_or(denied)?;
+            }
+            creation.create_group(&name, &nodes)?
+        }
+    };
+    check_group(&node.core, &policies, prefix, to)?;
+    rights.check_backups(node, &policies, prefix, &Destination::Groups(vec![to]))?;
+    rules.set_feed_early(creation)?;
+    if !rules.is_empty() {
+        creation.begin_prefix()?;
+    }
+    order::decide(&node.core, prefix, Decision::Create(to))?;
+    rules.set(creation, Some(to)).map(|()| to)
 }
 
 /// `PREFIX SET prefix options`.
@@ -140,8 +162,16 @@ fn order_open(
         &format!("OPEN {}", words.join(&b' ').escape_ascii()),
     );
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
+    rules.check_open(&prefix)?;
+    let rights = Rights::of(context);
     context.blocking(move |out| {
         rules.check_in_place(&node, &prefix)?;
+        rights.check_backups(
+            &node,
+            &*rules.policies(&node, &prefix)?,
+            &prefix,
+            &Destination::InPlace,
+        )?;
         rules.check_feeds(&node, &prefix, |feed, all| feed.check_open(all, &prefix))?;
         rules
             .policies(&node, &prefix)?
@@ -157,9 +187,14 @@ fn order_open(
             )?,
             false => options,
         };
-        order(&node.core, &prefix, &options)?;
-        open::order::await_nodes(&node.core, &node.core.open_prefixes, &prefix);
-        rules.set(&node, &prefix, None)?;
+        Creation::attempt(&node, &prefix, |creation| {
+            if !rules.is_empty() {
+                creation.begin_prefix()?;
+            }
+            order(&node.core, &prefix, &options)?;
+            open::order::await_nodes(&node.core, &node.core.open_prefixes, &prefix);
+            rules.set(creation, None)
+        })?;
         out.ok();
         Ok(())
     })
@@ -211,9 +246,13 @@ pub(super) fn relocate(context: &mut NodeContext<'_>) -> NodeOutcome {
     };
     let prefix = context.args.arg(2).to_vec();
     tell(context, &format!("GROUP {}", name.escape_ascii()));
-    let node = context.node.clone();
+    let (node, rights) = (context.node.clone(), Rights::of(context));
     context.blocking(move |out| {
-        let to = order::group_named(&node.core, &name)?;
+        let (to, policies) = (
+            order::group_named(&node.core, &name)?,
+            node.core.policies().clone(),
+        );
+        rights.check_backups(&node, &policies, &prefix, &Destination::Groups(vec![to]))?;
         match open::order::is_open(&node.core, &prefix) {
             true => close(&node, &prefix, AfterClosing::Move(to), keeps_newest)?,
             false if children::child_named(&node, &prefix).is_some() => {
@@ -247,28 +286,30 @@ pub(super) fn drop(context: &mut NodeContext<'_>) -> NodeOutcome {
         context.command,
         &prefix.escape_ascii().to_string(),
     );
-    context.blocking(move |out| {
-        children::check_drop(&node, &prefix)?;
-        let was_spread = is_spread(&node, &prefix);
-        if let Some(cluster_node) = node.core.cluster_node().filter(|_| was_spread) {
-            let view = cluster_node.directory.snapshot();
-            let heir = view.parent_of(&prefix).map_or(ROOT_GROUP, |it| it.1.group);
-            ranges::check_room_for_all(&node.core, &prefix, heir)?;
+    context.blocking(move |out| drop_prefix(&node, &prefix, keeps_newest).map(|()| out.ok()))
+}
+
+/// Merges a prefix of any kind into its parent. Blocks until that is decided.
+fn drop_prefix(node: &Node, prefix: &[u8], keeps_newest: bool) -> Outcome {
+    children::check_drop(node, prefix)?;
+    let was_spread = is_spread(node, prefix);
+    if let Some(cluster_node) = node.core.cluster_node().filter(|_| was_spread) {
+        let view = cluster_node.directory.snapshot();
+        let heir = view.parent_of(prefix).map_or(ROOT_GROUP, |it| it.1.group);
+        ranges::check_room_for_all(&node.core, prefix, heir)?;
+    }
+    match open::order::is_open(&node.core, prefix) {
+        true => close(node, prefix, AfterClosing::Drop, keeps_newest)?,
+        false => {
+            room::check_prefix(&node.core, prefix, None)?;
+            order::decide(&node.core, prefix, Decision::Drop)?;
         }
-        match open::order::is_open(&node.core, &prefix) {
-            true => close(&node, &prefix, AfterClosing::Drop, keeps_newest)?,
-            false => {
-                room::check_prefix(&node.core, &prefix, None)?;
-                order::decide(&node.core, &prefix, Decision::Drop)?;
-            }
-        }
-        if was_spread {
-            // A rule that stays is without effect.
-            let _ = planner::order::forget_spread(&node.core, &prefix);
-        }
-        out.ok();
-        Ok(())
-    })
+    }
+    if was_spread {
+        // A rule that stays is without effect.
+        let _ = planner::order::forget_spread(&node.core, prefix);
+    }
+    Ok(())
 }
 
 /// `PREFIX LIST [under]`: a map for each prefix, in byte order.

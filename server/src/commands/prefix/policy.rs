@@ -9,17 +9,18 @@ use bailiwick_cluster::planner;
 use bailiwick_cluster::residency;
 use bailiwick_cluster::routing::policies;
 use bailiwick_frame::Encoder;
-use bailiwick_keyspace::Scopes;
 use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::commands::{CommandError, Outcome};
 use bailiwick_state_machine::policy::{
     Feed, FeedShape, LimitChange, Policies, Policy, PolicyChange, PolicyError, is_rule_name,
 };
 
+use super::creation::Creation;
 use super::limits::{self, LimitReport};
 use super::open_info::text;
 use super::readers::ReaderList;
-use super::{feeds, is_prefix, tell, without_literal};
+use super::rights::{Destination, Rights};
+use super::{children, feeds, is_prefix, tell, without_literal};
 use crate::commands::{Flow, NodeContext, NodeOutcome};
 use crate::node::{Node, RULES_NEED_UPGRADE};
 use crate::residency::rule;
@@ -36,7 +37,14 @@ pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {
     }
     let change = parse(context, &words)?;
     tell(context, &words.join(&b' ').escape_ascii().to_string());
-    context.blocking(move |out| enact(&node, &prefix, &change).map(|()| out.ok()))
+    let rights = Rights::of(context);
+    context.blocking(move |out| {
+        let next = check_early(&node, &prefix, &change)?;
+        if matches!(change.within, Some(Some(_))) || change.delimiter.flatten().is_some() {
+            rights.check_backups(&node, &next, &prefix, &Destination::InPlace)?;
+        }
+        Creation::attempt(&node, &prefix, |it| enact(it, &change)).map(|()| out.ok())
+    })
 }
 
 /// The rules at the end of `PREFIX CREATE`.
@@ -65,10 +73,7 @@ impl FirstRules {
             return Ok(Self::NONE);
         };
         let change = parse(context, &words.split_off(at))?;
-        node.core
-            .policies()
-            .with(prefix, &change)
-            .map_err(refused)?;
+        check_early(node, prefix, &change)?;
         Ok(Self(Some(change)))
     }
 
@@ -82,6 +87,29 @@ impl FirstRules {
         match &self.0 {
             Some(change) => present.with(prefix, change).map(Arc::new).map_err(refused),
             None => Ok(present),
+        }
+    }
+
+    /// Whether the command has no rules.
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Refuses those that a spread prefix cannot have.
+    pub(super) fn check_spread(&self) -> Outcome {
+        match self.0.as_ref().and_then(|it| it.delimiter.flatten()) {
+            Some(_) => Err(CommandError::text(
+                "ERR a prefix with EACH cannot be open or spread",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses those that an open prefix cannot have.
+    pub(super) fn check_open(&self, prefix: &[u8]) -> Outcome {
+        match self.0.as_ref().map(|it| &it.readers) {
+            Some(Some(Some(_))) => Err(super::readers::is_open(prefix)),
+            _ => self.check_spread(),
         }
     }
 
@@ -128,23 +156,23 @@ impl FirstRules {
 
     /// Sets `FEED` before the prefix is created, if its keys are in another feed so far.
     /// That feed would not let them go. Blocks.
-    pub(super) fn set_feed_early(&self, node: &Arc<Node>, prefix: &[u8]) -> Outcome {
+    pub(super) fn set_feed_early(&self, creation: &mut Creation<'_>) -> Outcome {
+        let (node, prefix) = (creation.node, creation.prefix);
         let has_feed = Feed::of(&node.core.policies(), prefix).is_some();
         match self.0.as_ref().and_then(|it| it.feed.clone()) {
-            feed @ Some(_) if has_feed && !is_prefix(node, prefix) => apply(
-                node,
-                prefix,
-                &PolicyChange {
+            feed @ Some(_) if has_feed && !is_prefix(node, prefix) => {
+                creation.set_rules(&PolicyChange {
                     feed,
                     ..PolicyChange::default()
-                },
-            ),
+                })
+            }
             _ => Ok(()),
         }
     }
 
     /// Sets them on the new prefix, once it is in this group if one is given. Blocks.
-    pub(super) fn set(&self, node: &Arc<Node>, prefix: &[u8], home: Option<GroupId>) -> Outcome {
+    pub(super) fn set(&self, creation: &mut Creation<'_>, home: Option<GroupId>) -> Outcome {
+        let (node, prefix) = (creation.node, creation.prefix);
         let Some(change) = &self.0 else {
             return Ok(());
         };
@@ -154,11 +182,7 @@ impl FirstRules {
         while home.is_some() && owner() != home && Instant::now() < until {
             std::thread::sleep(LOOK_AGAIN);
         }
-        enact(node, prefix, change).map_err(|error| {
-            CommandError::composed(format!(
-                "{error} (the prefix was created; set its rules with PREFIX SET)"
-            ))
-        })
+        enact(creation, change)
     }
 }
 
@@ -244,18 +268,17 @@ impl PolicyReport {
 }
 
 /// Like [`apply`], with what the prefix needs before and after a rule `EACH`.
-fn enact(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
+fn enact(creation: &mut Creation<'_>, change: &PolicyChange) -> Outcome {
+    let (node, prefix) = (creation.node, creation.prefix);
     let before = node.core.policies().clone();
-    before.with(prefix, change).map_err(refused)?;
-    refuse_inherited(&before, prefix, change)?;
     let had_each = before.own(prefix).is_some_and(|it| it.each.is_some());
     let stage = match change.delimiter {
-        Some(Some(_)) => super::children::prepare_each(node, prefix).map(|()| Some("founding"))?,
+        Some(Some(_)) => children::prepare_each(creation).map(|()| Some("founding"))?,
         Some(None) if had_each => Some("none"),
         _ => None,
     };
     apply(node, prefix, change)?;
-    match stage.filter(|it| !super::children::await_stage(node, prefix, it)) {
+    match stage.filter(|it| !children::await_stage(node, prefix, it)) {
         Some("none") => Err(CommandError::text(
             "UNCERTAIN The rule was removed, but not all children have returned to the prefix yet. \
              They do as soon as their groups can be reached; see children_assigned in INFO cluster",
@@ -264,61 +287,19 @@ fn enact(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
     }
 }
 
-/// Refuses to remove a rule that only a shorter prefix has, since it would go on to hold.
-fn refuse_inherited(policies: &Policies, prefix: &[u8], change: &PolicyChange) -> Outcome {
-    let limited_by = |rules: &Scopes<u64>| {
-        rules
-            .get(prefix)
-            .map(|_| prefix)
-            .or_else(|| Some(rules.of(prefix).next()?.prefix))
-    };
-    let removed = [
-        (
-            "MAXDISK",
-            change.limits.disk_bytes == Some(None),
-            limited_by(policies.memory_limits()),
-        ),
-        (
-            "MAXMEMORY",
-            change.limits.memory_bytes == Some(None),
-            limited_by(policies.memory_limits()),
-        ),
-        (
-            "MAXOPS",
-            change.limits.ops == Some(None),
-            limited_by(policies.rate_limits()),
-        ),
-        (
-            "WITHIN",
-            change.within == Some(None),
-            policies.within(prefix).map(|it| it.0),
-        ),
-        (
-            "READERS",
-            change.readers == Some(None),
-            policies.readers(prefix).map(|it| it.0),
-        ),
-        (
-            "EACH",
-            change.delimiter == Some(None),
-            policies.each(prefix).map(|it| it.0),
-        ),
-        (
-            "FEED",
-            change.feed == Some(None),
-            Feed::of(policies, prefix).map(|it| it.prefix),
-        ),
-    ];
-    for (rule, is_removed, holder) in removed {
-        if let Some(holder) = holder.filter(|it| is_removed && *it != prefix) {
-            return Err(CommandError::composed(format!(
-                "ERR '{}' inherits {rule} from '{}', and cannot be exempt from it; change the rule there",
-                prefix.escape_ascii(),
-                holder.escape_ascii()
-            )));
-        }
+/// Makes the checks that need no other node, before anything is created. Returns the next policies.
+fn check_early(
+    node: &Node,
+    prefix: &[u8],
+    change: &PolicyChange,
+) -> Result<Policies, CommandError> {
+    let before = node.core.policies().clone();
+    let next = before.with(prefix, change).map_err(refused)?;
+    before.check_removals(prefix, change).map_err(refused)?;
+    if change.delimiter.flatten().is_some() {
+        children::check_each(node, prefix)?;
     }
-    Ok(())
+    check_storage(node, prefix, change, &next).map(|()| next)
 }
 
 fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, CommandError> {
@@ -346,7 +327,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
 
 /// Like [`store`], but takes the change back if keys have left the regions of `WITHIN`, or the
 /// stream of their feed, meanwhile.
-fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
+pub(super) fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
     let before = node
         .core
         .policies()
@@ -355,25 +336,20 @@ fn apply(node: &Arc<Node>, prefix: &[u8], change: &PolicyChange) -> Outcome {
         .unwrap_or_default();
     store(node, prefix, change, check_feasible)?;
     let policies = node.core.policies().clone();
-    if change.feed.is_some()
-        && let Err(error) = feeds::check_feasible(node, &policies, prefix)
-    {
-        let back = PolicyChange {
-            feed: Some(before.feed),
-            within: Some(before.within),
-            ..PolicyChange::default()
-        };
-        return store(node, prefix, &back, |_, _, _, _| Ok(())).and(Err(error));
-    }
-    if !matches!(change.within, Some(Some(_))) {
-        return Ok(());
-    }
-    rule::confirm(node, &policies, prefix).or_else(|error| {
-        let back = PolicyChange {
-            within: Some(before.within),
-            ..PolicyChange::default()
-        };
-        store(node, prefix, &back, |_, _, _, _| Ok(())).and(Err(error))
+    let confirm = || {
+        if change.feed.is_some() {
+            feeds::check_feasible(node, &policies, prefix)?;
+        }
+        match change.within {
+            Some(Some(_)) => rule::confirm(node, &policies, prefix),
+            _ => Ok(()),
+        }
+    };
+    confirm().map_err(|error| match store(node, prefix, &change.inverse(&before), |_, _, _, _| Ok(())) {
+        Ok(()) => error,
+        Err(_) => CommandError::composed(format!(
+            "UNCERTAIN The rules were refused, but may still be in force; see PREFIX POLICIES. {error}"
+        )),
     })
 }
 
@@ -424,6 +400,11 @@ fn check_feasible(
         feeds::check_feasible(node, next, prefix)?;
     }
 
+    check_storage(node, prefix, change, next)
+}
+
+/// Refuses rules that need a disk or a group where the keys have none.
+fn check_storage(node: &Node, prefix: &[u8], change: &PolicyChange, next: &Policies) -> Outcome {
     let LimitChange {
         memory_bytes,
         disk_bytes,

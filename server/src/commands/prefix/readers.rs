@@ -61,10 +61,15 @@ fn ask_leader(node: &Node, group: GroupId) -> Option<Vec<ReaderReport>> {
 /// Refuses `READERS` for keys that no group serves.
 pub(super) fn check_feasible(node: &Node, prefix: &[u8]) -> Outcome {
     let view = order::cluster_node(&node.core)?.directory.view();
-    view.open().route(prefix).map_or(Ok(()), |(open, _)| {
-        Err(CommandError::composed(format!(
-            "ERR READERS copy from a group, but '{}' is open; give it nodes in these regions instead",
-            open.escape_ascii()
-        )))
-    })
+    view.open()
+        .route(prefix)
+        .map_or(Ok(()), |(open, _)| Err(is_open(open)))
+}
+
+/// The error for readers of an open prefix.
+pub(super) fn is_open(open: &[u8]) -> CommandError {
+    CommandError::composed(format!(
+        "ERR READERS copy from a group, but '{}' is open; give it nodes in these regions instead",
+        open.escape_ascii()
+    ))
 }

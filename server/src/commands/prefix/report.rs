@@ -225,7 +225,7 @@ pub(super) fn number(number: Option<u64>, out: &mut Encoder<'_>) {
 }
 
 /// Returns what the owner of the parent prefix has decided about this one.
-fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandError> {
+pub(super) fn delegation(node: &Node, prefix: &[u8]) -> Result<Status, CommandError> {
     let until = Instant::now() + TIMEOUT;
     loop {
         let cluster_node = order::cluster_node(&node.core)?;

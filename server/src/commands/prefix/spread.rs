@@ -14,9 +14,11 @@ use bailiwick_keyspace::slot_range::{RANGE_SLOTS, SlotRange, runs};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::commands::CommandError;
 
+use super::creation::Creation;
 use super::open_info::text;
 use super::policy::FirstRules;
 use super::report::number;
+use super::rights::{Destination, Rights};
 use super::tell;
 use crate::commands::{NodeContext, NodeOutcome};
 use crate::node::Node;
@@ -42,6 +44,7 @@ pub(super) fn set(
         &format!("SPREAD {}", words.join(" ").escape_debug()),
     );
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
+    let rights = Rights::of(context);
     context.blocking(move |out| {
         let view = order::cluster_node(&node.core)?.directory.snapshot();
         if rule.is_none() && view.owner_of_prefix(&prefix).is_none() {
@@ -57,7 +60,18 @@ pub(super) fn set(
                 &over,
             )?;
         }
-        if rule.is_some() {
+        if let Some(rule) = &rule {
+            rules.check_spread()?;
+            let to = match ranges::numbered(&node.core, rule.clone())?.map(GroupId) {
+                SpreadRule::Groups(groups) => {
+                    Destination::Groups([groups, vec![view.home(&prefix).1.group]].concat())
+                }
+                SpreadRule::Region(_) => {
+                    rights.check_new_group("SPREAD REGION")?;
+                    Destination::Anywhere
+                }
+            };
+            rights.check_backups(&node, &*rules.policies(&node, &prefix)?, &prefix, &to)?;
             // The owner would refuse only after it has created the prefix.
             rules.check_feeds(&node, &prefix, |feed, all| {
                 feed.check_prefix(all, &prefix)?;
@@ -66,10 +80,20 @@ pub(super) fn set(
                     false => Ok(()),
                 }
             })?;
-            rules.set_feed_early(&node, &prefix)?;
         }
-        planner::order::set_spread(&node.core, &prefix, rule)?;
-        rules.set(&node, &prefix, None)?;
+        Creation::attempt(&node, &prefix, |creation| {
+            rules.set_feed_early(creation)?;
+            creation.begin_prefix()?;
+            planner::order::set_spread(&node.core, &prefix, rule)?;
+            rules
+                .set(creation, None)
+                .map_err(|error| match view.owner_of_prefix(&prefix) {
+                    Some(_) => CommandError::composed(format!(
+                        "{error} (the prefix existed, and SPREAD was applied to it)"
+                    )),
+                    None => error,
+                })
+        })?;
         out.ok();
         Ok(())
     })
@@ -89,6 +113,7 @@ pub(super) fn steer(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutco
         &format!("SLOTS {}", words.join(&b' ').escape_ascii()),
     );
     let (node, prefix) = (context.node.clone(), context.args.arg(2).to_vec());
+    let rights = Rights::of(context);
     context.blocking(move |out| {
         if !order::cluster_node(&node.core)?
             .directory
@@ -101,6 +126,8 @@ pub(super) fn steer(context: &mut NodeContext<'_>, words: &[&[u8]]) -> NodeOutco
             )));
         }
         let to = order::group_named(&node.core, &group)?;
+        let policies = node.core.policies().clone();
+        rights.check_backups(&node, &policies, &prefix, &Destination::Groups(vec![to]))?;
         planner::order::steer(&node.core, &prefix, ranges, to)?;
         out.ok();
         Ok(())

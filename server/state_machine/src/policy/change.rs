@@ -105,6 +105,26 @@ impl PolicyChange {
         }
     }
 
+    /// Returns the change that reverts this one on a prefix that had the policy `old`.
+    #[must_use]
+    pub fn inverse(&self, old: &Policy) -> Self {
+        // `EACH`, `FOLLOW` and the limits depend on each other, so they are restored together.
+        let is_linked = self.delimiter.is_some()
+            || self.follow_seconds.is_some()
+            || self.limits != LimitChange::default();
+        Self {
+            within: self.within.as_ref().map(|_| old.within.clone()),
+            readers: self.readers.as_ref().map(|_| old.readers.clone()),
+            feed: self.feed.as_ref().map(|_| old.feed.clone()),
+            delimiter: is_linked.then_some(old.each.map(|it| it.delimiter)),
+            follow_seconds: is_linked.then_some(old.each.and_then(|it| it.follow_seconds)),
+            limits: match is_linked {
+                true => LimitChange::replacing_all(old.limits),
+                false => LimitChange::default(),
+            },
+        }
+    }
+
     /// Returns the regions that it names.
     pub fn regions(&self) -> impl Iterator<Item = &str> {
         let readers = self.readers.iter().flatten().map(|it| &it.regions);

@@ -98,6 +98,17 @@ impl LimitChange {
         }
     }
 
+    /// Returns the change after which a prefix has exactly these limits.
+    pub(super) fn replacing_all(limits: PrefixLimits) -> Self {
+        Self {
+            memory_bytes: Some(limits.size_as(false)),
+            disk_bytes: Some(limits.size_as(true)),
+            on_disk: Some(limits.on_disk),
+            eviction: Some(limits.eviction),
+            ops: Some(limits.ops),
+        }
+    }
+
     /// Returns the changed limits of a prefix, whose `EACH` may change with them.
     pub(super) fn apply(
         self,

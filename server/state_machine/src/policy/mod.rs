@@ -14,6 +14,7 @@ mod codec;
 mod combination;
 mod eviction;
 mod feed;
+mod inheritance;
 mod limits;
 mod store;
 #[cfg(test)]

@@ -103,3 +103,24 @@ fn a_table_is_read_as_it_was_written_and_a_torn_one_is_refused() {
     table.content.truncate(table.content.len() - 1);
     assert!(Policies::decode(table).is_err());
 }
+
+#[test]
+fn the_inverse_of_a_change_restores_the_policy() {
+    let changes = [
+        "WITHIN eu FEED log",
+        "READERS us FRESH",
+        "EACH : FOLLOW 5 MAXMEMORY 1mb MAXDISK NO STORE NO MAXMEMORY-POLICY allkeys-lru MAXOPS 9",
+        "EACH NO STORE disk MAXMEMORY NO MAXDISK 1gb MAXOPS NO",
+    ]
+    .map(|line| {
+        let words = Vec::from_iter(line.split(' ').map(str::as_bytes));
+        PolicyChange::parse(&words, &|_| false).unwrap()
+    });
+    for first in &changes {
+        let old = first.apply(Policy::default()).unwrap();
+        for change in &changes {
+            let changed = change.apply(old.clone()).unwrap();
+            assert_eq!(change.inverse(&old).apply(changed).unwrap(), old);
+        }
+    }
+}
