@@ -13,6 +13,9 @@ use super::Entry;
 /// Initial counter of a new key, high enough that the key is not evicted before it can be used.
 const LFU_INITIAL: u8 = 5;
 
+/// Frequencies are below this number, and the seconds of all times after July 1970 are above it.
+const FREQUENCY_END: u32 = 1 << 24;
+
 /// Redis's defaults, for prefixes that count frequencies on a node that does not.
 const USUAL_FREQUENCY: AccessPolicy = AccessPolicy::Frequency {
     log_factor: 10,
@@ -89,6 +92,16 @@ impl AccessClock {
             (AccessPolicy::Recency, Some(idle_s), _) => self.now_s.wrapping_sub(idle_s),
             (AccessPolicy::Frequency { .. }, _, Some(count)) => self.pack(count),
             _ => self.fresh(),
+        }
+    }
+
+    /// Returns the access field for a key that arrives with this one from another node. The key
+    /// counts as new if the field is 0, or was recorded under another kind of policy.
+    #[must_use]
+    pub fn adopted(&self, access: u32) -> u32 {
+        match access != 0 && (access < FREQUENCY_END) == self.counts_frequency() {
+            true => access,
+            false => self.fresh(),
         }
     }
 

@@ -223,6 +223,12 @@ impl Ledger {
         self.full = from.full.clone();
     }
 
+    /// Gives a ledger without rules those of another one about the access clocks of these keys.
+    pub fn copy_clocks<'k>(&mut self, from: &Self, keys: impl Iterator<Item = &'k [u8]>) {
+        let scopes = keys.filter_map(|key| from.clocks.of(key).next());
+        self.clocks = scopes.map(|it| (it.prefix, None, it.rule)).collect();
+    }
+
     /// Whether a leader has to look at any scope.
     #[must_use]
     #[inline]

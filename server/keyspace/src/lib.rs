@@ -63,6 +63,7 @@ pub mod slot_range;
 mod sorted_set;
 pub mod stream;
 mod table;
+pub mod transfer;
 mod value;
 
 pub use access::{AccessClock, AccessPolicy};

@@ -293,6 +293,7 @@ impl ModelMember {
             now_ns,
             confirmed_ns: self.confirmed_ns,
             group_ms: 0,
+            are_trusted: true,
         };
         feeds.turn(
             (&self.state, &self.leases),

@@ -8,7 +8,7 @@
 //! messages between clients, `caching` clients that cache, `replies` requests whose keys are
 //! separated meanwhile, `scripts` scripts and functions in all groups, `pipelines` what the
 //! requests of a pipeline share, `open` open prefixes, `near` reads from copies, `children`
-//! homes by first use.
+//! homes by first use, `transfers` what travels with a key.
 
 mod blocking;
 mod caching;
@@ -28,6 +28,7 @@ mod pubsub;
 mod replies;
 mod scripts;
 mod serving;
+mod transfers;
 
 use bailiwick_harness::client::{Client, Value};
 use bailiwick_harness::regions::World;

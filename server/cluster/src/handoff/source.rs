@@ -29,7 +29,8 @@
 //! Not here: threads, waiting, and the choice of the prefixes to move (`super`).
 
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
-use bailiwick_replication::{GroupId, NodeId};
+use bailiwick_keyspace::slot_range::prefix_of;
+use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
 use bailiwick_state_machine::state::tier::NeededValues;
@@ -45,6 +46,8 @@ pub(super) const COMMITTED: &str = "COMMITTED";
 pub(super) const LOCKED: &str = "LOCKED";
 /// Maximum number of chunks in flight, so that a remote destination is kept busy.
 const MAX_PENDING: usize = 4;
+/// Maximum number of full prefixes that a commit names. The destination finds the others by counting.
+const MAX_FULL_MARKS: usize = 1024;
 
 /// A child with up to so many bytes moves in one message. Its clients wait for that.
 pub(super) const SMALL_CHILD_BYTES: usize = 64 << 10;
@@ -353,10 +356,7 @@ impl Source {
             .bytes(state.label_chunk(&self.prefix, payload))
             .number(sent.count())
             .number(sent.digest());
-        let order = order.number(state.keyspace.fence());
-        order
-            .number(state.keyspace.stage_id())
-            .ask(self.target().to)
+        self.with_shared_state(order, state).ask(self.target().to)
     }
 
     /// Sends the keys written before the freeze, then asks the destination to commit.
@@ -396,14 +396,30 @@ impl Source {
         let order = Order::new("_COMMIT", &self.prefix);
         let order = order.number(self.target().epoch).number(self.attempt);
         let order = order.number(count).number(digest).bytes(delegations);
-        // A frozen prefix gets no more tokens. If there are none the argument is omitted, because
-        // nodes of an earlier version do not take it. The same goes for the stage id.
+        // Arguments that are 0 are omitted for nodes of an earlier version, which do not take them.
         let order = match (state.keyspace.fence(), state.keyspace.stage_id()) {
-            (0, 0) => order,
-            (fence, 0) => order.number(fence),
-            (fence, stage_id) => order.number(fence).number(stage_id),
+            (0, 0) if state.level < Level::V8 => order,
+            (fence, 0) if state.level < Level::V8 => order.number(fence),
+            _ => self.with_shared_state(order, state),
         };
         order.ask(self.target().to)
+    }
+
+    /// Adds what the keys of the frozen prefix share with other keys of the group: the fencing
+    /// counter, the stage id, and the marks of full prefixes.
+    fn with_shared_state(&self, order: Order, state: &State) -> Order {
+        let (keyspace, head) = (&state.keyspace, prefix_of(&self.prefix));
+        let order = order.number(keyspace.fence()).number(keyspace.stage_id());
+        if state.level < Level::V8 {
+            return order;
+        }
+        let below = keyspace.ledger.full().under(head).map(|it| it.0);
+        let full = keyspace
+            .ledger
+            .full_above(head)
+            .chain(below.filter(|it| *it != head));
+        full.take(MAX_FULL_MARKS)
+            .fold(order, |order, prefix| order.bytes(prefix.to_vec()))
     }
 
     fn import(&mut self, state: &State, payload: Vec<u8>) -> Step {

@@ -36,6 +36,8 @@ pub struct FeedClocks {
     pub confirmed_ns: u64,
     /// The group's time.
     pub group_ms: i64,
+    /// The setting `lease-reads`.
+    pub are_trusted: bool,
 }
 
 /// The export has to begin again.
@@ -130,6 +132,11 @@ impl Feed {
         let mut as_of_ns = None;
         if let Some(point) = &mut changes.point {
             self.add_announcements(point, &leases);
+            if !clocks.are_trusted {
+                point.trusts_clocks = false;
+                // This also stops the `FRESH` reads of a reader of level 7.
+                point.expected.insert_all();
+            }
             as_of_ns = self.take_confirmation(clocks).map(|(arrived_ns, at_ns)| {
                 leases.grant(self.node, arrived_ns, self.export.coverage().has_fresh());
                 at_ns

@@ -182,6 +182,7 @@ impl FedGroup {
             now_ns,
             confirmed_ns: self.confirmed_ns,
             group_ms: group.time_ms(&state),
+            are_trusted: group.tuning().lease_reads,
         };
         let next_ns = (self.feeds).turn((&state, &group.readers().leases), around, clocks);
         drop(state);

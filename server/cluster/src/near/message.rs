@@ -1,5 +1,5 @@
 //! The messages of near reads. Numbers are LEB128, and an absent one is 0 where others are raised by
-//! one. They are sent only to nodes of level 7.
+//! one. They are sent only to nodes of level 7 and above.
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_tagged};
 use bailiwick_replication::{GroupId, NodeId};
@@ -18,6 +18,7 @@ const LOCATED: u8 = 7;
 const READ: u8 = 8;
 const ANSWER: u8 = 9;
 const RESIGN: u8 = 10;
+const ACCESSED: u8 = 11;
 
 /// Identifies a stream from a leader to a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub enum NearMessage {
     },
     /// The sender is stopping. It has no copy of any stream, and takes none.
     Resign { stream: StreamId },
+    /// Tells a leader of level 8 which keys were read in a copy, so that they count as used.
+    Accessed { group: GroupId, notes: Bytes },
     /// Asks a leader for the reader in the sender's region.
     Locate { group: GroupId },
     /// `None` if the receiver's region is not to have one.
@@ -132,6 +135,10 @@ impl NearMessage {
                 lacks_memory,
             } => head(DECLINE, stream, &[u64::from(*lacks_memory)]),
             Self::Resign { stream } => head(RESIGN, stream, &[]),
+            Self::Accessed { group, notes } => {
+                put_tagged(out, ACCESSED, &[group.0.into()]);
+                out.extend_from_slice(notes);
+            }
             Self::Locate { group } => put_tagged(out, LOCATE, &[group.0.into()]),
             Self::Located { group, reader } => {
                 put_tagged(
@@ -204,6 +211,10 @@ impl NearMessage {
             },
             RESIGN => Self::Resign {
                 stream: take_stream(reader)?,
+            },
+            ACCESSED => Self::Accessed {
+                group: GroupId(take_u32(reader)?),
+                notes: payload.slice(reader.at()..),
             },
             LOCATE => Self::Locate {
                 group: GroupId(take_u32(reader)?),

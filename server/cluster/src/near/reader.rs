@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use bailiwick_keyspace::Garbage;
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
+use bailiwick_keyspace::{AccessClock, Garbage};
 use bailiwick_replication::{GroupId, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::{CopyChanges, ReaderCopy};
@@ -92,9 +92,13 @@ impl GroupReader {
             true => ReadOutcome::Wait,
             false => ReadOutcome::Declined,
         };
-        let Some(index) = self.copy.point().map(|point| point.index.0) else {
+        let Some(point) = self.copy.point() else {
             return unanswered(true);
         };
+        if !point.trusts_clocks && bound.freshness != Freshness::Any {
+            return ReadOutcome::Declined;
+        }
+        let index = point.index.0;
         let max_age_ns = match bound.freshness {
             Freshness::Latest => None,
             Freshness::MaxAge(age_ms) => Some(u64::from(age_ms) * MS),
@@ -120,6 +124,17 @@ impl GroupReader {
             (outcomes, _) if is_latest => ReadOutcome::Answered(outcomes, index),
             (outcomes, _) => ReadOutcome::Answered(outcomes, index.max(bound.position)),
         }
+    }
+
+    /// Takes the report of the keys that were read since the last call, with the leader it is for.
+    pub(super) fn take_accesses(&self) -> Option<(NodeId, NearMessage)> {
+        let notes = self
+            .copy
+            .keyspace()
+            .read_log
+            .take(&AccessClock::default())?;
+        let (group, notes) = (self.stream.group, notes.into());
+        Some((self.source, NearMessage::Accessed { group, notes }))
     }
 
     /// Describes it.

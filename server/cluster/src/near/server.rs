@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use bailiwick_keyspace::AccessClock;
 use bailiwick_replication::{GroupId, Level, NodeId};
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::readers::CopyView;
@@ -87,6 +88,7 @@ impl NearServer {
                 upkeep_at_ns = now_ns + UPKEEP_NS;
                 self.asking.give_up(now_ns);
                 self.ask_about_silent_streams(now_ns);
+                self.report_accesses();
             }
         }
     }
@@ -110,6 +112,10 @@ impl NearServer {
                     proposal,
                     asked_ns: boot_ns(),
                 });
+                return false;
+            }
+            NearMessage::Accessed { group, notes } => {
+                self.count_accesses(from, group, &notes);
                 return false;
             }
             NearMessage::Located { group, reader } => {
@@ -163,6 +169,7 @@ impl NearServer {
         let readers = self.readers.read();
         readers
             .get(read.group)
+            .filter(|_| self.around.allows(read.bound.freshness))
             .map_or(ReadOutcome::Declined, |reader| {
                 let times = (read.asked_ns, boot_ns());
                 reader.read((&read.bound, &read.proposal), times, &Counters::default())
@@ -200,16 +207,45 @@ impl NearServer {
         }
     }
 
-    /// A copy is kept while its leader cannot be reached, and dropped if that has another reader.
+    fn report_accesses(&self) {
+        let readers = self.readers.read();
+        let reports = Vec::from_iter(readers.iter().filter_map(|(_, it)| it.take_accesses()));
+        drop(readers);
+        for (leader, report) in reports {
+            let link = self.around.cluster_node.host().linked(leader);
+            if link.is_some_and(|it| it.level >= Level::V8) {
+                self.around.send(leader, &report);
+            }
+        }
+    }
+
+    /// Reports are hints for eviction, so one is skipped while a script holds the state.
+    fn count_accesses(&self, from: NodeId, group: GroupId, notes: &[u8]) {
+        if let Some(group) = self.around.group_replicas.get(group)
+            && let Some(state) = group.state_unless_held()
+        {
+            let clock = AccessClock::new(group.tuning().access, group.time_ms(&state), boot_ns());
+            if let Err(error) = state.keyspace.count_reads(notes, &clock) {
+                tracing::warn!(peer = from.0, %error, "a reader's report of accesses is malformed");
+            }
+        }
+    }
+
+    /// A copy is kept while its leader cannot be reached. It is dropped if the leader has another
+    /// reader, or is this node, whose region then needs none.
     fn ask_about_silent_streams(&self, now_ns: u64) {
         let readers = self.readers.read();
         let silent = readers.iter().filter(|(_, it)| it.is_silent(now_ns));
         let silent = Vec::from_iter(silent.map(|(group, _)| group));
         drop(readers);
         for group in silent {
-            match self.around.cluster_node.directory.view().is_dropped(group) {
-                true => self.readers.write().remove(group),
-                false => self.around.locate(group),
+            let replica = self.around.group_replicas.get(group);
+            let leads = replica.is_some_and(|it| it.standing().leads());
+            if leads || self.around.cluster_node.directory.view().is_dropped(group) {
+                self.asking.note_reader(group, None);
+                self.readers.write().remove(group);
+            } else {
+                self.around.locate(group);
             }
             self.release_garbage();
         }

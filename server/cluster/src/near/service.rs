@@ -116,7 +116,10 @@ impl NearReads {
             (readers.is_fresh || freshness != Freshness::Latest)
                 && readers.regions.iter().any(|it| it == around.own())
         });
-        if !has_reader && freshness != Freshness::Any || !is_for_copies(request) {
+        if !has_reader && freshness != Freshness::Any
+            || !is_for_copies(request)
+            || !around.allows(freshness)
+        {
             return None;
         }
         let replica = around.group_replicas.get(group);

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{NearMessage, Regions};
 use crate::cluster_node::ClusterNode;
 use crate::group_replicas::GroupReplicas;
-use crate::proposal::Proposal;
+use crate::proposal::{Freshness, Proposal};
 use crate::service::Service;
 
 /// Number of nodes of a region to which links are opened, in a cluster that is no mesh.
@@ -48,6 +48,11 @@ impl Surroundings {
     pub(super) fn send(&self, to: NodeId, message: &NearMessage) -> bool {
         let links = self.cluster_node.host().links();
         self.reaches(to) && links.send(to, Service::Near.frame(message.encode()))
+    }
+
+    /// Whether this node lets copies answer such reads. All but those of any age rely on clocks.
+    pub(super) fn allows(&self, freshness: Freshness) -> bool {
+        freshness == Freshness::Any || self.group_replicas.tuning().lease_reads
     }
 
     /// Asks the leader of a group for the reader of this region.

@@ -14,9 +14,12 @@ mod change;
 mod defrag;
 mod edit;
 mod field_expiries;
+#[cfg(test)]
+mod inventory;
 mod partitions;
 mod patches;
 mod read_log;
+mod revisions;
 mod shadows;
 mod shares;
 mod sorting;
@@ -85,6 +88,8 @@ pub struct Keyspace {
     creations: Box<[u32]>,
     /// How often each database was swapped, for WATCH; empty until one is.
     swaps: Vec<u32>,
+    /// Counts of the changes that WATCH ignores, by slot; empty until there is one.
+    unwatched_edits: Vec<u32>,
     /// Values to be dropped later on another thread.
     garbage: Vec<Garbage>,
     /// Keys that blocked clients wait for.
@@ -135,6 +140,7 @@ impl Keyspace {
             stage_id: 0,
             creations: vec![0; CREATION_SLOTS].into(),
             swaps: Vec::new(),
+            unwatched_edits: Vec::new(),
             garbage: Vec::new(),
             awaited: Awaited::default(),
             read_log: ReadLog::default(),

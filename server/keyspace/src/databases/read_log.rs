@@ -79,12 +79,37 @@ impl Keyspace {
         if reader.array()? != [u8::from(clock.counts_frequency())] {
             return Ok(());
         }
+        self.visit_reads(reader, |_, entry, access| {
+            self.clock_for(entry.key(), clock).merge(entry, access);
+        })
+    }
+
+    /// Counts each note of a read replica as one access, and passes it on to the other members. A
+    /// read replica does not know the policy of a key, so its own clocks are ignored.
+    ///
+    /// # Errors
+    /// The notes are malformed.
+    pub fn count_reads(&self, notes: &[u8], clock: &AccessClock) -> Result<(), DecodeError> {
+        let mut reader = Reader::new(notes);
+        let [_counts_frequency] = reader.array()?;
+        self.visit_reads(reader, |database, entry, _| {
+            if self.clock_for(entry.key(), clock).touch(entry) {
+                self.read_log.note(database, entry);
+            }
+        })
+    }
+
+    fn visit_reads(
+        &self,
+        mut reader: Reader<'_>,
+        visit: impl Fn(usize, &Entry, u32),
+    ) -> Result<(), DecodeError> {
         while !reader.is_done() {
             let database = usize::try_from(reader.varint()?).unwrap_or(usize::MAX);
             let key = reader.string()?;
             let access = u32::from_le_bytes(reader.array()?);
             if let Some(entry) = self.entry(database, key) {
-                self.clock_for(key, clock).merge(entry, access);
+                visit(database, entry, access);
             }
         }
         Ok(())

@@ -11,7 +11,7 @@
 //! An undo is opened and closed within one request. Partitions do not change meanwhile. Undos nest:
 //! only the innermost records, and it passes its records on if its changes are kept.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::Keyspace;
@@ -42,6 +42,8 @@ pub(super) struct Undo {
     all_creations: Option<Box<[u32]>>,
     /// Old counts of swaps, saved at the same time.
     swaps: Option<Vec<u32>>,
+    /// Old counts of unwatched edits, by slot.
+    unwatched_edits: BTreeMap<usize, u32>,
     before: Counters,
     /// The undo that was open when this one began.
     outer: Option<Box<Undo>>,
@@ -107,6 +109,9 @@ impl Undo {
             }
         }
         inner.touched.clear();
+        for (&slot, &before) in &inner.unwatched_edits {
+            self.note_unwatched_edits(slot, before);
+        }
         if let Some(before) = inner.swaps.take() {
             self.note_swap_counts(before);
         }
@@ -139,6 +144,11 @@ impl Undo {
     /// Records the counts of swaps before they change.
     pub(super) fn note_swap_counts(&mut self, before: Vec<u32>) {
         self.swaps.get_or_insert(before);
+    }
+
+    /// Records a count of unwatched edits before it changes.
+    pub(super) fn note_unwatched_edits(&mut self, slot: usize, before: u32) {
+        self.unwatched_edits.entry(slot).or_insert(before);
     }
 
     pub(super) fn note_swapped(&mut self, first: usize, second: usize) {
@@ -194,6 +204,7 @@ impl Keyspace {
         if is_small {
             undo.keys.clear();
             undo.creations.clear();
+            undo.unwatched_edits.clear();
             (undo.settled, undo.all_creations, undo.swaps) = (0, None, None);
             self.spare_undo = Some(undo);
         }
@@ -233,6 +244,9 @@ impl Keyspace {
         }
         if let Some(swaps) = undo.swaps {
             self.swaps = swaps;
+        }
+        for (slot, edits) in undo.unwatched_edits {
+            self.unwatched_edits[slot] = edits;
         }
         self.version = undo.before.version;
         self.fence = undo.before.fence;

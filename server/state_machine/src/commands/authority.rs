@@ -15,9 +15,11 @@
 //!   `_RECLAIM prefix epoch group decider fence delegations`
 //! - Destination: `_ARRIVE prefix epoch from attempt`,
 //!   `_IMPORT prefix epoch attempt chunk payload`,
-//!   `_COMMIT prefix epoch attempt count digest delegations [fence [stage-id]]`,
+//!   `_COMMIT prefix epoch attempt count digest delegations [fence [stage-id [full..]]]`,
 //!   `_ABORT prefix epoch attempt`; for a small child all in one:
-//!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id]`
+//!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id [full..]]`
+//!
+//! From level 8, `full` names the prefixes of the keys that are over their `MAXMEMORY`.
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
@@ -27,7 +29,7 @@ use bailiwick_frame::RequestBuf;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::slot_range::covers;
-use bailiwick_keyspace::{Keyspace, Layout, Visibility};
+use bailiwick_keyspace::{Fullness, Keyspace, Layout, Visibility};
 use bailiwick_replication::consensus::Member;
 use bailiwick_replication::{GroupId, Level, NodeId};
 
@@ -36,7 +38,7 @@ use super::key_change::ChangeKind;
 use super::spread::{self, drop_staged};
 use super::{Command, CommandError, DEFAULT, Flag, Group, Handler, Outcome, WriteContext};
 use crate::authority::{Delegations, Effect, Place, Refusal};
-use crate::record::{Patches, import_chunk};
+use crate::record::{ImportRules, import_chunk};
 
 const ROW: Command = Command {
     flags: WRITE | INTERNAL,
@@ -285,7 +287,6 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let prefix = args.arg(1);
     let (epoch, attempt, chunk) = (number(args, 2)?, number(args, 3)?, number(args, 4)?);
     if ctx.authority.expects_chunk(prefix, epoch, attempt, chunk)? {
-        let access = ctx.clock.fresh();
         let is_lost = chunk == 0 && injected_bug::is_on(InjectedBug::DigestNotCompared);
         let payload = if is_lost { b"" } else { args.arg(5) };
         // A label with another number stays, which makes the chunk malformed.
@@ -296,11 +297,12 @@ fn import(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
             Level::V5 => Layout::new(ctx.keyspace.seed()),
             _ => Layout::of_anything(ctx.keyspace.seed()),
         };
-        let patches = match ctx.level >= Level::V7 {
-            true => Patches::Allowed,
-            false => Patches::Refused,
+        let rules = ImportRules {
+            layout,
+            patches: Some(ctx.level),
+            clock: ctx.clock,
         };
-        let imported = import_chunk(ctx.keyspace, prefix, payload, (access, &layout, patches));
+        let imported = import_chunk(ctx.keyspace, prefix, payload, &rules);
         let imported = imported.map_err(|_| MALFORMED)?;
         ctx.authority
             .note_chunk(prefix, imported.added, imported.removed, imported.digest);
@@ -331,7 +333,19 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;
     ctx.keyspace.raise_stage_id(stage_id);
     ctx.keyspace.raise_fence(fence);
+    mark_full(ctx, args.iter().skip(9));
     carry_out(ctx, args, effect, out)
+}
+
+/// Keeps arriving prefixes full until this group has counted their keys.
+fn mark_full<'a>(ctx: &mut WriteContext<'_>, prefixes: impl Iterator<Item = &'a [u8]>) {
+    if ctx.level >= Level::V8 {
+        let ledger = &mut ctx.keyspace.ledger;
+        for prefix in prefixes {
+            let mark = ledger.full().get(prefix).copied();
+            ledger.mark(prefix, mark.or(Some(Fullness::Full)));
+        }
+    }
 }
 
 /// Takes the steps of a whole attempt. If one fails, the source aborts it as usual.
@@ -353,7 +367,9 @@ fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     steps.into_iter().try_for_each(|(handler, words)| {
         out.rewind(start);
         handler(ctx, RequestBuf::of(words.iter().copied()).get(0), out)
-    })
+    })?;
+    mark_full(ctx, args.iter().skip(10));
+    Ok(())
 }
 
 fn abort(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -163,6 +163,7 @@ pub use shortage::Shortage;
 pub use sources::{SourceUse, Sources};
 pub use staging::{StageRequest, changes_stage};
 pub use steps::{carrier_of, step_replies};
+pub(crate) use stream::idle::drained_stream;
 pub use stream::idle::recheck_of;
 pub use string_ref::{StringRef, check_string_len};
 pub use supplied::{ALL_REQUESTS, Inspection, is_rejection, supplied_here};

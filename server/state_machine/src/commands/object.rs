@@ -11,6 +11,7 @@ use super::{
     Category, Command, CommandError, DEFAULT, Flag, Handler, Keys, NodeCommand, Outcome,
     ReadContext,
 };
+use crate::authority::NotServed;
 use crate::commands::key_uses;
 
 /// Redis 7 shares objects for numbers below this, which entries below [`Level::V7`] imitate.
@@ -109,6 +110,7 @@ fn encoding(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
 }
 
 fn freq(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    check_has_access_clocks(ctx)?;
     inspect(ctx, args, out, |entry, out| {
         let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
         if !clock.counts_frequency() {
@@ -120,6 +122,7 @@ fn freq(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
 }
 
 fn idletime(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
+    check_has_access_clocks(ctx)?;
     inspect(ctx, args, out, |entry, out| {
         let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
         if clock.counts_frequency() {
@@ -128,6 +131,18 @@ fn idletime(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Out
         out.integer(i64::from(clock.idle_s(entry)));
         Ok(())
     })
+}
+
+/// A read replica knows only its own reads, and leaves questions about accesses to the group.
+fn check_has_access_clocks(ctx: &ReadContext<'_>) -> Outcome {
+    match ctx.authority.is_of_copy() {
+        true => Err(CommandError::NotServed(Box::new(NotServed::Gone {
+            prefix: Vec::new(),
+            group: None,
+            epoch: 0,
+        }))),
+        false => Ok(()),
+    }
 }
 
 fn refcount(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -12,7 +12,7 @@ use super::{
     WriteContext, key_uses,
 };
 use crate::authority::{OpenRecord, Refusal};
-use crate::record::{Patches, import_chunk};
+use crate::record::{ImportRules, import_chunk};
 
 const NOT_OPEN: CommandError = CommandError::text(
     "ERR this key is not in an open prefix, so it has only one version; see PREFIX OWNER",
@@ -81,13 +81,12 @@ fn drain(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> O
     if !record.is_some_and(|record| record.version == version && record.stage.is_open()) {
         return Err(Refusal::Changed(prefix.to_vec()).into());
     }
-    let (access, layout) = (ctx.clock.fresh(), Layout::of_anything(ctx.keyspace.seed()));
-    let imported = import_chunk(
-        ctx.keyspace,
-        prefix,
-        args.arg(3),
-        (access, &layout, Patches::Refused),
-    );
+    let rules = ImportRules {
+        layout: Layout::of_anything(ctx.keyspace.seed()),
+        patches: None,
+        clock: ctx.clock,
+    };
+    let imported = import_chunk(ctx.keyspace, prefix, args.arg(3), &rules);
     let imported = imported.map_err(|_| MALFORMED)?;
     ctx.note_changes(imported.added + imported.removed);
     out.ok();

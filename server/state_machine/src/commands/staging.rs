@@ -229,7 +229,8 @@ fn stage_key(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) 
         Value::String(ref bytes) => NewValue::from_bytes(bytes),
         other => object_of(other, &ctx.keyspace.thresholds)?,
     };
-    (ctx.keyspace).set_shadow(ctx.database, key, value, expiry, ctx.clock.fresh());
+    let access = ctx.fresh_access(key);
+    (ctx.keyspace).set_shadow(ctx.database, key, value, expiry, access);
     out.ok();
     Ok(())
 }

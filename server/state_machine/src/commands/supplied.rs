@@ -177,7 +177,10 @@ fn inspect(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outc
     }
     let version = match ctx.authority.lock_on(key) {
         Some(_) => LOCKED.to_owned(),
-        None => (ctx.keyspace.watch_state(ctx.database, key, ctx.now_ms).0).to_string(),
+        None => ctx
+            .keyspace
+            .revision(ctx.database, key, ctx.now_ms)
+            .to_string(),
     };
     let id = match args.arg(2) {
         b"stream" => position_in(stream, argument, ctx.level)?.to_string(),

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bailiwick_frame::{Args, Encoder, Limits, Parser, Protocol, Requests};
-use bailiwick_keyspace::{AccessClock, Keyspace};
+use bailiwick_keyspace::{AccessClock, Keyspace, Stamp};
 use bailiwick_replication::{GroupId, Level};
 
 use super::{Answers, GivenAnswers, ScriptInput, ScriptObserver, StepBudget};
@@ -16,6 +16,7 @@ use super::{
 use crate::authority::Authority;
 use crate::cluster_table::ClusterTable;
 use crate::node_numbers::NodeNumbers;
+use crate::record::put_record_within;
 use crate::upstream::Upstream;
 use crate::waiters::Waiters;
 
@@ -118,10 +119,20 @@ pub(super) fn run_raw(fixture: &mut Fixture, line: &str) -> Vec<u8> {
         let mut out = Encoder::new(&mut reply, fixture.protocol);
         let from = fixture.counters.key_changes.len();
         let found = lookup_logged(args);
+        let before = found
+            .as_ref()
+            .map(|it| snapshots(fixture, it, args))
+            .unwrap_or_default();
         let outcome =
             (found.clone()).and_then(|command| execute(fixture, &command, args, &mut out));
         if let Ok(command) = found {
             super::events::name(&command, args, &fixture.counters.key_changes, from);
+            for (old, new) in before.iter().zip(snapshots(fixture, &command, args)) {
+                assert!(
+                    old.revision != new.revision || old.record == new.record,
+                    "{line} changes a key, but not its revision"
+                );
+            }
         }
         if let Err(error) = outcome {
             reply.clear();
@@ -130,6 +141,36 @@ pub(super) fn run_raw(fixture: &mut Fixture, line: &str) -> Vec<u8> {
         fixture.keyspace.check_invariants();
         reply
     })
+}
+
+/// A key at one moment, for checking that every command raises the revisions of what it changes.
+struct KeySnapshot {
+    revision: u64,
+    /// Empty if the key is absent. Of a large value, only the beginning.
+    record: Vec<u8>,
+}
+
+fn snapshots(fixture: &Fixture, command: &Command, args: Args<'_>) -> Vec<KeySnapshot> {
+    let (keyspace, database, now_ms) = (&fixture.keyspace, fixture.database, fixture.now_ms);
+    if fixture.level < Level::V8 || !command.is_write() {
+        return Vec::new();
+    }
+    let snapshot = |key| {
+        let mut record = Vec::new();
+        if let Some(entry) = keyspace.get(database, key, now_ms) {
+            put_record_within(entry, (database, Stamp::default()), 1024, &mut record);
+        }
+        KeySnapshot {
+            revision: keyspace.revision(database, key, now_ms),
+            record,
+        }
+    };
+    command
+        .keys
+        .indexes(args)
+        .filter_map(|at| args.get(at))
+        .map(snapshot)
+        .collect()
 }
 
 /// Runs a command on the keyspace.

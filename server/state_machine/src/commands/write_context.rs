@@ -271,6 +271,7 @@ impl WriteContext<'_> {
                 None
             }
         };
+        let is_reencoded = other_form.is_some();
         if let Some(value) = other_form {
             self.keyspace.reencode(self.database, key, value);
         }
@@ -299,6 +300,8 @@ impl WriteContext<'_> {
         if has_changed {
             let expires = false;
             self.note(self.database, key, ChangeKind::Changed { is_new, expires });
+        } else if is_reencoded {
+            self.note_unwatched_edit(key);
         }
         match edit {
             Edit::Done(Some(result)) => Ok(result),
@@ -316,15 +319,18 @@ impl WriteContext<'_> {
         change: impl FnOnce(&mut T) -> (R, u64),
     ) -> Result<Option<R>, CommandError> {
         self.drop_if_expired(self.database, key);
-        let (mut changes, mut is_empty) = (0, false);
+        let (mut changes, mut is_empty, mut may_differ) = (0, false, false);
         let edit = self.keyspace.edit(
             self.database,
             key,
             self.clock,
             |object| T::of(object).is_some(),
             |object| {
+                may_differ = matches!(object, Object::Stream(_));
                 let held = T::of_mut(object).expect("the type was just looked at");
+                let encoding = held.encoding();
                 let (result, count) = change(held);
+                may_differ |= count == 0 && held.encoding() != encoding;
                 (changes, is_empty) = (count, held.is_empty());
                 (result, count > 0)
             },
@@ -336,6 +342,8 @@ impl WriteContext<'_> {
                 Counters::add(&self.counters.changes, changes);
                 if changes > 0 {
                     self.note_change(self.database, key, false);
+                } else if may_differ {
+                    self.note_unwatched_edit(key);
                 }
                 if is_empty {
                     self.keyspace.remove(self.database, key);
@@ -387,6 +395,13 @@ impl WriteContext<'_> {
     /// context.
     pub fn note(&self, database: usize, key: &[u8], what: ChangeKind) {
         self.counters.key_changes.note(database, key, what);
+    }
+
+    /// Records a change that WATCH ignores, but that reads across groups must notice.
+    pub(super) fn note_unwatched_edit(&mut self, key: &[u8]) {
+        if self.level >= Level::V8 {
+            self.keyspace.count_unwatched_edit(self.database, key);
+        }
     }
 
     /// Records that a key gets another value. Must be called before the change.

@@ -2,12 +2,13 @@
 //! they arrive.
 
 use bailiwick_keyspace::codec::DecodeError;
-use bailiwick_keyspace::{Entry, Expiry, Keyspace, Layout, Patch, Stamp};
+use bailiwick_keyspace::{AccessClock, Entry, Expiry, Keyspace, Layout, Patch, Stamp};
+use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
-    DISCARD, GONE, PATCH, Record, Stop, put_key_item, put_record, record_hash, take, take_bytes,
-    take_record, take_varint,
+    ACCESS, DISCARD, GONE, PATCH, Record, Stop, put_key_item, put_record, record_hash, take,
+    take_bytes, take_record, take_varint,
 };
 
 /// Effect of a chunk at the destination.
@@ -21,26 +22,27 @@ pub(crate) struct Imported {
     pub(crate) digest: u64,
 }
 
-/// Whether a chunk may have large values in patches.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patches {
-    Allowed,
-    Refused,
+/// What a chunk may contain, and how its keys are stored.
+pub(crate) struct ImportRules<'a> {
+    /// Defines the values that are allowed.
+    pub(crate) layout: Layout,
+    /// The level whose items about large values are allowed; `None` if all values must be whole.
+    pub(crate) patches: Option<Level>,
+    pub(crate) clock: &'a AccessClock,
 }
 
-/// Stores a chunk in a staged partition. Stores nothing if any part of it is invalid, or is a value
-/// that is not allowed in `layout`.
+/// Stores a chunk in a staged partition. Stores nothing if any part of it is invalid or not allowed.
 pub(crate) fn import_chunk(
     keyspace: &mut Keyspace,
     prefix: &[u8],
     chunk: &[u8],
-    (access, layout, patches): (u32, &Layout, Patches),
+    rules: &ImportRules<'_>,
 ) -> Result<Imported, DecodeError> {
     let mut changes = Vec::new();
     let mut rest = chunk;
     while !rest.is_empty() {
         let malformed = DecodeError::Malformed(chunk.len() - rest.len());
-        let change = take_change(&mut rest, layout, patches).map_err(|_| malformed)?;
+        let change = take_change(&mut rest, &rules.layout, rules.patches).map_err(|_| malformed)?;
         let (database, key) = change.place();
         if database >= keyspace.databases_with_shadows()
             || !bailiwick_keyspace::slot_range::covers(prefix, key)
@@ -62,15 +64,22 @@ pub(crate) fn import_chunk(
             })
         };
         let before = held(keyspace);
+        let clock = keyspace.clock_for(key, rules.clock);
         match change {
+            Change::Access(_, _, access) => {
+                if let Some(entry) = keyspace.partition_entry(prefix, database, key) {
+                    entry.set_access(clock.adopted(access));
+                }
+            }
             Change::Set(record) => {
+                let access = clock.adopted(record.stamp.access);
                 keyspace.stage(prefix, (database, key), record.value, record.expiry, access);
             }
             Change::Gone(..) | Change::Discard(..) => {
                 keyspace.unstage(prefix, database, key);
             }
             Change::Patch(_, _, patch, hash) => {
-                if keyspace.stage_patch(prefix, (database, key), &patch, access) {
+                if keyspace.stage_patch(prefix, (database, key), &patch, clock.fresh()) {
                     imported.digest = imported.digest.wrapping_add(hash);
                 }
             }
@@ -98,7 +107,7 @@ impl MovedKey {
     pub fn all_of(mut chunk: &[u8], seed: u64) -> Option<Vec<Self>> {
         let (layout, mut keys) = (Layout::of_anything(seed), Vec::new());
         while !chunk.is_empty() {
-            let change = take_change(&mut chunk, &layout, Patches::Refused).ok()?;
+            let change = take_change(&mut chunk, &layout, None).ok()?;
             let (database, key) = change.place();
             let entry = match change {
                 Change::Set(record) => {
@@ -109,7 +118,7 @@ impl MovedKey {
                     Some(Entry::new(key, record.value, at_ms, record.stamp))
                 }
                 Change::Gone(..) => None,
-                Change::Patch(..) | Change::Discard(..) => return None,
+                Change::Patch(..) | Change::Discard(..) | Change::Access(..) => return None,
             };
             keys.push(Self {
                 database,
@@ -133,6 +142,7 @@ enum Change<'a> {
     Set(Record<'a>),
     Gone(usize, &'a [u8]),
     Discard(usize, &'a [u8]),
+    Access(usize, &'a [u8], u32),
     /// With the hash of the item.
     Patch(usize, &'a [u8], Patch<'a>, u64),
 }
@@ -143,6 +153,7 @@ impl<'a> Change<'a> {
             Self::Set(record) => (record.database, record.key),
             Self::Gone(database, key)
             | Self::Discard(database, key)
+            | Self::Access(database, key, _)
             | Self::Patch(database, key, ..) => (*database, key),
         }
     }
@@ -151,12 +162,13 @@ impl<'a> Change<'a> {
 fn take_change<'a>(
     rest: &mut &'a [u8],
     layout: &Layout,
-    patches: Patches,
+    patches: Option<Level>,
 ) -> Result<Change<'a>, Stop> {
     let start = *rest;
     match rest.first() {
         Some(&GONE) => {}
-        Some(&(PATCH | DISCARD)) if patches == Patches::Allowed => {}
+        Some(&(PATCH | DISCARD)) if patches >= Some(Level::V7) => {}
+        Some(&ACCESS) if patches >= Some(Level::V8) => {}
         _ => return take_record(rest, layout).map(Change::Set),
     }
     let [item] = take(rest)?;
@@ -164,6 +176,7 @@ fn take_change<'a>(
     let key = take_bytes(rest)?;
     Ok(match item {
         GONE => Change::Gone(database, key),
+        ACCESS => Change::Access(database, key, u32::from_le_bytes(take(rest)?)),
         DISCARD => Change::Discard(database, key),
         _ => {
             let patch = Patch::decode(take_bytes(rest)?).ok_or(Stop::Malformed)?;
@@ -190,7 +203,12 @@ mod tests {
         fn arbitrary_chunks_never_panic(chunk in proptest::collection::vec(any::<u8>(), 0..80)) {
             let mut keyspace = Keyspace::without_partitions(2, 1);
             keyspace.add_partition(b"", bailiwick_keyspace::Visibility::Staged);
-            let _ = import_chunk(&mut keyspace, b"", &chunk, (0, &Layout::of_anything(0), Patches::Allowed));
+            let rules = ImportRules {
+                layout: Layout::of_anything(0),
+                patches: Some(Level::CURRENT),
+                clock: &AccessClock::default(),
+            };
+            let _ = import_chunk(&mut keyspace, b"", &chunk, &rules);
         }
     }
 }

@@ -28,7 +28,7 @@ use bailiwick_keyspace::{
 };
 
 pub use import::MovedKey;
-pub(crate) use import::{Patches, import_chunk};
+pub(crate) use import::{ImportRules, import_chunk};
 
 const KIND_INT: u8 = 0;
 const KIND_STRING: u8 = 1;
@@ -71,6 +71,8 @@ pub(crate) const NODES: u8 = KIND_MASK - 5;
 pub(crate) const PATCH: u8 = KIND_MASK - 32;
 /// First byte of an item of a transfer that says that a key which came in patches is deleted.
 pub(crate) const DISCARD: u8 = KIND_MASK - 33;
+/// First byte of an item of a transfer that holds the access clock of a key which came in patches.
+pub(crate) const ACCESS: u8 = KIND_MASK - 34;
 
 /// A decoded record.
 pub(crate) struct Record<'a> {
@@ -89,7 +91,7 @@ pub(crate) enum Stop {
 }
 
 /// Writes a key with its value. The stamp is the part of the entry's history that a checkpoint
-/// keeps; for transfers to another group it is the default one.
+/// keeps; hashes are taken with the default one.
 pub(crate) fn put_record(entry: &Entry, database: usize, stamp: Stamp, out: &mut Vec<u8>) {
     put_head(entry, database, stamp, out);
     if let Some(elements) = entry.value().elements() {
@@ -126,6 +128,19 @@ pub(crate) fn put_record_within(
         put_end(out);
     }
     (out.len() <= max_bytes).then_some(())
+}
+
+/// Writes a key for a transfer, and returns its [`record_hash`]. The record has the key's access
+/// clock. The hash does not, because that is no replicated state.
+pub(crate) fn put_transferred(entry: &Entry, database: usize, out: &mut Vec<u8>) -> u64 {
+    let start = out.len();
+    put_record(entry, database, Stamp::default(), out);
+    let record = &mut out[start..];
+    let hash = record_hash(entry, database, record);
+    let database_bytes = 1 + database.max(1).ilog2() as usize / 7;
+    let access = &mut record[1 + database_bytes + size_of::<u32>()..][..size_of::<u32>()];
+    access.copy_from_slice(&entry.access().to_le_bytes());
+    hash
 }
 
 /// Writes the start of an item that stands in place of a key's record.

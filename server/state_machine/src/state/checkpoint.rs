@@ -9,6 +9,7 @@
 //!         | [USERS u8 | version u64 | users] | [SETTINGS u8 | version u64 | settings]
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
+//!         | [UNWATCHED_EDITS u8 | count u32 of each slot]
 //!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
@@ -78,6 +79,10 @@ const TRANSACTIONS: u8 = 0x6f;
 /// First byte of the item that says how often each database was swapped. No record begins with it.
 const SWAPS: u8 = 0x6e;
 
+/// First byte of the item with the counts behind the revisions of keys, from level 8. No record
+/// begins with it.
+const UNWATCHED_EDITS: u8 = 0x63;
+
 /// First byte of the item with the number of the latest restore. No record begins with it.
 const STAGE_ID: u8 = 0x6a;
 
@@ -121,6 +126,7 @@ pub struct FrozenState {
     nodes: NodeNumbers,
     partitions: Vec<u8>,
     swaps: Vec<u8>,
+    unwatched_edits: Vec<u8>,
     tables: FrozenKeyspace,
 }
 
@@ -155,6 +161,7 @@ impl FrozenState {
             nodes: state.nodes.clone(),
             partitions: state.keyspace.encode_partitions(),
             swaps: state.keyspace.encode_swaps(),
+            unwatched_edits: state.keyspace.encode_unwatched_edits(),
             tables: state.keyspace.freeze(),
         }
     }
@@ -246,6 +253,10 @@ impl FrozenState {
         if !self.swaps.is_empty() {
             out.push(SWAPS);
             put_bytes(&mut out, &self.swaps);
+        }
+        if !self.unwatched_edits.is_empty() {
+            out.push(UNWATCHED_EDITS);
+            put_bytes(&mut out, &self.unwatched_edits);
         }
         if self.stage_id > 0 {
             out.push(STAGE_ID);
@@ -626,6 +637,11 @@ fn read_record(
     if rest.first() == Some(&SWAPS) {
         let [_] = take(rest)?;
         let is_fit = keyspace.restore_swaps(take_bytes(rest)?);
+        return is_fit.then_some(()).ok_or(Stop::Malformed);
+    }
+    if rest.first() == Some(&UNWATCHED_EDITS) {
+        let [_] = take(rest)?;
+        let is_fit = keyspace.restore_unwatched_edits(take_bytes(rest)?);
         return is_fit.then_some(()).ok_or(Stop::Malformed);
     }
     if rest.first() == Some(&TRANSACTIONS) {

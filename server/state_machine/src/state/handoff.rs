@@ -8,10 +8,11 @@
 //!
 //! ```text
 //! chunk  = [label] change*             from level 8: `Keyspace::databases_label`
-//! change = record                      as in a checkpoint, with an empty stamp
+//! change = record                      as in a checkpoint, with version 0
 //!        | GONE u8 | database | key    the key is not there any more
 //!        | PATCH u8 | database | key | patch     a part of a large value, from level 7
 //!        | DISCARD u8 | database | key           like GONE, for a key that came in patches
+//!        | ACCESS u8 | database | key | access u32     follows its last patch, from level 8
 //! ```
 //!
 //! **The digest** is a sum of record hashes. The source hashes what it sends, the destination what
@@ -25,13 +26,13 @@ mod large_keys;
 
 use std::collections::HashMap;
 
-use bailiwick_keyspace::{Entry, Stamp, Table};
+use bailiwick_keyspace::{Entry, Table};
 use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::State;
 use super::tier::NeededValues;
-use crate::record::{DISCARD, GONE, put_key_item, put_record, record_hash};
+use crate::record::{DISCARD, GONE, put_key_item, put_transferred};
 use large_keys::LargeKeys;
 
 /// Maximum number of keys scanned at once, and the number scanned at first, as keys can be large.
@@ -230,9 +231,7 @@ fn put_whole(entry: &Entry, database: usize, chunk: &mut Vec<u8>, exported: &mut
     if exported.large.forget(database, entry.key()) {
         put_key_item(DISCARD, database, entry.key(), chunk);
     }
-    let start = chunk.len();
-    put_record(entry, database, Stamp::default(), chunk);
-    let hash = record_hash(entry, database, &chunk[start..]);
+    let hash = put_transferred(entry, database, chunk);
     exported.note(database, entry.key(), Some(hash));
 }
 

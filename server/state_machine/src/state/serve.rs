@@ -111,7 +111,7 @@ impl Applier<'_> {
         let Ok(command) = lookup_logged(args) else {
             return;
         };
-        if self.state.not_served(&command, args).is_some() {
+        if self.state.not_served(&command, args).is_some() || self.state.is_dormant(waiter) {
             return;
         }
         if *left_bytes == 0 {

@@ -2,6 +2,8 @@
 //! that was not: the same replies, the same random choices, the same content in the same order.
 
 mod feeds;
+mod inventory;
+mod revisions;
 
 use bailiwick_frame::{Limits, Parser, Protocol, Requests};
 use bailiwick_keyspace::ValueRef;

@@ -79,6 +79,27 @@ impl Waiters {
             .take_while(move |key| key.starts_with(head))
     }
 
+    /// Returns the awaited keys that begin with `head`, each with its database.
+    pub(crate) fn sources_with<'a>(
+        &'a self,
+        head: &'a [u8],
+    ) -> impl Iterator<Item = (usize, &'a [u8])> {
+        self.queues.iter().flat_map(move |(database, queues)| {
+            let rest = queues.range(Box::<[u8]>::from(head)..);
+            rest.map(|(key, _)| (*database, &**key))
+                .take_while(move |(_, key)| key.starts_with(head))
+        })
+    }
+
+    /// Returns the waiters of a key, in order.
+    pub(crate) fn of_key(&self, database: usize, key: &[u8]) -> impl Iterator<Item = &Waiter> {
+        let queue = self.queues.get(&database).and_then(|it| it.get(key));
+        queue
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, id)| self.get(*id))
+    }
+
     /// Returns the number of waiters.
     #[must_use]
     pub fn len(&self) -> usize {

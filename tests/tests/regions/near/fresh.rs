@@ -134,3 +134,25 @@ fn readers_follow_a_prefix_that_moves_and_is_spread() {
         wait_for_near(&world, &mut us, &format!("GET {key}"), &bulk(key));
     }
 }
+
+#[test]
+fn without_lease_reads_on_either_side_no_read_relies_on_the_clock_of_a_reader() {
+    let world = start(Layout::three(1), "READERS us FRESH");
+    let node = world.node_in("us");
+    let mut sessions = ["READWRITE", LONG_AGE].map(|it| session(&world, node, it));
+    for region in ["us", "eu"] {
+        let mut operator = lines(&world, region);
+        for client in &mut sessions {
+            wait_for_near(&world, client, "GET cat:none", "$-1");
+        }
+        assert_eq!(operator.call("CONFIG SET lease-reads no"), "+OK");
+        // The setting of the leader arrives no later than this write.
+        assert_eq!(operator.call(&format!("SET cat:a {region}")), "+OK");
+        let of_any_age = &mut session(&world, node, "READONLY");
+        wait_for_near(&world, of_any_age, "GET cat:a", &bulk(region));
+        for client in &mut sessions {
+            assert_eq!(read(client, "GET cat:a"), (bulk(region), false));
+        }
+        assert_eq!(operator.call("CONFIG SET lease-reads yes"), "+OK");
+    }
+}

@@ -88,3 +88,42 @@ fn plain_readonly_uses_the_member_next_door() {
     let reply = session(&world, 4, LONG_AGE).call("GET key");
     assert!(reply.starts_with("-CLUSTERDOWN"), "{reply}");
 }
+
+#[test]
+fn a_reader_that_becomes_the_leader_drops_its_copy() {
+    let world = World::start(&steady(Layout::three(1))).unwrap();
+    let mut us = lines(&world, "us");
+    for line in ["CLUSTER PLAN PAUSE", "PREFIX SET cat: READERS us FRESH"] {
+        assert_eq!(us.call(line), "+OK");
+    }
+    for (leader, has_copy) in [(1, true), (2, false)] {
+        let is_so = || {
+            us.call(&format!("GROUP TRANSFER root {leader}"));
+            let memory = us.info("readers", "reader_memory");
+            ensure!((memory != "0") == has_copy, "reader_memory is {memory}");
+            Ok(())
+        };
+        world
+            .wait_for(&format!("node {leader} leads"), is_so)
+            .unwrap();
+    }
+}
+
+#[test]
+fn reads_of_a_copy_count_as_accesses_at_the_home() {
+    let world = start(
+        Layout::three(1),
+        "READERS us FRESH MAXMEMORY 1mb MAXMEMORY-POLICY allkeys-lfu",
+    );
+    let [mut home, mut us] = ["eu", "us"].map(|it| lines(&world, it));
+    assert_eq!(home.call("MSET cat:a 1 cat:b 2"), "+OK");
+    wait_for_near(&world, &mut us, "GET cat:b", &bulk(2));
+    // The first read raises the counter of a new key, which begins at 5.
+    let is_counted = || {
+        assert_eq!(us.call("GET cat:a"), bulk(1));
+        let reply = home.call("OBJECT FREQ cat:a");
+        ensure!(reply[1..].parse::<u8>()? > 5, "{reply}");
+        Ok(())
+    };
+    world.wait_for("no read is counted", is_counted).unwrap();
+}

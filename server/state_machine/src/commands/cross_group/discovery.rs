@@ -30,7 +30,7 @@ pub(super) fn run_decisive(
         let added = found.iter().map(|key| &**key);
         let widened = (runs > 0).then(|| RequestBuf::of(part.keys.iter().chain(added)));
         let keys = widened.as_ref().map_or(part.keys, |it| it.get(0));
-        let mut scratch = Scratch::new(part, keys, ctx.keyspace, ctx.now_ms)?;
+        let mut scratch = Scratch::new(part, keys, &ctx.reader())?;
         let mark = CountersMark::new(ctx.counters);
         let ran = scratch.run(part, ctx, out);
         let mut missing = scratch.take_missing();

@@ -102,15 +102,27 @@ fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
     match (caught_up.as_ref().or(write.entry.as_ref()), present) {
         (Some(entry), Some(stamp)) if entry.version() == 0 => {
             let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
+            // A write without effect, such as SADD of a member, also ends here.
+            let encoding = |it: &Entry| it.value().encoding();
+            if entry.type_name() == "stream"
+                || ctx.keyspace.entry(database, key).map(encoding) != Some(encoding(entry))
+            {
+                ctx.note_unwatched_edit(key);
+            }
             let value = NewValue::Same(entry);
             let is_there = ctx.keyspace.restore(database, key, value, expiry, stamp);
             assert!(is_there, "the key was just found");
         }
         // It has expired since, and was not written.
         (Some(entry), None) if entry.version() == 0 => return,
-        (Some(entry), _) => ctx
-            .keyspace
-            .put(database, key, entry, ctx.fresh_access(key)),
+        (Some(entry), _) => {
+            // An encoded write set has no access clocks, so the key keeps the one that it has here.
+            let access = match (entry.access(), present) {
+                (0, Some(stamp)) => stamp.access,
+                (access, _) => ctx.keyspace.clock_for(key, ctx.clock).adopted(access),
+            };
+            ctx.keyspace.put(database, key, entry, access);
+        }
         (None, _) => drop(ctx.keyspace.remove(database, key)),
     }
     ctx.note_changes(1);

@@ -166,13 +166,13 @@ fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome
     if part.has_changed(ctx.keyspace, ctx.now_ms) {
         return report_only(&PartReport::Changed, start, out);
     }
-    let Some(values) = part.loan(ctx.keyspace, ctx.now_ms) else {
+    let Some(values) = part.loan(ctx) else {
         return report_only(&PartReport::TooLarge, start, out);
     };
     let needs_scratch = part.head.loans.iter().any(|it| !it.keys.is_empty())
         || part.steps.iter().any(|it| finds_keys(&it.command, it.args));
     if needs_scratch {
-        let scratch = Scratch::new(&part, part.keys, ctx.keyspace, ctx.now_ms)?;
+        let scratch = Scratch::new(&part, part.keys, ctx)?;
         scratch.read(&part, ctx, out)?;
         let missing = scratch.take_missing();
         if !missing.is_empty() {
@@ -259,10 +259,10 @@ fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
         if let Some(report) = obstacle(ctx, &part, true)? {
             return report_only(&report, start, out);
         }
-        let Some(values) = part.loan(ctx.keyspace, ctx.now_ms) else {
+        let Some(values) = part.loan(&ctx.reader()) else {
             return report_only(&PartReport::TooLarge, start, out);
         };
-        let mut scratch = Scratch::new(&part, part.kept(), ctx.keyspace, ctx.now_ms)?;
+        let mut scratch = Scratch::new(&part, part.kept(), &ctx.reader())?;
         scratch.run(&part, ctx, out)?;
         if !scratch.take_missing().is_empty() {
             return Err(MALFORMED);

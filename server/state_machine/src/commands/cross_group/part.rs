@@ -10,7 +10,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{handles_locks, needs_whole_groups};
 use crate::commands::authority::{MALFORMED, number};
 use crate::commands::{
-    CommandError, CommandRef, Flag, Handler, Outcome, StageRequest, changes_stage, lookup_logged,
+    CommandError, CommandRef, Flag, Handler, Outcome, ReadContext, StageRequest, changes_stage,
+    lookup_logged,
 };
 use crate::transactions::{KeyWrite, MAX_LOAN_BYTES, PartReport, TransactionPart, WriteSet};
 
@@ -124,13 +125,21 @@ impl<'a> ParsedPart<'a> {
         })
     }
 
-    /// The values of the lent keys, unless they are too large.
-    pub(super) fn loan(&self, keyspace: &Keyspace, now_ms: i64) -> Option<Vec<u8>> {
+    /// The values of the lent keys, unless they are too large. A loan counts as an access, since
+    /// access clocks differ between replicas and so cannot be part of it.
+    pub(super) fn loan(&self, ctx: &ReadContext<'_>) -> Option<Vec<u8>> {
         if self.head.lent == 0 {
             return Some(Vec::new());
         }
         let lent = self.keys.from(self.keys.len() - self.head.lent);
-        let writes = self.entries(lent, keyspace, now_ms);
+        let keyspace = ctx.keyspace;
+        let writes = self
+            .entries(lent, keyspace, ctx.now_ms)
+            .inspect(|&(database, entry)| {
+                if ctx.touch {
+                    ReadContext { database, ..*ctx }.count_access(entry);
+                }
+            });
         let writes = writes.map(|(database, entry)| KeyWrite {
             database,
             key: entry.key().into(),
@@ -148,7 +157,7 @@ impl<'a> ParsedPart<'a> {
         values.encode(self.head.loan_bytes.min(MAX_LOAN_BYTES))
     }
 
-    /// A number that changes with each write of one of the keys.
+    /// A number that changes whenever one of the keys does.
     pub(super) fn versions(&self, keyspace: &Keyspace, now_ms: i64) -> u64 {
         let mut digest = 0;
         if injected_bug::is_on(InjectedBug::SnapshotNotValidated) {
@@ -156,8 +165,8 @@ impl<'a> ParsedPart<'a> {
         }
         for database in self.databases.clone() {
             for key in self.keys.iter() {
-                let state = keyspace.watch_state(database, key, now_ms);
-                digest = xxh3_64_with_seed(&state.0.to_le_bytes(), digest);
+                let revision = keyspace.revision(database, key, now_ms);
+                digest = xxh3_64_with_seed(&revision.to_le_bytes(), digest);
             }
         }
         digest

@@ -28,6 +28,8 @@ const TOO_MANY: CommandError =
 
 pub(super) struct Scratch<'a> {
     keyspace: Keyspace,
+    /// The keys that were taken from the group's keyspace.
+    own: Args<'a>,
     scope: KeyScope<'a>,
     events: Vec<KeyChange>,
     whole_group: Option<WholeGroup<'a>>,
@@ -38,22 +40,23 @@ impl<'a> Scratch<'a> {
     pub(super) fn new(
         part: &ParsedPart<'a>,
         own: Args<'a>,
-        from: &Keyspace,
-        now_ms: i64,
+        ctx: &ReadContext<'_>,
     ) -> Result<Self, CommandError> {
-        let loans = &part.head.loans;
+        let (from, loans) = (ctx.keyspace, &part.head.loans);
         let borrowed = loans.iter().flat_map(|it| it.keys.iter().copied());
         let mut scratch = Self {
             keyspace: Keyspace::new(from.databases(), from.seed()),
-            scope: KeyScope::new(own.iter().chain(borrowed)),
+            own,
+            scope: KeyScope::new(own.iter().chain(borrowed.clone())),
             events: Vec::new(),
             whole_group: (part.head.whole_group).map(|_| WholeGroup::new(part.keys, from)),
         };
         scratch.keyspace.thresholds = from.thresholds;
         scratch.keyspace.raise_fence(from.fence());
         scratch.keyspace.ledger.copy_marks(&from.ledger);
-        for (database, entry) in part.entries(own, from, now_ms) {
-            scratch.add(database, entry);
+        (scratch.keyspace.ledger).copy_clocks(&from.ledger, own.iter().chain(borrowed));
+        for (database, entry) in part.entries(own, from, ctx.now_ms) {
+            scratch.add(database, entry, entry.access());
         }
         for loan in loans.iter().filter(|it| !it.keys.is_empty()) {
             let values = WriteSet::decode(loan.values, from.seed(), from.databases());
@@ -63,20 +66,22 @@ impl<'a> Scratch<'a> {
                 scratch.keyspace.ledger.mark(prefix, Some(*mark));
             }
             for write in &values.writes {
-                scratch.add(write.database, write.entry.as_ref().ok_or(MALFORMED)?);
+                let access = from.clock_for(&write.key, ctx.clock).fresh();
+                scratch.add(
+                    write.database,
+                    write.entry.as_ref().ok_or(MALFORMED)?,
+                    access,
+                );
             }
         }
         scratch.keyspace.track_changes(b"");
         Ok(scratch)
     }
 
-    fn add(&mut self, database: usize, entry: &Entry) {
+    fn add(&mut self, database: usize, entry: &Entry, access: u32) {
         let expiry = entry.expires_at_ms().map_or(Expiry::None, Expiry::At);
         // No write gives this version.
-        let stamp = Stamp {
-            version: 0,
-            access: entry.access(),
-        };
+        let stamp = Stamp { version: 0, access };
         let (key, value) = (entry.key(), NewValue::Same(entry));
         let is_there = self.keyspace.restore(database, key, value, expiry, stamp);
         assert!(is_there, "a new keyspace takes every key");
@@ -93,12 +98,29 @@ impl<'a> Scratch<'a> {
             scope: Some(&self.scope),
             ..*ctx.script
         };
-        let ctx = ReadContext {
+        let inner = ReadContext {
             keyspace: &self.keyspace,
             script: &script,
             ..*ctx
         };
-        part.answer_steps(out, |step, out| read_step(&ctx, step, out))
+        let outcome = part.answer_steps(out, |step, out| read_step(&inner, step, out));
+        self.count_accesses(part, ctx);
+        outcome
+    }
+
+    /// Counts the accesses of the steps in the group's keyspace, where eviction looks at them.
+    fn count_accesses(&self, part: &ParsedPart<'_>, ctx: &ReadContext<'_>) {
+        for (database, entry) in part.entries(self.own, ctx.keyspace, ctx.now_ms) {
+            let access = self
+                .keyspace
+                .entry(database, entry.key())
+                .map(Entry::access);
+            if let Some(access) = access.filter(|it| *it != entry.access()) {
+                let clock = ctx.keyspace.clock_for(entry.key(), ctx.clock);
+                clock.merge(entry, access);
+                ctx.keyspace.read_log.note(database, entry);
+            }
+        }
     }
 
     /// Runs the steps. Nobody learns of their changes.
@@ -145,6 +167,7 @@ impl<'a> Scratch<'a> {
         let (outcome, events) = counters.effects.paused(|| counters.key_changes.apart(run));
         counters.changes.set(changes);
         self.events = events;
+        self.count_accesses(part, &ctx.reader());
         outcome
     }
 

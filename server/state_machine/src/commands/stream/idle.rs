@@ -6,14 +6,16 @@
 //! and may be lost or repeated.
 
 use bailiwick_frame::{Args, Encoder, RequestBuf};
-use bailiwick_keyspace::StreamId;
 use bailiwick_keyspace::stream::{Pending, Stream};
+use bailiwick_keyspace::{Keyspace, StreamId};
 use bailiwick_replication::Level;
 
 use super::ROW;
 use super::read::ReadRequest;
+use crate::commands::context::held;
 use crate::commands::flags::{INTERNAL, WRITE};
 use crate::commands::{Command, CommandError, Flag, Handler, Keys, Outcome, WriteContext};
+use crate::waiters::Waiter;
 
 /// The rows of this module.
 pub(in crate::commands) static COMMANDS: &[Command] = &[Command {
@@ -37,6 +39,25 @@ pub fn recheck_of(command: &Command, args: Args<'_>) -> Option<RequestBuf> {
     Some(RequestBuf::of(
         [&b"_RECHECK"[..]].into_iter().chain(args.iter().skip(1)),
     ))
+}
+
+/// Returns the only stream of a waiting XREADGROUP, if running the request again would do nothing
+/// but mark its consumer as seen. That is never certain with CLAIM.
+pub(crate) fn drained_stream<'w>(
+    keyspace: &Keyspace,
+    waiter: &'w Waiter,
+    now_ms: i64,
+) -> Option<&'w [u8]> {
+    let args = waiter.request();
+    args.get(0)
+        .filter(|it| it.eq_ignore_ascii_case(b"xreadgroup"))?;
+    let request = ReadRequest::parse(args, true, 0, Level::CURRENT).ok()?;
+    let (group, consumer) = request.group.filter(|_| request.min_idle_ms.is_none())?;
+    let mut streams = request.streams();
+    let (key, _) = streams.next().filter(|_| streams.next().is_none())?;
+    let stream = held::<Stream>(keyspace.get(waiter.database, key, now_ms)?).ok()?;
+    let group = stream.group(group)?;
+    (stream.top_id() <= group.last_id && group.slot(consumer).is_some()).then_some(key)
 }
 
 fn recheck(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

@@ -4,10 +4,11 @@ use std::collections::{HashMap, VecDeque};
 
 use bailiwick_keyspace::codec::put_bytes;
 use bailiwick_keyspace::{Entry, PatchSender, PatchWriter};
+use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Exported, key_hash, put_gone, put_whole};
-use crate::record::{PATCH, put_key_item};
+use crate::record::{ACCESS, PATCH, put_key_item};
 use crate::state::State;
 
 /// The large keys of an export.
@@ -180,6 +181,11 @@ impl State {
         put_bytes(chunk, &patch);
         *large.round_bytes.entry(hash).or_default() += chunk.len() - start;
         exported.digest = exported.digest.wrapping_add(xxh3_64(&chunk[start..]));
+        // A reader needs no access clocks, and may run an older build than the group.
+        if is_last && self.level >= Level::V8 && !exported.is_of_visible_keys {
+            put_key_item(ACCESS, database, entry.key(), chunk);
+            chunk.extend_from_slice(&entry.access().to_le_bytes());
+        }
         is_last
     }
 }

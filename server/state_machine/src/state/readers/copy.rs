@@ -9,15 +9,18 @@
 use std::sync::Arc;
 
 use bailiwick_keyspace::codec::{DecodeError, Reader, put_bytes, put_varint};
-use bailiwick_keyspace::{Garbage, Keyspace, Layout};
+use bailiwick_keyspace::{AccessClock, AccessPolicy, Garbage, Keyspace, Layout};
 use bailiwick_replication::{Level, LogIndex};
 use bytes::Bytes;
 
 use super::CopyView;
 use crate::authority::{Authority, CopyFence, Coverage, KeySet};
 use crate::commands::Scripts;
-use crate::record::{Patches, import_chunk};
+use crate::record::{ImportRules, import_chunk};
 use crate::state::{MAX_DATABASES, State};
+
+/// The value of `has point` for a point that does not trust clocks. Builds of level 7 read it as 1.
+const POINT_WITHOUT_CLOCKS: u8 = 2;
 
 /// What an empty copy is made from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +54,8 @@ pub struct CopyPoint {
     pub locked: KeySet,
     /// Keys of `FRESH` prefixes that may be written without further notice.
     pub expected: KeySet,
+    /// False if the leader has `lease-reads no`: no read may then depend on the age of the copy.
+    pub trusts_clocks: bool,
 }
 
 /// Some keys of a group, in memory.
@@ -74,6 +79,7 @@ impl ReaderCopy {
             level: Level::CURRENT,
             ..State::empty()
         };
+        state.keyspace.read_log.switch(true);
         Self {
             state,
             digest: 0,
@@ -91,13 +97,12 @@ impl ReaderCopy {
     pub fn apply(&mut self, changes: CopyChanges) -> Result<(), &'static str> {
         self.point = None;
         let keyspace = &mut self.state.keyspace;
-        let layout = Layout::of_anything(keyspace.seed());
-        let imported = import_chunk(
-            keyspace,
-            b"",
-            &changes.chunk,
-            (0, &layout, Patches::Allowed),
-        );
+        let rules = ImportRules {
+            layout: Layout::of_anything(keyspace.seed()),
+            patches: Some(Level::CURRENT),
+            clock: &AccessClock::default(),
+        };
+        let imported = import_chunk(keyspace, b"", &changes.chunk, &rules);
         let imported = imported.map_err(|_| "its changes are malformed")?;
         self.digest = self.digest.wrapping_add(imported.digest);
         if (keyspace.len() as u64, self.digest) != (changes.count, changes.digest) {
@@ -156,7 +161,7 @@ impl ReaderCopy {
             },
             now_ms: time_ms.saturating_add(elapsed_ms),
             doubtful_ms: time_ms..time_ms.saturating_add(max_elapsed_ms),
-            access: None,
+            access: AccessPolicy::Recency,
         })
     }
 }
@@ -211,7 +216,10 @@ impl CopyChanges {
             scripts.put(&mut bytes);
             put_bytes(out, &bytes);
         }
-        out.push(self.point.is_some().into());
+        out.push(match &self.point {
+            Some(point) if !point.trusts_clocks => POINT_WITHOUT_CLOCKS,
+            point => point.is_some().into(),
+        });
         if let Some(point) = &self.point {
             put_varint(out, point.index.0);
             put_varint(out, point.time_ms as u64);
@@ -233,11 +241,12 @@ impl CopyChanges {
         };
         let point = match reader.array()? {
             [0] => None,
-            _ => Some(CopyPoint {
+            [kind] => Some(CopyPoint {
                 index: LogIndex(reader.varint()?),
                 time_ms: reader.varint()? as i64,
                 locked: KeySet::take(reader)?,
                 expected: KeySet::take(reader)?,
+                trusts_clocks: kind != POINT_WITHOUT_CLOCKS,
             }),
         };
         Ok(Self {

@@ -138,7 +138,7 @@ impl CopyExport {
     }
 
     fn point(&self, state: &State, now_ms: i64) -> CopyPoint {
-        let (mut locked, mut expected) = (KeySet::default(), KeySet::default());
+        let mut locked = KeySet::default();
         let prepared = state.authority.transactions.prepared();
         for (_, part) in prepared.filter(|_| !injected_bug::is_on(InjectedBug::LocksNotCopied)) {
             if part.is_whole_group {
@@ -147,17 +147,12 @@ impl CopyExport {
             let keys = part.keys.iter().filter(|key| self.coverage.covers(key));
             keys.for_each(|key| locked.insert(key));
         }
-        // A write to any other key may serve a waiter, which then pushes to these.
-        let destinations = self.coverage.roots();
-        let destinations = destinations.flat_map(|root| state.waiters.destinations_with(root));
-        for key in destinations.filter(|key| self.coverage.covers_fresh(key)) {
-            expected.insert(key);
-        }
         CopyPoint {
             index: state.applied,
             time_ms: now_ms,
             locked,
-            expected,
+            expected: state.waiter_writes(&self.coverage),
+            trusts_clocks: true,
         }
     }
 }

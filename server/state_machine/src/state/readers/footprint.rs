@@ -2,7 +2,7 @@
 //! logged.
 //!
 //! Invariant: an entry changes a key of a `FRESH` prefix only if the footprint of one of its proposals
-//! has the key, or the key was locked or the destination of a waiter before. So these keys are not
+//! has the key, or the key was locked or in `State::waiter_writes` before. So these keys are not
 //! evicted, and a script writes only those that it has declared. An expired key is absent already.
 
 use bailiwick_frame::Args;

@@ -9,6 +9,7 @@ mod footprint;
 mod read;
 #[cfg(test)]
 mod tests;
+mod waiter_writes;
 
 pub use copy::{CopyChanges, CopyHead, CopyPoint, ReaderCopy};
 pub use export::CopyExport;

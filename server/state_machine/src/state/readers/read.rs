@@ -23,8 +23,8 @@ pub struct CopyView<'a> {
     pub(super) now_ms: i64,
     /// A key that expires within these times may or may not have expired at its home.
     pub(super) doubtful_ms: Range<i64>,
-    /// How accesses are recorded, if they count for eviction.
-    pub(super) access: Option<AccessPolicy>,
+    /// How accesses are recorded.
+    pub(super) access: AccessPolicy,
 }
 
 /// Why a request is not answered.
@@ -43,7 +43,7 @@ impl<'a> CopyView<'a> {
             authority: &state.authority,
             now_ms,
             doubtful_ms: 0..0,
-            access: Some(access),
+            access,
         }
     }
 
@@ -68,12 +68,11 @@ impl<'a> CopyView<'a> {
         let Ok((_, mut reader)) = ItemReader::of_proposal(proposal) else {
             return (outcomes, false);
         };
-        let clock = AccessClock::new(self.access.unwrap_or_default(), self.now_ms, random);
+        let clock = AccessClock::new(self.access, self.now_ms, random);
         let budget = StepBudget::new(QUICK_STEPS);
         let script = &ScriptInput::NONE.within(&budget);
         let context = ReadContext {
             authority: self.authority,
-            touch: self.access.is_some(),
             script,
             ..self.state.read_context(0, self.now_ms, &clock, counters)
         };

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use bailiwick_frame::Protocol;
+use bailiwick_frame::{Protocol, RequestBuf};
 use bailiwick_keyspace::SlotRange;
 use bailiwick_replication::{GroupId, Level};
 
@@ -12,6 +12,7 @@ use crate::state::testing::with_words;
 use crate::state::{
     EntryHead, Origin, ProposalWriter, ProxiedReply, State, decode_replies, execute_single,
 };
+use crate::transactions::{Priority, TransactionPart, Verdict};
 
 const RULES: [&str; 3] = ["f: READERS us FRESH", "r: READERS us", "r:ap: READERS ap"];
 
@@ -202,6 +203,81 @@ fn a_footprint_has_all_that_may_change_fresh_keys() {
         assert!(of(words).unwrap().keys.is_all(), "{words}");
     }
     assert!(of("_FREEZE r:a: 2 1").unwrap().has_move && of("_FREEZE r 2 1").unwrap().has_move);
+}
+
+/// Runs a step of a scenario. `LOCK` and `UNLOCK` stand for a transaction with the key `other`.
+fn run_step(state: &mut State, step: &str) {
+    let part = TransactionPart::default();
+    let request = match step {
+        "LOCK" => RequestBuf::of([&b"_PREPARE"[..], &part.encode(), b"1", b"other"]),
+        "UNLOCK" => {
+            let verdict = Verdict::Abort(Priority::default()).encode();
+            RequestBuf::of([&b"_RELEASE"[..], part.id.to_string().as_bytes(), &verdict])
+        }
+        _ => RequestBuf::of(step.split(' ').map(str::as_bytes)),
+    };
+    let reply = execute(state, |writer| writer.command(0, request.get(0)));
+    assert!(!reply.starts_with('-'), "{step}: {reply}");
+}
+
+#[test]
+fn no_copy_shows_a_key_that_a_waiter_changes_without_an_announcement() {
+    // In each scenario the last step makes the waiter change `f:a`, without naming it.
+    for scenario in [
+        "WAIT BLMOVE other f:a LEFT LEFT 0; RPUSH other x",
+        "WAIT BLMOVE f:a other LEFT LEFT 0; LOCK; RPUSH f:a x; UNLOCK",
+        "WAIT BRPOPLPUSH f:a other 0; LOCK; RPUSH f:a x; UNLOCK",
+        "WAIT BLPOP other f:a 0; LOCK; RPUSH f:a x; UNLOCK",
+        "WAIT BLMPOP 0 2 f:a other LEFT; LOCK; RPUSH f:a x; UNLOCK",
+        "WAIT BZPOPMIN f:a other 0; LOCK; ZADD f:a 1 x; UNLOCK",
+        "WAIT BZMPOP 0 2 f:a other MAX; LOCK; ZADD f:a 1 x; UNLOCK",
+        "GROUPS; CONSUME STREAMS f:a other > >; LOCK; XADD f:a * a b; UNLOCK",
+        "GROUPS; CONSUME STREAMS f:a other > >; XADD other * a b",
+        "GROUPS; CONSUME STREAMS f:a >; XGROUP SETID f:a g 0; _FOUNDED",
+        "GROUPS; CONSUME STREAMS f:a >; XGROUP DELCONSUMER f:a g me; _FOUNDED",
+        "GROUPS; CONSUME CLAIM 50 STREAMS f:a >; _FOUNDED",
+    ] {
+        let (is_shown, is_changed) = play(scenario);
+        assert!(
+            is_changed && !is_shown,
+            "{scenario}: changed: {is_changed}, shown: {is_shown}"
+        );
+    }
+}
+
+#[test]
+fn a_copy_shows_the_keys_of_waiters_that_have_nothing_to_take() {
+    for scenario in [
+        "WAIT BLPOP f:a other 0; RPUSH other x",
+        "GROUPS; WAIT XREAD BLOCK 0 STREAMS f:a other $ $; XADD other * a b",
+        "GROUPS; CONSUME STREAMS f:a >; _FOUNDED",
+    ] {
+        let (is_shown, is_changed) = play(scenario);
+        assert!(
+            is_shown && !is_changed,
+            "{scenario}: changed: {is_changed}, shown: {is_shown}"
+        );
+    }
+}
+
+/// Returns whether a copy shows `f:a` before the last step, and whether that step changes it.
+fn play(scenario: &str) -> (bool, bool) {
+    let scenario = scenario
+        .replace(
+            "GROUPS",
+            "XADD f:a 1 a b; XGROUP CREATE f:a g $; XGROUP CREATE other g $ MKSTREAM",
+        )
+        .replace("CONSUME ", "WAIT XREADGROUP GROUP g me BLOCK 0 ")
+        .replace("WAIT", "_BLOCK 1 1 1 2 0");
+    let (mut state, (steps, last)) = (group(), scenario.rsplit_once("; ").unwrap());
+    steps.split("; ").for_each(|it| run_step(&mut state, it));
+    let (mut stream, before) = (begin(&state), state.keyspace.revision(0, b"f:a", 0));
+    catch_up(&state, &mut stream);
+    run_step(&mut state, last);
+    (
+        read(&stream.1, true, "TYPE f:a").is_some(),
+        state.keyspace.revision(0, b"f:a", 0) != before,
+    )
 }
 
 #[test]
