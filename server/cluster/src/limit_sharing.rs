@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 
 use crate::attention::Condition;
 use crate::group::clock::boot_ns;
-use crate::group::{Group, ROOT_GROUP};
+use crate::group::{Group, ROOT_GROUP, TrimmedSize};
 use crate::limits::REPORT_LIFE_NS;
 use crate::limits::uses::{LimitUses, Resource, fair_share};
 use crate::remote::RemoteRequest;
@@ -32,8 +32,6 @@ const COUNT_PAUSE: Duration = Duration::from_micros(500);
 /// Time for which keys that have arrived may still be in the reports of their former group. To count
 /// them twice would evict them.
 const SETTLE_NS: u64 = 2 * REPORT_LIFE_NS;
-/// Time in which the groups trim their feeds and report that, after the sum has exceeded a limit.
-const TRIMMING_NS: u64 = 1_000_000_000;
 
 /// What the two threads tell each other.
 #[derive(Default)]
@@ -50,9 +48,7 @@ struct SeenAccount {
     share: Option<AccountShare>,
     arrival: u64,
     settled_at_ns: u64,
-    has_feeds: bool,
-    /// The last time at which the sum was within the limit.
-    had_room_at_ns: u64,
+    trimmed: Option<TrimmedSize>,
 }
 
 type SeenAccounts = BTreeMap<Vec<u8>, SeenAccount>;
@@ -108,11 +104,15 @@ fn divide(node: &NodeCore, exchange: &Mutex<UseExchange>) {
             }
             // A follower may be behind. It only asks, so that it knows its share when it leads.
             for (name, it) in &*accounts {
-                uses.add(
-                    Resource::Memory,
-                    name,
-                    group.standing().leads().then_some((id.0.into(), it.bytes)),
-                );
+                let used = |bytes| group.standing().leads().then_some((id.0.into(), bytes));
+                uses.add(Resource::Memory, name, used(it.bytes));
+                if let Some(trimmed) = it.trimmed {
+                    uses.add(
+                        Resource::TrimmedMemory,
+                        name,
+                        used(trimmed.bytes.min(it.bytes)),
+                    );
+                }
             }
         }
         node.limits
@@ -147,13 +147,12 @@ fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
             Some(known) if known.arrival == account.arrival => known.settled_at_ns,
             _ => now_ns + SETTLE_NS,
         };
-        let is_over = account.usage.bytes > account.share_of(limit_bytes).free_bytes;
+        let trimmed = before
+            .get(prefix)
+            .and_then(|it| it.trimmed)
+            .filter(|it| now_ns < it.valid_until_ns);
         let seen = SeenAccount {
-            has_feeds: state.authority.policies().has_feed_streams_under(prefix),
-            had_room_at_ns: before
-                .get(prefix)
-                .filter(|_| is_over)
-                .map_or(now_ns, |it| it.had_room_at_ns),
+            trimmed: trimmed.or_else(|| TrimmedSize::measure(state, prefix, limit_bytes, now_ns)),
             limit_bytes,
             bytes: account.usage.bytes,
             share: account.share,
@@ -168,13 +167,21 @@ fn look_at(state: &State, before: &SeenAccounts, now_ns: u64) -> SeenAccounts {
 fn give_shares(group: &Group, accounts: &SeenAccounts, uses: &LimitUses, now_ns: u64) {
     let changes = Vec::from_iter(accounts.iter().filter_map(|(name, it)| {
         let others = uses.beside(Resource::Memory, name, group.id().0.into());
-        let share = (!others.is_empty() && now_ns >= it.settled_at_ns).then(|| AccountShare {
-            free_bytes: others
+        let mut trimmed = uses.beside(Resource::TrimmedMemory, name, group.id().0.into());
+        if trimmed.len() != others.len() {
+            trimmed.clone_from(&others);
+        }
+        let left_by = |amounts: &[u64]| {
+            amounts
                 .iter()
                 .copied()
-                .fold(it.limit_bytes, u64::saturating_sub),
-            fair_bytes: fair_share(it.limit_bytes, others),
-            awaits_trimming: it.has_feeds && now_ns < it.had_room_at_ns + TRIMMING_NS,
+                .fold(it.limit_bytes, u64::saturating_sub)
+        };
+        let share = (!others.is_empty() && now_ns >= it.settled_at_ns).then(|| AccountShare {
+            feed_room_bytes: left_by(&others),
+            free_bytes: left_by(&trimmed),
+            fair_bytes: fair_share(it.limit_bytes, trimmed),
+            groups: others.len() as u64 + 1,
         });
         (share != it.share).then_some((name, it, share))
     }));

@@ -35,14 +35,19 @@ pub struct AccountRule {
     pub counts_frequency: Option<bool>,
 }
 
-/// What the keys in other groups leave of a limit. Invariant: `free_bytes <= fair_bytes`.
+/// What the keys in other groups leave of a limit.
+///
+/// Invariant: `feed_room_bytes <= free_bytes <= fair_bytes`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AccountShare {
+    /// What is left now. Above this, feeds are trimmed.
+    pub feed_room_bytes: u64,
+    /// What is left once they have trimmed their feeds.
     pub free_bytes: u64,
     /// What is left once they have evicted what they have beyond an equal part.
     pub fair_bytes: u64,
-    /// True for a short time after the sum has exceeded the limit, if other groups may trim feeds.
-    pub awaits_trimming: bool,
+    /// Number of groups that share the limit.
+    pub groups: u64,
 }
 
 /// Figures of an account, or of all accounts of a rule.
@@ -121,7 +126,8 @@ impl Account {
         self.share.unwrap_or(AccountShare {
             free_bytes: limit_bytes,
             fair_bytes: limit_bytes,
-            awaits_trimming: false,
+            feed_room_bytes: limit_bytes,
+            groups: 1,
         })
     }
 
@@ -312,7 +318,7 @@ impl Ledger {
             None => self.accounts.entry(scope.name.into()).or_default(),
         };
         let is_over =
-            |it: &Account| it.usage.bytes > it.share_of(scope.rule.limit_bytes).free_bytes;
+            |it: &Account| it.usage.bytes > it.share_of(scope.rule.limit_bytes).feed_room_bytes;
         let was_over = is_over(account);
         change(&mut account.usage.keys, &mut account.usage.bytes);
         if booking.is_arrival {
@@ -383,7 +389,10 @@ impl Ledger {
         let over =
             both.filter(|(rule, it)| it.usage.bytes > it.share_of(rule.limit_bytes).free_bytes);
         let fitting = over.map(|(rule, account)| account.fullness(rule.limit_bytes));
-        if fitting.as_ref() != self.full.get(name) || over.is_some_and(|it| it.0.can_make_room) {
+        let makes_room = both.is_some_and(|(rule, it)| {
+            rule.can_make_room && it.usage.bytes > it.share_of(rule.limit_bytes).feed_room_bytes
+        });
+        if fitting.as_ref() != self.full.get(name) || makes_room {
             if !self.due.contains(name) {
                 self.due.insert(name.into());
             }

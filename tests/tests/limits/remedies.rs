@@ -222,3 +222,25 @@ fn maxbytes_bounds_a_stream_but_keeps_the_last_transaction() {
     );
     assert_eq!(stream_len(client, "log"), 2);
 }
+
+#[test]
+fn a_feed_in_one_group_makes_room_for_the_keys_of_another() {
+    let world = two_regions();
+    let client = &mut world.cluster.lines(1);
+    expect(
+        client,
+        &[
+            ("PREFIX SET t: MAXMEMORY 300kb", "+OK"),
+            ("PREFIX CREATE t:f: GROUP us FEED t:f:log VALUES", "+OK"),
+        ],
+    );
+    fill(client, "t:", 0..1);
+    overwrite(client, "t:f:a", 400);
+    for (keys, len) in [(0..100, 200), (100..200, 100)] {
+        assert_eq!(fill(client, "t:", keys), 100);
+        wait_until("the feed is trimmed", || {
+            stream_len(client, "t:f:log") < len
+        })
+        .unwrap();
+    }
+}

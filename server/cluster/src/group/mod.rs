@@ -90,6 +90,7 @@ pub use tier::{
 };
 pub use tuning::{DEFAULT_CHECKPOINT_LOG_BYTES, Eviction, Fsync, SYNC_INTERVAL, Tuning};
 pub use write::build::Genesis;
+pub(crate) use write::feed_trimming::TrimmedSize;
 
 use crate::proposal::Proposal;
 use bailiwick_state_machine::commands::{Counters, SCRIPT_STACK_BYTES};

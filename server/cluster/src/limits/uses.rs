@@ -1,7 +1,7 @@
 //! [`LimitUses`]: who uses how much of which limit, and the share that follows from it.
 //!
 //! ```text
-//! uses = (is a rate u8 | name | count | (user | amount)*)*
+//! uses = (resource u8 | name | count | (user | amount)*)*
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,9 +15,11 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Resource {
     /// Groups use bytes.
-    Memory,
+    Memory = 0,
     /// Nodes use requests in a thousand seconds.
-    Rate,
+    Rate = 1,
+    /// The bytes that a group with feeds still uses after trimming them; from level 8 on.
+    TrimmedMemory = 2,
 }
 
 /// Amounts by limit and by the number of their user. A limit without users only asks for those of
@@ -67,7 +69,7 @@ impl LimitUses {
             if out.len() >= MESSAGE_BYTES_MAX {
                 break;
             }
-            out.push((*resource == Resource::Rate).into());
+            out.push(*resource as u8);
             put_bytes(out, name);
             put_varint(out, users.len() as u64);
             for (user, amount) in users {
@@ -82,6 +84,7 @@ impl LimitUses {
         while !reader.is_done() {
             let resource = match reader.array()? {
                 [0] => Resource::Memory,
+                [2] => Resource::TrimmedMemory,
                 _ => Resource::Rate,
             };
             let users = uses

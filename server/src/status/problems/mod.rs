@@ -305,7 +305,13 @@ fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
         .filter(|memory| !memory.evicts && !memory.spills)?;
     let percent = (memory.used_bytes.saturating_mul(100)).checked_div(memory.max_bytes)?;
     let limit = size(memory.max_bytes);
+    let lacks_disk = report.tier.as_ref().is_some_and(|it| it.failure.is_some());
     match percent {
+        100.. if lacks_disk => Some(Severity::Outage.says(format!(
+            "The disk tier of node {id} is full or failing, so writes that need memory are refused there."
+        ))),
+        // The problem of the tier names the cause.
+        _ if lacks_disk => None,
         100.. => Some(Severity::Outage.says(format!(
             "Node {id} has reached its maxmemory of {limit}, so writes that need memory are refused \
              there."

@@ -46,6 +46,39 @@ pub(in crate::group) struct FeedTrimmer {
     paused_until_ms: Mutex<BTreeMap<Option<Vec<u8>>, i64>>,
 }
 
+/// The memory of a prefix in one group, without what trimming its feeds would free.
+#[derive(Clone, Copy)]
+pub(crate) struct TrimmedSize {
+    pub(crate) bytes: u64,
+    /// The time before which measuring again would take too much CPU time.
+    pub(crate) valid_until_ns: u64,
+}
+
+impl TrimmedSize {
+    /// `None` if the prefix has no feeds that can be trimmed.
+    pub(crate) fn measure(
+        state: &State,
+        prefix: &[u8],
+        limit_bytes: u64,
+        now_ns: u64,
+    ) -> Option<Self> {
+        if state.level < Level::V8 || !state.authority.policies().has_feed_streams_under(prefix) {
+            return None;
+        }
+        let account = state.keyspace.ledger.account(prefix)?;
+        let names = state.authority.feed_streams_under(prefix);
+        let sizes = names
+            .iter()
+            .filter_map(|it| trimmable_bytes(state.keyspace.entry(FEED_DATABASE, it)?, true));
+        let reserve = limit_bytes / account.share_of(limit_bytes).groups / RESERVE;
+        let trimmable = sizes.sum::<u64>().saturating_sub(2 * reserve);
+        Some(Self {
+            bytes: account.usage.bytes.saturating_sub(trimmable),
+            valid_until_ns: now_ns + (names.len() / STREAMS_PER_PAUSE_MS) as u64 * 1_000_000,
+        })
+    }
+}
+
 impl FeedTrim {
     pub(super) fn command(&self) -> RequestBuf {
         RequestBuf::of([

@@ -155,8 +155,11 @@ impl<'a> VictimSearch<'a> {
         );
         let excess = Excess {
             scope: Some(name),
-            bytes: account.usage.bytes.saturating_sub(freed + share.free_bytes),
-            share_bytes: share.fair_bytes,
+            bytes: account
+                .usage
+                .bytes
+                .saturating_sub(freed + share.feed_room_bytes),
+            share_bytes: scope.rule / share.groups,
         };
         for trim in trimmer.plan(self.state, excess, trims, now_ms) {
             for scope in limits.of(&trim.stream) {
@@ -184,9 +187,6 @@ impl<'a> VictimSearch<'a> {
         let eviction = policies.eviction(scope.prefix).unwrap_or_default();
         match () {
             () if bytes <= share.free_bytes => return has_room,
-            () if eviction == Eviction::None && share.awaits_trimming && bytes <= scope.rule => {
-                return None;
-            }
             () if eviction == Eviction::None => return Some(true),
             () if victims == 0 => return None,
             () => {}
