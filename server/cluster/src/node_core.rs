@@ -11,7 +11,7 @@ use bailiwick_state_machine::commands::CommandError;
 use bailiwick_state_machine::policy::Policies;
 use bytes::Bytes;
 
-use crate::attention::Attention;
+use crate::attention::{Attention, Condition};
 use crate::cluster_file::{Address, Cluster, DEFAULT_GROUP, DEFAULT_REGION, TlsAddresses};
 use crate::cluster_node::ClusterNode;
 use crate::group::{Group, Host, Observer, ROOT_GROUP, Tuning};
@@ -147,6 +147,18 @@ impl NodeCore {
     pub fn lasting_level(&self) -> Level {
         let linked = self.host().map_or(Level::CURRENT, |it| it.lowest_level());
         linked.min(self.upgrade.level.get())
+    }
+
+    /// Whether the [lasting level](Self::lasting_level) is too low for a feature.
+    ///
+    /// # Errors
+    /// The node is still loading, so it may not have learned the level yet.
+    pub fn lacks_level(&self, needed: Level) -> Result<bool, CommandError> {
+        let is_loading = self.attention.has(Condition::Loading);
+        match self.lasting_level() < needed {
+            true if is_loading => Err(CommandError::Loading),
+            lacks => Ok(lacks),
+        }
     }
 
     /// Whether this node is on the ring of a large cluster, and a member of no group.

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use bailiwick_cluster::attention::Condition;
 use bailiwick_keyspace::parse_canonical_int;
 use bailiwick_state_machine::acl::{DEFAULT_USER, Denied, Reason};
 use bailiwick_state_machine::commands::{
@@ -113,6 +114,10 @@ fn change(context: &mut NodeContext<'_>) -> NodeOutcome {
     let rules: Vec<_> = args.iter().skip(3).map(<[u8]>::to_vec).collect();
     let level = context.node.core.upgrade.level.get();
     if rules.iter().any(|rule| names_new_command(rule, level)) {
+        // A node that is loading may not have learned the level yet.
+        if context.node.attention.has(Condition::Loading) {
+            return Err(CommandError::Loading);
+        }
         // An older build would leave the user without any rights.
         return Err(CommandError::composed(format!(
             "ERR the rules name a command that the previous version does not know; {FINISH_UPGRADE}"

@@ -75,32 +75,22 @@ fn a_new_node_knows_the_level_of_its_cluster_when_it_opens() {
 
 #[test]
 fn a_prefix_on_its_way_to_the_group_of_the_file_is_no_difference() {
+    let mut tables = "[[group]]\nname = \"g\"\nnodes = [2]\n".to_owned();
     // The pattern is reported at the end of the comparison.
-    let tables = "[[group]]\nname = \"g\"\nnodes = [2]\n\
-                  [[prefix]]\nprefix = \"g:\"\ngroup = \"root\"\n";
+    for prefix in (0..30).map(|n| format!("g{n}:")).chain(["p:*".to_owned()]) {
+        tables += &format!("[[prefix]]\nprefix = \"{prefix}\"\ngroup = \"g\"\n");
+    }
     let options = Options {
         group: vec![1],
-        tables: tables.to_owned(),
+        tables,
         ..Options::direct(2)
     };
     let mut cluster = Cluster::start(&options).unwrap();
     cluster
         .wait_for_output(1, "of the cluster's file are there")
         .unwrap();
-    expect(
-        &cluster,
-        1,
-        "PREFIX CREATE p:* GROUP root LITERAL",
-        &Value::ok(),
-    );
     cluster.stop(2).unwrap();
-    expect(&cluster, 1, "PREFIX CREATE late: GROUP g", &Value::ok());
-    cluster.kill(1).unwrap();
-    let more = "[[prefix]]\nprefix = \"late:\"\ngroup = \"g\"\n\
-                [[prefix]]\nprefix = \"p:*\"\ngroup = \"root\"\n[[prefix]]";
-    cluster.edit_file(1, "[[prefix]]", more).unwrap();
-    cluster.restart(1).unwrap();
-    // The move stalls for longer than a node waits for its directory to be calm.
+    // The remaining moves stall for longer than a node waits for its directory to be calm.
     thread::sleep(Duration::from_secs(5));
     cluster.cont(2).unwrap();
     cluster

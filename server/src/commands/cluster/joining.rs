@@ -69,7 +69,7 @@ pub(crate) fn forget(context: &mut NodeContext<'_>) -> NodeOutcome {
     if context.args.len() > 3 && !is_erased {
         return Err(CommandError::arity("cluster|forget"));
     }
-    if is_erased && context.node.core.lasting_level() < Level::V8 {
+    if is_erased && context.node.core.lacks_level(Level::V8)? {
         return Err(CommandError::composed(format!(
             "ERR ERASED needs level 8; {FINISH_UPGRADE}"
         )));

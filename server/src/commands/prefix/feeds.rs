@@ -19,7 +19,7 @@ pub(super) fn check_level(node: &Node, change: &PolicyChange) -> Outcome {
         .iter()
         .flatten()
         .any(|it| it.max_bytes.is_some());
-    match has_size && node.core.lasting_level() < Level::V8 {
+    match has_size && node.core.lacks_level(Level::V8)? {
         true => Err(CommandError::composed(format!(
             "ERR MAXBYTES needs level 8; {FINISH_UPGRADE}"
         ))),

@@ -315,7 +315,7 @@ fn parse(context: &NodeContext<'_>, words: &[&[u8]]) -> Result<PolicyChange, Com
         order::cluster_node(&node.core)?;
     }
     // This comes before a prefix is created for them.
-    if node.core.lasting_level() < Level::V7 {
+    if node.core.lacks_level(Level::V7)? {
         return Err(RULES_NEED_UPGRADE);
     }
     feeds::check_level(node, &change)?;

@@ -63,7 +63,7 @@ pub(crate) fn check(context: &mut NodeContext<'_>) -> NodeOutcome {
 /// `PREFIX PURGE prefix`.
 pub(crate) fn purge(context: &mut NodeContext<'_>) -> NodeOutcome {
     let (node, head) = (context.node.clone(), head(context)?);
-    if node.core.host().is_some() && node.core.lasting_level() < Level::V7 {
+    if node.core.host().is_some() && node.core.lacks_level(Level::V7)? {
         return Err(CommandError::composed(format!(
             "ERR nodes of an older version cannot purge their files; {FINISH_UPGRADE}"
         )));
