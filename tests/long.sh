@@ -1,10 +1,10 @@
 # shellcheck shell=bash
 # The parts of `tests/run --long`, which reads this file. The first part that fails ends the run.
 
-PARTS=(change upgrade exchange planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure dist)
+PARTS=(change upgrade exchange planner spreading transactions seeds valgrind_keyspace valgrind_scripts parsers scripts pressure tls_records dist)
 
-# The last release.
-RELEASED_COMMIT=226e82a
+# The releases to which an upgrade can be taken back.
+RELEASED_COMMITS=(226e82a ec6dd74)
 
 long_run() {
     local part
@@ -26,15 +26,24 @@ long_change() {
 
 # BAILIWICK_RELEASED_BIN names the released program, if it has been built already.
 long_upgrade() {
-    local program=${BAILIWICK_RELEASED_BIN-} sources=$target/tmp/$RELEASED_COMMIT
-    if [ -z "$program" ]; then
-        mkdir -p "$sources"
-        git archive "$RELEASED_COMMIT" | tar -x -C "$sources"
-        step cargo build --locked --manifest-path "$sources/Cargo.toml" --target-dir "$sources/target"
-        program=$sources/target/debug/bailiwick
-    fi
-    program=$(realpath -e "$program")
+    local commit sources
     build
+    if [ -n "${BAILIWICK_RELEASED_BIN-}" ]; then
+        upgrade_from "$BAILIWICK_RELEASED_BIN"
+        return
+    fi
+    for commit in "${RELEASED_COMMITS[@]}"; do
+        sources=$target/tmp/$commit
+        mkdir -p "$sources"
+        git archive "$commit" | tar -x -C "$sources"
+        step cargo build --locked --manifest-path "$sources/Cargo.toml" --target-dir "$sources/target"
+        upgrade_from "$sources/target/debug/bailiwick"
+    done
+}
+
+upgrade_from() {
+    local program
+    program=$(realpath -e "$1")
     BAILIWICK_RELEASED_BIN=$program step cargo_test --test system -- --ignored cluster::upgrade:: monitoring::status::
 }
 
@@ -55,6 +64,11 @@ long_exchange() {
         step "$peer/redis-server" --version
         PATH=$(realpath "$peer"):$PATH step cargo_test --test system -- --include-ignored rdb::exchange:: rdb::ambiguous::
     done
+}
+
+long_tls_records() {
+    build
+    step cargo_test --test system -- --ignored tls::a_tls_1_2_connection
 }
 
 long_planner() {
