@@ -384,11 +384,23 @@ fn a_lost_parent_takes_silent_homes_with_it_and_living_ones_keep_their_children(
     layout.root = vec![1];
     let mut world = start(&layout.owning("room:", "us"), "PREFIX SET room: EACH :");
     for (rooms, region) in [(0..1500, "eu"), (1500..3000, "us"), (3000..3010, "ap")] {
-        for_rooms(
-            &mut world.connect(region).unwrap(),
-            rooms,
-            "SET room:#:a old",
-        );
+        let client = &mut world.connect(region).unwrap();
+        // On a busy machine, a write can exceed the short timeout of this test.
+        for first in rooms.clone().step_by(100) {
+            let are_written = || {
+                let replies = for_rooms(
+                    client,
+                    first..rooms.end.min(first + 100),
+                    "SET room:#:a old",
+                );
+                let error = replies.iter().find(|it| **it != Value::ok());
+                ensure!(error.is_none(), "{error:?}");
+                Ok(())
+            };
+            world
+                .wait_for("rooms are not written", are_written)
+                .unwrap();
+        }
     }
     for region in ["us", "ap"] {
         world.cluster.kill(world.node_in(region)).unwrap();
