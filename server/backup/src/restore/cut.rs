@@ -62,6 +62,7 @@ pub fn restore(
         let gap = format!("there is no backup of the root group at {}", selection.at);
         return Err(Error::Uncovered(gap));
     }
+    align_databases(&mut states);
     settle_transactions(&mut states)?;
     let owners = owners(&states, selection.prefix);
     if cut.gaps.is_empty() {
@@ -80,6 +81,15 @@ pub fn restore(
         }
     }
     Ok(Image::new(selection, states, partitions, open, cut.gaps))
+}
+
+/// Gives all groups the highest number of databases, since some may have missed an increase.
+fn align_databases(states: &mut States) {
+    let counts = states.values().map(|it| it.keyspace.databases());
+    let highest = counts.max().unwrap_or(0);
+    for state in states.values_mut().filter(|it| it.keyspace.databases() > 0) {
+        state.keyspace.raise_databases(highest);
+    }
 }
 
 impl Cut<'_> {

@@ -13,6 +13,7 @@ use bailiwick_state_machine::state::MovedKey;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::job::OpenJob;
+use crate::databases;
 use crate::handoff::copy::CHUNK_BYTES;
 use crate::handoff::order;
 use crate::open_replicas::OpenReplica;
@@ -35,6 +36,8 @@ pub(super) fn run(job: &mut OpenJob) -> Outcome {
 
 fn copy(job: &mut OpenJob) -> Outcome {
     let replica = job.wait_for_nodes(|report| report.is_settled)?;
+    databases::align(&job.node, job.group.id(), databases::in_force(&job.node))
+        .map_err(|failure| order::explain(&job.node, &failure))?;
     let ledger = pass(job, &replica, Ledger::new())?;
     job.log(job.record.next(OpenStage::Sealed))?;
     let replica = job.wait_for_nodes(|report| report.is_drained)?;

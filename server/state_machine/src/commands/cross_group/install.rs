@@ -92,6 +92,19 @@ pub(super) fn install(ctx: &mut WriteContext<'_>, set: &WriteSet) {
     }
 }
 
+/// The highest database that a write set changes, or has an event for.
+pub(super) fn highest_database(set: &WriteSet) -> Option<usize> {
+    let reader = &mut Reader::new(&set.events);
+    let of_events = std::iter::from_fn(|| take_event(reader)).map(|it| it.database);
+    let whole = set.databases.iter().filter_map(|change| match *change {
+        DatabaseChange::Clear(database) => Some(database),
+        DatabaseChange::Swap(first, second) => Some(first.max(second)),
+        DatabaseChange::ClearAll | DatabaseChange::Stage(_) => None,
+    });
+    let of_keys = set.writes.iter().map(|it| it.database);
+    of_keys.chain(whole).chain(of_events).max()
+}
+
 fn write_key(ctx: &mut WriteContext<'_>, write: &KeyWrite) {
     let (database, key) = (write.database, &*write.key);
     if let Some(entry) = ctx.keyspace.remove_if_expired(database, key, ctx.now_ms) {

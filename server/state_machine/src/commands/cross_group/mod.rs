@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::{Entry, Keyspace};
-use bailiwick_replication::GroupId;
+use bailiwick_replication::{GroupId, Level};
 use bytes::Bytes;
 
 pub(crate) use scope::finds_keys_to_read;
@@ -44,7 +44,7 @@ use crate::transactions::{
     WriteSet,
 };
 use discovery::run_decisive;
-use install::install;
+use install::{highest_database, install};
 use part::{ParsedPart, PartStep, report_only};
 use scratch::{Scratch, read_step};
 
@@ -382,12 +382,26 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     apply_verdict(ctx, args, out)
 }
 
+/// A verdict cannot be refused, so a group that has missed an increase adds the databases that it names.
+fn decode_changes(ctx: &mut WriteContext<'_>, changes: &[u8]) -> Option<WriteSet> {
+    let may_add = ctx.level >= Level::V8;
+    let databases = if may_add {
+        Keyspace::MAX_DATABASES
+    } else {
+        ctx.keyspace.databases()
+    };
+    let set = WriteSet::decode(changes, ctx.keyspace.seed(), databases)?;
+    if may_add && let Some(highest) = highest_database(&set).filter(|it| *it < databases) {
+        ctx.keyspace.raise_databases(highest + 1);
+    }
+    Some(set)
+}
+
 fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let id = id_at(args, 1)?;
     let (verdict, others) = Verdict::decode(args.arg(2)).ok_or(MALFORMED)?;
-    let (seed, databases) = (ctx.keyspace.seed(), ctx.keyspace.databases());
     let lent = match verdict {
-        Verdict::Commit(changes) => WriteSet::decode(changes, seed, databases).ok_or(MALFORMED)?,
+        Verdict::Commit(changes) => decode_changes(ctx, changes).ok_or(MALFORMED)?,
         Verdict::Retry { .. } | Verdict::Abort(_) => WriteSet::default(),
     };
     out.ok();
