@@ -70,6 +70,10 @@ fn only_a_script_that_consumes_may_add_to_a_full_prefix() {
                 &script(&format!("redis.call('EXPIRE','t:0',999) {add} error('x')")),
                 FULL,
             ),
+            (
+                &script(&format!("redis.call('GETEX','t:0','EX',999) {add}")),
+                FULL,
+            ),
             (&script(&format!("{allow}{add}")), FULL),
             (&script(&format!("{add} {pop}")), FULL),
             ("EXISTS t:new", ":0"),

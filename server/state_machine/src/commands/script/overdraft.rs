@@ -79,6 +79,8 @@ fn consumed_keys(command: &Command) -> usize {
     match command.name {
         name if MOVES.contains(&name) => 1,
         "del" | "unlink" | "delex" | "delifeq" => usize::MAX,
+        "getex" | "hgetex" | "hexpire" | "hpexpire" | "hexpireat" | "hpexpireat" | "hpersist"
+        | "pfcount" => 0,
         // The other generic commands only set expiries, or change the database.
         _ if command.may_grow() || command.group == Group::Generic => 0,
         _ => usize::MAX,
