@@ -115,7 +115,8 @@ impl MasterSession<'_> {
 
     /// Leaves the master alone until the next order or start.
     fn await_order(&self, reason: &str) {
-        let error = format!("{reason}. Change that on the master, then repeat REPLICAOF");
+        let error = format!("{reason}. Remove the cause, then repeat REPLICAOF");
+        self.status().is_abandoned = true;
         tracing::error!(error, "following cannot go on");
         loop {
             self.status().error.clone_from(&error);

@@ -75,8 +75,8 @@ pub(super) fn examine(
     match read() {
         Ok(true) => Ok((highest >= databases).then(|| {
             format!(
-                "it has keys in database {highest}, and this node's data directory was begun with \
-                 the setting databases {databases}"
+                "it has keys in database {highest}, but there are only {databases} databases here; \
+                 a restart with a higher value of the setting databases adds more"
             )
         })),
         Ok(false) => fail("cancelled"),

@@ -36,6 +36,8 @@ pub struct MasterStatus {
     pub skipped: u64,
     /// Number of keys that have to be fetched again.
     pub stale: usize,
+    /// True once the master has sent something that cannot be followed.
+    pub is_abandoned: bool,
     /// The current obstacle, or else the first failed command or skipped value; may be empty.
     pub error: String,
 }
@@ -65,6 +67,7 @@ impl MasterStatus {
             failed: 0,
             skipped: 0,
             stale: master.stale.iter().len(),
+            is_abandoned: false,
             error: String::new(),
         };
         status.note_logged(master);

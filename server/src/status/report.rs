@@ -59,7 +59,7 @@ pub(crate) struct NodeReport {
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
-    /// The followed Redis masters with failed commands or skipped values.
+    /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
     /// The rules by the names of their groups; only from members of the root group.
@@ -241,7 +241,7 @@ fn is_pinned(node: &Node) -> bool {
 fn incomplete_masters(node: &Node) -> Vec<String> {
     let masters = node.following.masters().into_iter();
     masters
-        .filter(|it| it.failed + it.skipped > 0)
+        .filter(|it| it.is_abandoned || it.failed + it.skipped > 0)
         .map(|it| it.address.to_string())
         .collect()
 }

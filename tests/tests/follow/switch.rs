@@ -153,6 +153,8 @@ fn data_stays_when_the_master_uses_a_database_that_does_not_exist_here() {
     run(&mut client, "SET own 1");
     redis.lead(&mut client);
     wait_for_info(&mut client, "it has keys in database 2");
+    let status = ["status", "--from", &ours.port().to_string()];
+    crate::backup::expect_tool(&status, 0, "is incomplete");
     assert_eq!(client.call("KEYS *"), "*1|$3|own");
     run(&mut master, "MOVE far 1");
     redis.lead(&mut client);
