@@ -330,3 +330,31 @@ fn a_released_node_needs_level_7_to_join_while_a_prefix_is_spread() {
     assert_eq!(upgraded.lines().call("SET s:k 1"), "+OK");
     assert_eq!(client.call("GET s:k"), "$1|1");
 }
+
+#[test]
+#[ignore = "needs the released build, which `tests/run --long upgrade` makes"]
+fn a_purge_is_not_confirmed_for_a_node_that_was_forgotten_during_the_hold() {
+    let options = Options {
+        program: Some(released()),
+        group: vec![1],
+        ..Options::direct(2)
+    };
+    let mut cluster = Cluster::start(&options).unwrap();
+    for node in [1, 2] {
+        cluster.kill(node).unwrap();
+        cluster.restart_as(node, None).unwrap();
+    }
+    cluster.kill(2).unwrap();
+    let mut client = cluster.lines(1);
+    wait_until("it is forgotten", || {
+        client.call("CLUSTER FORGET 2") == "+OK"
+    })
+    .unwrap();
+    let reply = client.call("PREFIX PURGE any:");
+    let expected = if has_level_7() {
+        "'any:': node 2."
+    } else {
+        "CLUSTER UPGRADE FINISH"
+    };
+    assert!(reply.contains(expected), "{reply}");
+}

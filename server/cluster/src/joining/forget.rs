@@ -79,13 +79,11 @@ impl RosterService {
         });
     }
 
-    /// Returns the forgotten nodes that may still have data; none below level 8, which does not record it.
+    /// Returns the forgotten nodes that may still have data; all of them below level 8.
     #[must_use]
     pub fn unerased(&self) -> Vec<NodeEntry> {
-        let (roster, is_recorded) = (self.roster(), self.core.lasting_level() >= Level::V8);
-        let rows = roster
-            .rows()
-            .filter(|it| is_recorded && it.is_forgotten && !it.is_erased);
+        let roster = self.roster();
+        let rows = roster.rows().filter(|it| it.is_forgotten && !it.is_erased);
         rows.map(|it| it.entry.clone()).collect()
     }
 
