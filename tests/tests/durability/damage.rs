@@ -266,3 +266,20 @@ fn the_rest_of_the_only_copy_of_an_open_prefix_can_be_salvaged() {
     fs::write(salvage, "").unwrap();
     eventually(&mut launch.start().unwrap().lines(), "GET open:2", "intact");
 }
+
+#[test]
+fn the_loss_of_all_files_of_an_only_copy_is_reported() {
+    let launch = founder();
+    let node = launch.start().unwrap();
+    let client = &mut node.lines();
+    eventually(client, "PREFIX CREATE open: OPEN COPIES 1", "+OK");
+    eventually(client, "VERSIONS open:0", "*2|");
+    order(client, "SET open:1 lost");
+    drop(node);
+    let journal = files(&launch.data_path().join("open"))
+        .into_iter()
+        .find(|it| it.to_str().unwrap().contains("journal-"))
+        .unwrap();
+    fs::remove_dir_all(journal.parent().unwrap()).unwrap();
+    refused(&launch, &["all files are missing", "SALVAGE"]);
+}

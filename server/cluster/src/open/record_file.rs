@@ -4,6 +4,7 @@
 //! open/<hash of the prefix>/RECORD = format u8 | record | xxh3 u64
 //! open/<hash of the prefix>/<instance>-<since>/   journals and snapshot, if the node keeps copies
 //! open/DATABASES = format u8 | number u64 | xxh3 u64
+//! open-copies/<hash of the prefix> = format u8 | "<instance>-<since>" | xxh3 u64
 //! ```
 //!
 //! The record of a closed prefix stays, so that an outdated node cannot open it again here.
@@ -17,6 +18,8 @@ use bailiwick_state_machine::authority::OpenRecord;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 const DIRECTORY: &str = "open";
+/// Outside [`DIRECTORY`], so that the loss of that whole directory is noticed.
+const RECEIPTS: &str = "open-copies";
 const FILE_NAME: &str = "RECORD";
 const DATABASES: &str = "DATABASES";
 /// Also covers the names of the other files.
@@ -24,8 +27,29 @@ const FORMAT: u8 = 1;
 
 /// Returns the directory of a prefix.
 pub(super) fn directory_of(data: &Path, prefix: &[u8]) -> PathBuf {
-    data.join(DIRECTORY)
-        .join(format!("{:032x}", xxh3_128(prefix)))
+    data.join(DIRECTORY).join(name_of(prefix))
+}
+
+fn name_of(prefix: &[u8]) -> String {
+    format!("{:032x}", xxh3_128(prefix))
+}
+
+/// Records that the directory `copies` of a prefix has files on disk.
+pub(super) fn write_receipt(data: &Path, prefix: &[u8], copies: &Path) -> io::Result<()> {
+    let (directory, name) = (data.join(RECEIPTS), copies.file_name().unwrap_or_default());
+    create_directory(&directory)?;
+    replace(
+        &directory.join(name_of(prefix)),
+        FORMAT,
+        name.as_encoded_bytes(),
+    )
+}
+
+/// Whether the directory `copies` of a prefix is known to have had files.
+pub(super) fn has_receipt(data: &Path, prefix: &[u8], copies: &Path) -> bool {
+    let name = copies.file_name().unwrap_or_default();
+    let stored = fs::read(data.join(RECEIPTS).join(name_of(prefix)));
+    stored.is_ok_and(|bytes| content_of(&bytes, FORMAT) == Some(name.as_encoded_bytes()))
 }
 
 /// Returns the prefixes that are open according to a data directory.

@@ -217,10 +217,13 @@ impl OpenSupervisor {
         copies: &Path,
     ) -> io::Result<Journal> {
         let prefix = record.prefix.escape_ascii();
+        let data = self.cluster_node.host().data().path();
+        let has_receipt = record_file::has_receipt(data, &record.prefix, copies);
         if OpenSettings::of(record).is_some_and(|settings| settings.copies == 1) {
             // The files are created after the record that adds the node is saved.
             let known = self.known.get(&record.prefix);
-            let has_had_files = known.is_some_and(|known| *known > since.max(record.instance));
+            let has_had_files =
+                has_receipt || known.is_some_and(|known| *known > since.max(record.instance));
             Journal::verify_only_copy(copies, has_had_files && record.stage == OpenStage::Open)?;
         }
         let mut journal = Journal::open(copies, &mut |bytes| {
@@ -230,6 +233,11 @@ impl OpenSupervisor {
             }
             end
         })?;
+        if !has_receipt && let Err(error) = record_file::write_receipt(data, &record.prefix, copies)
+        {
+            // A full disk must not prevent reads. The next start tries again.
+            tracing::warn!(%prefix, %error, "cannot record that this node has copies of an open prefix");
+        }
         // Without an earlier record, the node cannot tell whether it is new or was emptied.
         match self.known.get(&record.prefix) {
             Some(known) if *known < since.max(record.instance) => engine.note_new(),
