@@ -89,7 +89,8 @@ impl LogManifest {
         )
     }
 
-    fn write(&mut self) -> io::Result<()> {
+    /// Overwrites the manifest in place.
+    pub(crate) fn write(&mut self) -> io::Result<()> {
         let bytes = self.encode();
         let file = self.file()?;
         file.write_all_at(&bytes, 0)?;

@@ -140,7 +140,17 @@ pub(crate) struct LogFile {
     syncing: Mutex<()>,
     /// Number of truncations, so that a sync does not vouch for bytes that were cut meanwhile.
     cuts: AtomicU64,
+    /// What [`LogFile::has_kept_content`] has last seen.
+    sample: Mutex<Option<ContentSample>>,
     health: Arc<Health>,
+}
+
+/// The last bytes that a file had at some time. They include the checksum of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ContentSample {
+    end: u64,
+    bytes: [u8; 8],
+    cuts: u64,
 }
 
 impl LogFile {
@@ -158,6 +168,7 @@ impl LogFile {
             wants_zeros: AtomicBool::new(false),
             syncing: Mutex::new(()),
             cuts: AtomicU64::new(0),
+            sample: Mutex::new(None),
             health: health.clone(),
         })
     }
@@ -177,10 +188,32 @@ impl LogFile {
         self.written.load(Ordering::Acquire)
     }
 
-    /// The path of this file, if it now names another one.
+    /// The path of this file, if it now names another one or other content.
     pub(super) fn replaced_path(&self) -> Option<PathBuf> {
         let (open, named) = (self.file.metadata().ok()?, self.path.metadata().ok()?);
-        (open.ino() != named.ino()).then(|| self.path.clone())
+        (open.ino() != named.ino() || !self.has_kept_content()).then(|| self.path.clone())
+    }
+
+    /// Whether the end that the previous call saw is still there. The length does not show that
+    /// another program has cut or overwritten the file, because the next append restores it.
+    fn has_kept_content(&self) -> bool {
+        let mut sample = self.sample.lock();
+        if let Some(earlier) = *sample
+            && self
+                .sample_before(earlier.end)
+                .is_some_and(|now| now.cuts == earlier.cuts && now != earlier)
+        {
+            return false;
+        }
+        *sample = self.sample_before(self.written()).or(*sample);
+        true
+    }
+
+    fn sample_before(&self, end: u64) -> Option<ContentSample> {
+        let (mut bytes, cuts) = ([0; 8], self.cuts.load(Ordering::Acquire));
+        let offset = end.checked_sub(bytes.len() as u64)?;
+        self.file.read_exact_at(&mut bytes, offset).ok()?;
+        Some(ContentSample { end, bytes, cuts })
     }
 
     /// Adds the file to the manifest in memory; false if it was there. Its name must be durable

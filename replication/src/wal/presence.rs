@@ -16,6 +16,7 @@ impl Wal {
     /// one, writes are refused until a later call finds none.
     pub fn check_files(&self) -> Option<PathBuf> {
         let current = self.current.lock().clone();
+        let replaced = current.and_then(|file| file.replaced_path());
         // The lock keeps the listed files from being deleted meanwhile.
         let mut manifest = self.manifest.lock();
         let listed = manifest.files.keys();
@@ -23,12 +24,16 @@ impl Wal {
             .map(|name| (name.path_in(&self.dir), manifest.synced_bytes(*name)))
             .chain([(self.dir.with_file_name(IDENTITY), 1)])
             .find_map(|(path, bytes)| has_less(&path, bytes).then_some(path))
-            .or_else(|| current?.replaced_path());
+            .or(replaced);
+        let lacked_files = self.lacks_files.swap(missing.is_some(), Ordering::Relaxed);
         if missing.is_none() {
             // The next call tries again.
             let _ = manifest.restore();
+        } else if !lacked_files {
+            // With the current lengths, a start refuses an older copy that is put in place of the
+            // file. The write fails if the whole directory is gone.
+            let _ = manifest.write();
         }
-        self.lacks_files.store(missing.is_some(), Ordering::Relaxed);
         missing
     }
 

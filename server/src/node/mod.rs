@@ -18,7 +18,7 @@ mod monitor;
 mod pause;
 pub mod prefix_stats;
 pub mod rates;
-mod readiness;
+pub(crate) mod readiness;
 pub mod redact;
 pub mod stats;
 pub(crate) mod status_reports;

@@ -30,7 +30,8 @@ const LOADING: &str =
 const NO_LEADER: &str =
     "CLUSTERDOWN a group of this node has no leader within reach; see GROUP LIST and the log";
 const STALLED: &str = "MISCONF the disk of the node does not respond; see the log";
-const FILES_GONE: &str = "MISCONF files of the data directory were removed; see the log";
+/// The reason of a node whose next start would not find all files.
+pub(crate) const FILES_GONE: &str = "MISCONF files of the data directory were removed; see the log";
 const BEHIND: &str = "LOADING the node is catching up with its group; see GROUP INFO";
 
 impl Node {

@@ -224,7 +224,17 @@ impl Shard {
             .map(|name| self.plan.tree.join(name));
         let mut paths = view.paths().chain(fixed.iter().map(PathBuf::as_path));
         let missing = paths.find(|path| matches!(path.try_exists(), Ok(false)));
-        missing.map(Path::to_owned)
+        missing
+            .map(Path::to_owned)
+            .or_else(|| self.missing_manifest())
+    }
+
+    fn missing_manifest(&self) -> Option<PathBuf> {
+        let current = || files::current_manifest(&self.plan.tree).ok().map(|it| it.0);
+        let number = current()?;
+        let path = self.plan.tree.join(format!("v{number}"));
+        // The engine deletes a manifest after it has switched to a newer one.
+        (matches!(path.try_exists(), Ok(false)) && current() == Some(number)).then_some(path)
     }
 
     /// Empties the files with the most waste, as far as `room` allows. The buffer must be empty.

@@ -16,7 +16,7 @@ fn alone_and_in_a_cluster() -> [Launch; 2] {
     [Launch::bailiwick().unwrap(), founder()]
 }
 
-fn await_status(node: &Server, text: &str) {
+fn await_status(node: &Server, text: &str) -> String {
     let mut status = Command::new(bailiwick_program().unwrap());
     status.args(["status", "--from", &format!("127.0.0.1:{}", node.port())]);
     let mut output = String::new();
@@ -25,6 +25,7 @@ fn await_status(node: &Server, text: &str) {
         output.contains(text)
     });
     assert!(waited.is_ok(), "no {text} in: {output}");
+    output
 }
 
 #[test]
@@ -63,11 +64,57 @@ fn a_node_refuses_writes_while_its_files_are_gone() {
             await_status(&node, "files of the data directory were removed");
             let reply = client.call("SET key new");
             assert!(reply.starts_with("-MISCONF"), "{reply}");
+            let status = await_status(&node, "files of the data directory were removed");
+            assert!(!status.contains("disk of node"), "{status}");
             assert_eq!(client.call("GET key"), "$3|old");
             fs::rename(&away, &path).unwrap();
             eventually(client, "SET other 1", "+OK");
             await_status(&node, "healthy");
         }
+    }
+}
+
+/// Waits until the node has checked all its files. Each check writes a missing manifest again.
+fn await_file_check(launch: &Launch) {
+    let manifest = launch.data_path().join("LOGFILES");
+    for _ in 0..2 {
+        fs::remove_file(&manifest).unwrap();
+        wait_until("a check of the files", || manifest.exists()).unwrap();
+    }
+}
+
+#[test]
+fn a_log_that_is_overwritten_with_an_older_copy_is_noticed() {
+    let launch = Launch::bailiwick().unwrap();
+    let node = launch.start().unwrap();
+    order(&mut node.lines(), "SET key old");
+    let log = files(&launch.data_path().join("log"))
+        .into_iter()
+        .find(|file| file.extension().is_some_and(|it| it == "raftlog"))
+        .unwrap();
+    let copy = fs::read(&log).unwrap();
+    order(&mut node.lines(), "SET key new");
+    await_file_check(&launch);
+    fs::write(&log, copy).unwrap();
+    await_status(&node, "files of the data directory were removed");
+    let reply = node.lines().call("SET key newer");
+    assert!(reply.starts_with("-MISCONF"), "{reply}");
+    drop(node);
+    refused(&launch, &[log.to_str().unwrap()]);
+}
+
+#[test]
+fn a_node_without_the_files_of_its_membership_is_not_ready() {
+    let launch = founder();
+    let node = launch.start().unwrap();
+    await_file_check(&launch);
+    for name in ["NODEKEY", "JOINED"] {
+        let path = launch.data_path().join(name);
+        let away = path.with_extension("away");
+        fs::rename(&path, &away).unwrap();
+        await_status(&node, "files of the data directory were removed");
+        fs::rename(&away, &path).unwrap();
+        await_status(&node, "healthy");
     }
 }
 

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::report::{MemberReport, NodeReport};
 use super::snapshot::{ClusterStatus, GroupStatus, NodeStatus, OpenPrefixStatus, PrefixStatus};
 use super::text::{list, size};
+use crate::node::readiness::FILES_GONE;
 
 /// Maximum number of problems that are spelled out.
 const PROBLEMS_MAX: usize = 100;
@@ -281,10 +282,12 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     // A group without a leader makes all of its members unready, and has been named.
     let is_explained = !texts.is_empty() || own.clone().any(|group| group.leader.is_none());
     let reason = node.report.as_ref().and_then(|it| it.not_ready.as_ref());
-    if let Some(reason) = reason.filter(|_| !is_explained) {
+    // Such a node refuses writes like one with a full disk, so its groups report it as full.
+    let lacks_files = reason.is_some_and(|it| it == FILES_GONE);
+    if let Some(reason) = reason.filter(|_| lacks_files || !is_explained) {
         texts.push(format!("Node {id} is not ready: {reason}."));
     }
-    if own.clone().any(|group| is_full(status, group, id)) {
+    if !lacks_files && own.clone().any(|group| is_full(status, group, id)) {
         texts.push(format!("The disk of node {id} is full."));
     }
     let warn = |text| Severity::Warning.says(text);

@@ -3,6 +3,8 @@
 //! A checkpoint is written again. Without a file of the log or of the disk tier the node is not
 //! ready, but keeps running: its memory and its open files may have the only copy of the data.
 
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -16,16 +18,21 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const TIME_SHARE: u32 = 200;
 /// The pause never exceeds this, even after a check that was held up.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
+/// Files that only some nodes of a cluster have, but that those cannot start without.
+const MEMBERSHIP_FILES: [&str; 3] = ["NODEKEY", "ROSTER", "JOINED"];
 
-/// The schedule of the checks.
+/// The state of the checks.
 pub(super) struct FileWatch {
     due: Instant,
+    /// Those of [`MEMBERSHIP_FILES`] that have been there.
+    seen: BTreeSet<&'static str>,
 }
 
 impl FileWatch {
     pub(super) fn new() -> Self {
         Self {
             due: Instant::now() + INTERVAL,
+            seen: BTreeSet::new(),
         }
     }
 
@@ -38,14 +45,15 @@ impl FileWatch {
         let groups = space.groups();
         let of_values = || groups.iter().find_map(|group| group.missing_value_file());
         let missing = first.wal().check_files().or_else(of_values);
+        let missing = missing.or_else(|| self.missing_membership_file(first.data().path()));
         let lacked_files = space.lacks_files.swap(missing.is_some(), Ordering::Relaxed);
         match missing {
             Some(_) if lacked_files => {}
             Some(file) => tracing::error!(
                 file = %file.display(),
                 "a file of the data directory was removed or replaced while the node runs. Unless \
-                 other members have its data, put the file back or run bailiwick export before you \
-                 stop this node"
+                 other members have its data, move the original file back (not a copy) or run bailiwick \
+                 export before you stop this node"
             ),
             None if lacked_files => tracing::info!("the files of the data directory are back"),
             None => groups
@@ -56,6 +64,20 @@ impl FileWatch {
             groups.iter().for_each(|group| group.ask_for_turn());
         }
         self.due = Instant::now() + (began.elapsed() * TIME_SHARE).clamp(INTERVAL, MAX_INTERVAL);
+    }
+
+    fn missing_membership_file(&mut self, data: &Path) -> Option<PathBuf> {
+        for name in MEMBERSHIP_FILES {
+            let path = data.join(name);
+            match path.try_exists() {
+                Ok(true) => {
+                    self.seen.insert(name);
+                }
+                Ok(false) if self.seen.contains(name) => return Some(path),
+                _ => {}
+            }
+        }
+        None
     }
 }
 
