@@ -59,6 +59,9 @@ pub(crate) struct NodeReport {
     /// Sentences on rules `WITHIN` that are broken, or hold up a move.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) breaches: Vec<String>,
+    /// Why the node cannot load an open prefix or apply its settings.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) open_obstacle: Option<String>,
     /// The followed Redis masters with failed commands, skipped values or a refused snapshot.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) incomplete_masters: Vec<String>,
@@ -219,6 +222,7 @@ pub(super) fn of(node: &Node) -> NodeReport {
         limits: limits.iter().map(|it| (prefix_id(&it.0), it.2)).collect(),
         full_prefixes: super::policies::full_prefixes(node),
         breaches: breaches::of(node),
+        open_obstacle: node.core.open_prefixes.obstacle.lock().clone(),
         incomplete_masters: incomplete_masters(node),
         rules: placement.as_ref().map(|it| rules(node, it)),
         spread_rules: placement.as_ref().map(|it| spread::rules(node, it)),

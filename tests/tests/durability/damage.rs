@@ -282,4 +282,7 @@ fn the_loss_of_all_files_of_an_only_copy_is_reported() {
         .unwrap();
     fs::remove_dir_all(journal.parent().unwrap()).unwrap();
     refused(&launch, &["all files are missing", "SALVAGE"]);
+    // Without its record, the node learns of the prefix only while it runs.
+    fs::remove_dir_all(launch.data_path().join("open")).unwrap();
+    super::volumes::await_status(&launch.start().unwrap(), "all files are missing");
 }

@@ -16,7 +16,7 @@ fn alone_and_in_a_cluster() -> [Launch; 2] {
     [Launch::bailiwick().unwrap(), founder()]
 }
 
-fn await_status(node: &Server, text: &str) -> String {
+pub(super) fn await_status(node: &Server, text: &str) -> String {
     let mut status = Command::new(bailiwick_program().unwrap());
     status.args(["status", "--from", &format!("127.0.0.1:{}", node.port())]);
     let mut output = String::new();

@@ -92,7 +92,9 @@ impl OpenSupervisor {
     fn run(mut self) {
         let mut duties = OpenDuties::default();
         while !self.node.attention.has(Condition::Ended) {
-            if let Err(error) = self.adopt_directory() {
+            let failure = self.adopt_directory().err();
+            *self.service.obstacle.lock() = failure.as_ref().map(ToString::to_string);
+            if let Some(error) = failure {
                 tracing::error!(%error, "this node cannot follow a change; trying again");
                 thread::sleep(RETRY);
             }

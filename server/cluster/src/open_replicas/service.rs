@@ -25,6 +25,8 @@ const EARLY_MAX_NS: u64 = 2_000_000_000;
 #[derive(Default)]
 pub struct OpenService {
     table: Mutex<OpenTable>,
+    /// Why this node cannot load an open prefix or apply its settings, while that lasts.
+    pub obstacle: Mutex<Option<String>>,
 }
 
 #[derive(Default)]

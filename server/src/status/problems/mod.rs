@@ -77,6 +77,7 @@ pub(crate) fn judge(status: &mut ClusterStatus, gaps: Vec<Problem>) {
         if let Some(report) = &node.report {
             found.extend(of_memory(node.id, report));
             found.extend(of_migration(node.id, report));
+            found.extend(of_open_obstacle(node.id, report));
             found.extend(of_disk(node.id, report));
             found.extend(
                 report
@@ -299,6 +300,11 @@ fn of_migration(id: u64, report: &NodeReport) -> Option<Problem> {
     Some(Severity::Notice.says(format!(
         "The copy of {master} is incomplete, so the switch will be refused; see INFO replication on node {id}."
     )))
+}
+
+fn of_open_obstacle(id: u64, report: &NodeReport) -> Option<Problem> {
+    let obstacle = report.open_obstacle.as_ref()?;
+    Some(Severity::Warning.says(format!("Node {id} cannot use {obstacle}.")))
 }
 
 fn of_memory(id: u64, report: &NodeReport) -> Option<Problem> {
