@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bailiwick_replication::log_tap::entries_in;
 
 use crate::error::Error;
-use crate::layout::{Head, Manifest, SegmentName, SnapshotName, StreamId, numbers};
+use crate::layout::{Head, Manifest, Reference, SegmentName, SnapshotName, StreamId, numbers};
 use crate::moment::Moment;
 use crate::repository::Repository;
 
@@ -60,7 +60,7 @@ impl Generation {
                 }
             }
         }
-        if this.head.has_snapshot && this.snapshots.is_empty() {
+        if this.head.has_snapshot && this.snapshots.iter().all(|it| it.is_reference) {
             this.damage = Some(repository.damage(&snapshots, "is missing"));
         }
         Ok(this)
@@ -84,6 +84,15 @@ impl Generation {
             .iter()
             .filter_map(|it| SegmentName::parse(it))
             .collect())
+    }
+
+    /// The folder of the earlier generation that a reference names.
+    pub(crate) fn referenced_folder(&self, name: SnapshotName) -> Result<String, Error> {
+        let Reference { generation } = self.repository.get_json(&self.name(name))?;
+        match generation < self.folder {
+            true => Ok(generation),
+            false => Err(self.repository.damage(&self.name(name), "is malformed")),
+        }
     }
 
     pub(crate) fn read_snapshot(

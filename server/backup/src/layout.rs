@@ -9,6 +9,7 @@
 //!     log/<last>-<first>-<moment>        entries, as an `EntryRun` has them
 //!     parts/<index>-<random>-N           the content of a snapshot
 //!     snapshots/<index>-<moment>-<random>    written after its parts
+//!     snapshots/<index>-<moment>-0-reference the earlier generation that has the log up to that entry
 //! ```
 //!
 //! The other objects are JSON. The first number of a name has 20 digits, so names sort by it.
@@ -147,22 +148,36 @@ pub(crate) struct Manifest {
     pub(crate) bytes: u64,
 }
 
+/// Stands for a snapshot until a new generation has one of its own.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Reference {
+    /// The folder of an earlier generation, which has the same entries up to the reference's index.
+    pub(crate) generation: String,
+}
+
+/// Ends the name of a [`Reference`]. Version 0.2.0 ignores such a name.
+pub(crate) const REFERENCE_SUFFIX: &str = "-reference";
+
 /// The name of a snapshot. No entry in it is later than its moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotName {
     pub(crate) index: u64,
     pub(crate) moment: Moment,
     pub(crate) random: u64,
+    /// True if the object is a [`Reference`] instead of a [`Manifest`].
+    pub(crate) is_reference: bool,
 }
 
 impl SnapshotName {
     pub(crate) fn parse(name: &str) -> Option<Self> {
-        let [index, moment, random] = numbers(name)?;
+        let of_reference = name.strip_suffix(REFERENCE_SUFFIX);
+        let [index, moment, random] = numbers(of_reference.unwrap_or(name))?;
         let moment = Moment(moment.try_into().ok()?);
         Some(Self {
             index,
             moment,
             random,
+            is_reference: of_reference.is_some(),
         })
     }
 
@@ -174,9 +189,14 @@ impl SnapshotName {
 
 impl fmt::Display for SnapshotName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let suffix = if self.is_reference {
+            REFERENCE_SUFFIX
+        } else {
+            ""
+        };
         write!(
             f,
-            "snapshots/{:020}-{}-{}",
+            "snapshots/{:020}-{}-{}{suffix}",
             self.index, self.moment.0, self.random
         )
     }

@@ -3,10 +3,14 @@
 //! *Invariant: every moment from the limit on that could be restored before still can, and so can
 //! the last moment that the live groups have in common.* A backup that has stopped does not age away.
 
+use std::collections::BTreeMap;
+
 use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::generation::Generation;
-use crate::layout::{FORKS, Head, OWNER, StreamId, USERS, UsersName, numbers};
+use crate::layout::{
+    FORKS, Head, OWNER, REFERENCE_SUFFIX, SnapshotName, StreamId, USERS, UsersName, numbers,
+};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::GenerationWriter;
@@ -27,13 +31,29 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
         .iter()
         .filter_map(|id| Some(*spans.get(id)?.last()?.end()));
     let limit = ends.fold(limit, Moment::min);
-    for generation in catalog.streams.values().flatten() {
+    // The lowest entry of each generation that a later one refers to.
+    let mut referenced = BTreeMap::new();
+    for generation in catalog.streams.values().flatten().rev() {
         let name = generation.folder.rsplit('/').next().and_then(numbers);
         let began = name.map_or(Moment::END, |[ms, _]| Moment(ms as i64));
-        if generation.head.sealed.max(began) < limit {
+        let needed: Option<u64> = referenced.get(&generation.folder).copied();
+        if needed.is_none() && generation.head.sealed.max(began) < limit {
             remove(generation)?;
-        } else {
-            trim(generation, limit)?;
+            continue;
+        }
+        let suffices = |it: &&SnapshotName| {
+            !it.is_reference && it.moment <= limit && needed.is_none_or(|index| it.index <= index)
+        };
+        if let Some(base) = generation.snapshots.iter().rfind(suffices) {
+            trim(generation, base.index)?;
+        } else if let Some(name) = generation.snapshots.iter().find(|it| it.is_reference) {
+            match generation.referenced_folder(*name) {
+                Err(error) if error.is_damage() => {}
+                folder => {
+                    let lowest = referenced.entry(folder?).or_insert(name.index);
+                    *lowest = name.index.min(*lowest);
+                }
+            }
         }
     }
     if catalog.forks.iter().any(|it| it.until < limit) {
@@ -73,18 +93,17 @@ fn remove(generation: &Generation) -> Result<(), Error> {
         .delete_if(&writer.folder, |name| name.starts_with("head"))
 }
 
-fn trim(generation: &Generation, limit: Moment) -> Result<(), Error> {
-    let base = generation.snapshots.iter().rfind(|it| it.moment <= limit);
-    let Some(base) = base.filter(|it| it.index > 0) else {
+/// Removes what precedes the snapshot with this index.
+fn trim(generation: &Generation, index: u64) -> Result<(), Error> {
+    if index == 0 {
         return Ok(());
-    };
-    for (folder, first_kept) in [
-        ("snapshots", base.index),
-        ("parts", base.index),
-        ("log", base.index + 1),
-    ] {
+    }
+    for (folder, first_kept) in [("snapshots", index), ("parts", index), ("log", index + 1)] {
         let first_kept = format!("{first_kept:020}");
-        (generation.repository).delete_if(&generation.name(folder), |name| *name < *first_kept)?;
+        let is_old = |name: &str| *name < *first_kept || name.ends_with(REFERENCE_SUFFIX);
+        generation
+            .repository
+            .delete_if(&generation.name(folder), is_old)?;
     }
     Ok(())
 }

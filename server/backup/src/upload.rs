@@ -7,6 +7,7 @@
 //!
 //! *Invariant: a generation has the entries of one history, and none is missing before its head.*
 
+mod branch;
 mod ownership;
 
 use std::sync::Arc;
@@ -14,8 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use bailiwick_replication::log_tap::{EntryRun, entries_in};
-use bailiwick_state_machine::state::decode_head;
+use bailiwick_replication::log_tap::EntryRun;
 
 use crate::error::Error;
 use crate::fork::Fork;
@@ -24,6 +24,7 @@ use crate::layout::{Head, Manifest, StreamId, UploaderId, Users};
 use crate::moment::Moment;
 use crate::repository::Repository;
 use crate::writer::{GenerationWriter, SnapshotSource, claim};
+use branch::{Branch, time_of_last};
 use ownership::Ownership;
 
 /// A restore replays at most this much log, or twice the size of the snapshot before it.
@@ -89,6 +90,8 @@ struct Current {
     reviewed: Moment,
     /// Moment and size of the newest snapshot.
     snapshot: Option<(Moment, u64)>,
+    /// True if earlier moments can be restored with the help of an earlier generation.
+    is_branch: bool,
     log_bytes: u64,
     /// The moment of the last object of users, and its content if this upload has written it.
     users: (Moment, Option<Users>),
@@ -194,12 +197,12 @@ impl Upload {
             current.users = (head.sealed, Some(users.clone()));
         }
         head.users = current.users.0;
-        let had_snapshot = current.snapshot.is_some();
+        let had_base = current.snapshot.is_some() || current.is_branch;
         current.tend_snapshot(source, head.sealed, keep, &self.permit);
         head.has_snapshot = current.snapshot.is_some();
         current.writer.put_head(&head)?;
         self.ownership.written = Some(head.sealed);
-        if had_snapshot || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
+        if had_base || current.snapshot.is_some_and(|it| it.0 <= head.sealed) {
             self.safe = Some(head.sealed);
         }
         current
@@ -304,14 +307,29 @@ impl Upload {
             .map(Moment)
             .filter(|_| self.fork().is_none());
         let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG && source.read(1).is_some());
+        let branch = match born.is_some() || self.ownership.is_contested() {
+            true => None,
+            false => Branch::find(&self.repository, self.stream, source, head.sealed)?,
+        };
         let writer = GenerationWriter::begin(&self.repository, self.stream, head)?;
         let mut current = Current::new(writer, head.index + 1, head.sealed);
-        if let Some(born) = born {
-            current.writer.put_head(&Head {
-                index: 0,
-                sealed: Moment(0),
-                ..head.clone()
-            })?;
+        // It covers no moment until the entries before the present head are written.
+        let empty_head = Head {
+            index: 0,
+            sealed: Moment(0),
+            ..head.clone()
+        };
+        if let Some(Branch {
+            generation,
+            index,
+            from,
+        }) = branch
+        {
+            current.writer.put_head(&empty_head)?;
+            current.writer.put_reference(generation, index, from)?;
+            (current.next, current.is_branch) = (index + 1, true);
+        } else if let Some(born) = born {
+            current.writer.put_head(&empty_head)?;
             // Before its first entry, any other group is empty.
             let from = if self.stream == StreamId::ROOT {
                 born
@@ -339,13 +357,7 @@ fn resume(
         return Ok(None);
     };
     let (index, time_ms) = match generation.segments_after(head.index)?.last() {
-        Some(segment) => {
-            let content = repository.get(&generation.name(segment))?;
-            let last = entries_in(&content)
-                .last()
-                .and_then(|it| decode_head(it.1).ok());
-            (segment.last, last.map(|it| it.time_ms))
-        }
+        Some(segment) => (segment.last, time_of_last(generation, segment)?),
         None => (head.index, Some(head.time_ms)),
     };
     // Another node may have written that after the last seal.
@@ -354,10 +366,13 @@ fn resume(
     if !is_same || source.read(index + 1).is_none() {
         return Ok(None);
     }
-    let manifest: Manifest = repository.get_json(&generation.name(snapshot))?;
     let (repository, folder) = (repository.clone(), generation.folder.clone());
     let mut current = Current::new(GenerationWriter { repository, folder }, index + 1, now);
-    current.snapshot = Some((snapshot.moment, manifest.bytes));
+    current.is_branch = snapshot.is_reference;
+    if !snapshot.is_reference {
+        let manifest: Manifest = generation.repository.get_json(&generation.name(snapshot))?;
+        current.snapshot = Some((snapshot.moment, manifest.bytes));
+    }
     current.users.0 = head.users;
     // Each entry has a byte at least.
     current.log_bytes = index - snapshot.index;
@@ -371,6 +386,7 @@ impl Current {
             next,
             reviewed: now,
             snapshot: None,
+            is_branch: false,
             log_bytes: 0,
             users: (Moment(0), None),
             running: None,

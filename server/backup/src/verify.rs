@@ -13,7 +13,7 @@ use crate::generation::Generation;
 use crate::layout::{OWNER, StreamId};
 use crate::moment::Moment;
 use crate::restore::Watcher;
-use crate::restore::replay::{GroupReplay, Replay};
+use crate::restore::replay::{GroupReplay, Replay, load_snapshot};
 
 /// What a verification has found.
 #[derive(Default)]
@@ -78,7 +78,7 @@ impl Findings {
             .filter(|it| it.index <= head.index)
             .peekable();
         while let Some(&name) = snapshots.next() {
-            if let Some(loaded) = self.note(R::load(generation, name, watcher))? {
+            if let Some(loaded) = self.note(load_snapshot::<R>(generation, name, watcher))? {
                 self.snapshots += 1;
                 if let Some(expected) = run.as_ref().and_then(|it| it.0.digest()) {
                     self.compared += 1;

@@ -3,7 +3,9 @@
 use bailiwick_replication::log_tap::{EntryRun, entries_in};
 
 use crate::error::Error;
-use crate::layout::{Head, Manifest, OWNER, SegmentName, SnapshotName, StreamId, Users, UsersName};
+use crate::layout::{
+    Head, Manifest, OWNER, Reference, SegmentName, SnapshotName, StreamId, Users, UsersName,
+};
 use crate::moment::Moment;
 use crate::object::random;
 use crate::repository::Repository;
@@ -92,6 +94,7 @@ impl GenerationWriter {
                 index,
                 moment,
                 random,
+                is_reference: false,
             },
             Vec::new(),
         );
@@ -126,8 +129,28 @@ impl GenerationWriter {
                 index,
                 moment,
                 random,
+                is_reference: false,
             },
             &Manifest::default(),
+        )
+    }
+
+    /// Records that an earlier generation has the log up to `index`. This one counts from `moment`.
+    pub(crate) fn put_reference(
+        &self,
+        generation: String,
+        index: u64,
+        moment: Moment,
+    ) -> Result<(), Error> {
+        let name = SnapshotName {
+            index,
+            moment,
+            random: 0,
+            is_reference: true,
+        };
+        self.repository.put_json(
+            &format!("{}/{name}", self.folder),
+            &Reference { generation },
         )
     }
 

@@ -147,6 +147,34 @@ impl History for Catalog {
     }
 }
 
+/// Loads a snapshot. For a reference, that replays the earlier generations up to its entry.
+pub(crate) fn load_snapshot<R: Replay>(
+    generation: &Generation,
+    name: SnapshotName,
+    watcher: &mut dyn Watcher,
+) -> Result<R, Error> {
+    if !name.is_reference {
+        return R::load(generation, name, watcher);
+    }
+    let repository = &generation.repository;
+    let mut earlier = Generation::read(repository, generation.referenced_folder(name)?)?;
+    // Its log has to reach the entry, and is replayed like the rest of this generation.
+    earlier.head.index = name.index;
+    earlier.head.skipped.extend(&generation.head.skipped);
+    let base = earlier.snapshots.iter().rfind(|it| it.index <= name.index);
+    let base = *base.ok_or_else(|| repository.damage(&earlier.name("snapshots"), "is missing"))?;
+    let mut result: R = load_snapshot(&earlier, base, watcher)?;
+    earlier.read_log(
+        base.index + 1..=name.index,
+        Moment::END,
+        &mut |index, _, entry| {
+            watcher.read(entry.len(), result.apply(index, entry)?, None);
+            Ok(())
+        },
+    )?;
+    Ok(result)
+}
+
 /// Tries the newest generation and snapshot first, and others if these are damaged.
 fn replay<R: Replay>(
     catalog: &Catalog,
@@ -167,7 +195,7 @@ fn replay<R: Replay>(
             .rev()
             .filter(|it| it.moment <= at)
         {
-            let loaded = R::load(generation, name, watcher);
+            let loaded = load_snapshot::<R>(generation, name, watcher);
             let has_loaded = loaded.is_ok();
             let replayed = loaded.and_then(|mut result| {
                 generation.read_log(name.index + 1..=u64::MAX, at, &mut |index, _, entry| {

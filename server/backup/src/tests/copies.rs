@@ -106,3 +106,64 @@ fn a_moved_directory_is_no_fork_unless_the_original_comes_back() {
         copy.assert_restored(&world, copy.upload.safe().unwrap());
     }
 }
+
+/// Each reboot gives the directory another id. The power cut takes `lost` entries.
+fn rebooted_three_times(world: &World, lost: usize) -> ModelNode {
+    let mut node = ModelNode::copy_of(&world.log, world, 1);
+    node.log.trimmed = 1;
+    for second in 1..60 {
+        if second % 15 == 0 {
+            node = ModelNode::copy_of(&node.log, world, second as u64);
+            node.log.trimmed = 1;
+            node.log.entries.truncate(node.log.entries.len() - lost);
+            node.log
+                .past
+                .push((node.log.now_ms + 1, node.log.state().digest_of_keys()));
+        }
+        node.round(second * 1000, true).unwrap();
+    }
+    node
+}
+
+#[test]
+fn reboots_leave_no_gap_and_pruning_keeps_what_a_reference_needs() {
+    for lost in [0, 2] {
+        let world = World::new();
+        let node = rebooted_three_times(&world, lost);
+        for limit in (2000..59_000).step_by(4000) {
+            retention::prune(&world.catalog().unwrap(), &[StreamId::ROOT], Moment(limit)).unwrap();
+            let found = verify::verify(&world.catalog().unwrap(), &mut ()).unwrap();
+            assert_eq!(found.damage, []);
+            assert_eq!(found.spans[&StreamId::ROOT].len(), 1, "{:?}", found.spans);
+            for at in (limit..59_000).step_by(1000) {
+                node.assert_restored(&world, Moment(at));
+            }
+        }
+        assert_eq!(
+            world.catalog().unwrap().generations(StreamId::ROOT).len(),
+            1
+        );
+    }
+}
+
+#[test]
+fn a_reference_to_objects_that_are_gone_restores_nothing() {
+    for folder in ["head", "snapshots", "log", ""] {
+        let world = World::new();
+        let node = rebooted_three_times(&world, 0);
+        let gone = world.catalog().unwrap().generations(StreamId::ROOT)[0].name(folder);
+        world
+            .store
+            .objects
+            .0
+            .lock()
+            .retain(|name, _| !name.starts_with(&gone));
+        let (catalog, at) = (world.catalog().unwrap(), Moment(17_000));
+        match digest_at(&catalog, at) {
+            Ok(digest) => assert_eq!((folder, digest), ("head", node.log.digest_at(at))),
+            Err(error) => assert!(error.is_damage(), "{error}"),
+        }
+        assert_ne!(verify::verify(&catalog, &mut ()).unwrap().damage, []);
+        node.assert_restored(&world, Moment(25_000));
+    }
+}

@@ -31,7 +31,7 @@ const CLOCK_ERROR: Duration = Duration::from_secs(60);
 /// Interval at which an owner checks that it still is one.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// Number of the newest generations whose heads are read.
-const RECENT_GENERATIONS: usize = 8;
+pub(super) const RECENT_GENERATIONS: usize = 8;
 /// A process that has ended may still have had one request in flight.
 const ADVANCES_OF_A_RIVAL: u32 = 2;
 
@@ -123,9 +123,14 @@ impl Ownership {
         Some(name_of(&watched.head))
     }
 
+    /// Whether the previous owner was seen running beside this node.
+    pub(super) fn is_contested(&self) -> bool {
+        self.watched.as_ref().is_some_and(WatchedOwner::is_rival)
+    }
+
     /// Whether nobody with other data can add to the generation that has this head.
     pub(super) fn may_continue(&self, head: &Head) -> bool {
-        let is_contested = self.watched.as_ref().is_some_and(WatchedOwner::is_rival);
+        let is_contested = self.is_contested();
         match &head.mark {
             Some(mark) => {
                 self.uploaders.knows(Some(&mark.uploader)) || mark.is_final && !is_contested
