@@ -8,7 +8,7 @@ use super::dialect::Dialect;
 use super::stale_keys::StaleKeys;
 use super::{FollowError, RESHARDING, Result, UNIT_MAX_BYTES};
 use crate::config::{Renamed, Renames};
-use crate::import_export::{ROUNDED, is_rounded, shown_key};
+use crate::import_export::{LOSES_PRODUCERS, loss_of, shown_key};
 
 /// Maximum memory for the names of stale keys.
 const STALE_MAX_BYTES: usize = 64 << 20;
@@ -55,6 +55,7 @@ pub(super) struct StreamDecoder {
     /// Offset and database behind the last command, which may be inside a transaction.
     read_offset: u64,
     selected: usize,
+    has_lost_producers: bool,
 }
 
 impl Shard {
@@ -152,8 +153,9 @@ impl StreamDecoder {
         let into = self.transaction.as_mut().unwrap_or(&mut self.ready);
         match (name, args.len()) {
             (b"ping", _) => {}
-            // Streams keep no records of idempotent producers here, and the entries come by XADD.
-            (b"xcfgset" | b"xidmprecord", _) => {}
+            // It only configures the records of idempotent producers, whose loss is reported.
+            (b"xcfgset", _) => {}
+            (b"xidmprecord", 2..) => self.note_lost_producers(args.arg(1)),
             (b"replconf", _) => self.ready.wants_ack = true,
             (b"select", 2) => {
                 let number = String::from_utf8_lossy(args.arg(1)).parse::<u32>();
@@ -183,15 +185,21 @@ impl StreamDecoder {
                 if name == b"restore-asking" && !slots.is_empty() {
                     self.ready.failures.push(RESHARDING.to_owned());
                 }
-                if matches!(args.get(3), Some([kind, value @ ..]) if is_rounded(*kind, value)) {
+                if let Some([kind, value @ ..]) = args.get(3)
+                    && let Some(loss) = loss_of(*kind, value)
+                {
                     let key = shown_key(args.arg(1));
                     self.ready
                         .failures
-                        .push(format!("a RESTORE after which {key} {ROUNDED}"));
+                        .push(format!("a RESTORE after which {key} {loss}"));
                 }
             }
             (b"xadd" | b"xtrim", _) => {
-                put_command(&mut into.batch, database, without_spent_options(args))
+                let (words, names_producer) = without_spent_options(args);
+                put_command(&mut into.batch, database, words);
+                if names_producer {
+                    self.note_lost_producers(args.arg(1));
+                }
             }
             _ if name.starts_with(b"json.") => {
                 self.stale
@@ -200,6 +208,14 @@ impl StreamDecoder {
             _ => self.stale.put_other(&mut into.batch, database, name, args),
         }
         Ok(())
+    }
+
+    /// Reports this only once, because such a producer marks each of its entries.
+    fn note_lost_producers(&mut self, key: &[u8]) {
+        if !std::mem::replace(&mut self.has_lost_producers, true) {
+            let failure = format!("a write after which {} {LOSES_PRODUCERS}", shown_key(key));
+            self.ready.failures.push(failure);
+        }
     }
 
     fn malformed(&self) -> FollowError {
@@ -221,11 +237,16 @@ fn lower_case<'a>(name: &[u8], room: &'a mut [u8]) -> &'a [u8] {
 }
 
 /// Removes options of XADD and XTRIM that have had their effect on the master. It makes an
-/// approximate trim exact but keeps its LIMIT, which no client may do.
-fn without_spent_options(args: Args<'_>) -> Vec<&[u8]> {
+/// approximate trim exact but keeps its LIMIT, which no client may do. Also returns whether an option
+/// has named an idempotent producer.
+fn without_spent_options(args: Args<'_>) -> (Vec<&[u8]>, bool) {
+    let mut names_producer = false;
     let (mut words, mut at) = (args.iter().collect::<Vec<_>>(), 2);
     while at + 1 < words.len() {
-        match lower_case(words[at], &mut [0; NAME_MAX_BYTES]) {
+        let mut option = [0; NAME_MAX_BYTES];
+        let option = lower_case(words[at], &mut option);
+        names_producer |= option.starts_with(b"idmp");
+        match option {
             b"maxlen" | b"minid" => at += 2 + usize::from(matches!(words[at + 1], b"=" | b"~")),
             b"nomkstream" | b"keepref" | b"delref" | b"acked" => at += 1,
             b"limit" | b"idmpauto" => drop(words.drain(at..at + 2)),
@@ -233,7 +254,7 @@ fn without_spent_options(args: Args<'_>) -> Vec<&[u8]> {
             _ => break,
         }
     }
-    words
+    (words, names_producer)
 }
 
 #[cfg(test)]
@@ -244,6 +265,21 @@ mod tests {
 
     fn words(line: &str) -> Vec<&[u8]> {
         line.split(' ').map(str::as_bytes).collect()
+    }
+
+    #[test]
+    fn the_loss_of_idempotent_producers_is_reported_once() {
+        for (line, failures) in [
+            ("XADD s MAXLEN = 5 IDMP p i 1-1 f v", 1),
+            ("XADD s idmpauto p 1-1 f v", 1),
+            ("XIDMPRECORD s p i 1-1", 1),
+            ("XADD idmp 1-1 idmp v", 0),
+        ] {
+            let (mut stream, mut decoder) = (Vec::new(), StreamDecoder::default());
+            (0..2).for_each(|_| put_request(&mut stream, words(line).into_iter()));
+            decoder.decode(&mut stream).unwrap();
+            assert_eq!(decoder.ready.failures.len(), failures, "{line}");
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use super::decoder::StreamDecoder;
 use super::stale_keys::DatabaseKey;
 use super::values::{DumpedValue, PIPELINE_KEYS, ValueReader};
 use super::{FollowHost, Result, fail};
-use crate::import_export::{ROUNDED, shown_key};
+use crate::import_export::shown_key;
 
 /// A round ends after this many bytes. It is also the most that is fetched in a second, so that a
 /// large document that changes constantly does not fill the log.
@@ -164,11 +164,11 @@ impl FetchedKey {
             value.expires_at_ms,
             &value.dump,
         );
-        if value.is_rounded() {
+        if let Some(loss) = value.loss() {
             let key = shown_key(name);
             ready
                 .failures
-                .push(format!("a write after which {key} {ROUNDED}"));
+                .push(format!("a write after which {key} {loss}"));
         }
     }
 }

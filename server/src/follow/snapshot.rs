@@ -11,7 +11,7 @@ use bailiwick_state_machine::upstream::put_command;
 use super::decoder::Shard;
 use super::dialect::Dialect;
 use super::{BATCH_BYTES, Result, UNIT_MAX_BYTES, fail};
-use crate::import_export::{self, ROUNDED, Source, is_rounded, shown_key};
+use crate::import_export::{self, Source, loss_of, shown_key};
 
 /// Maximum number of skipped values that are named.
 const NAMED_MAX: u64 = 20;
@@ -152,9 +152,9 @@ impl SnapshotLoader {
                 "{key} is left out: its type needs CLUSTER UPGRADE FINISH"
             ));
         }
-        if is_rounded(kind, value) {
+        if let Some(loss) = loss_of(kind, value) {
             self.summary
-                .note_skipped(format!("{} {ROUNDED}", shown_key(key)));
+                .note_skipped(format!("{} {loss}", shown_key(key)));
         }
         self.dump.clear();
         self.dump.push(kind);

@@ -9,7 +9,7 @@ use super::stale_keys::DatabaseKey;
 use super::{Result, UNIT_MAX_BYTES, fail};
 use crate::clock;
 use crate::config::Settings;
-use crate::import_export::is_rounded;
+use crate::import_export::loss_of;
 
 /// Number of keys that are requested together. The master buffers all their values.
 pub(super) const PIPELINE_KEYS: usize = 64;
@@ -135,8 +135,9 @@ impl DumpedValue {
         }
     }
 
-    /// Whether it is a document that loses digits here.
-    pub(super) fn is_rounded(&self) -> bool {
-        matches!(&self.dump[..], [kind, value @ ..] if is_rounded(*kind, value))
+    /// Describes what it loses here, if anything.
+    pub(super) fn loss(&self) -> Option<&'static str> {
+        let (kind, value) = self.dump.split_first()?;
+        loss_of(*kind, value)
     }
 }

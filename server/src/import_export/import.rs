@@ -16,7 +16,7 @@ use bailiwick_keyspace::rdb::{self, Malformed};
 
 use super::progress::{Progress, size};
 use super::source::Source;
-use super::{Completion, Error, ImportArgs, ROUNDED, is_rounded, shown_key};
+use super::{Completion, Error, ImportArgs, loss_of, shown_key};
 use crate::clock::now_ms;
 use crate::node_client::{NodeClient, Requests};
 
@@ -118,7 +118,7 @@ struct Tally {
     functions: u64,
     functions_skipped: u64,
     /// Documents with numbers that have lost digits.
-    rounded: u64,
+    incomplete: u64,
     /// Values of modules.
     of_modules: u64,
     /// Data of modules other than values.
@@ -235,9 +235,9 @@ impl Import<'_> {
                 return None;
             }
         };
-        if is_rounded(kind, &value) {
-            let line = format!("{} {ROUNDED}", what());
-            complain(&mut self.progress, &mut tally.rounded, &line);
+        if let Some(loss) = loss_of(kind, &value) {
+            let line = format!("{} {loss}", what());
+            complain(&mut self.progress, &mut tally.incomplete, &line);
         }
         let mut dump = Vec::with_capacity(value.len() + 16);
         dump.push(kind);
@@ -350,7 +350,7 @@ impl Import<'_> {
             (tally.expired, "had expired"),
             (tally.busy, "there already and kept (see --replace)"),
             (tally.refused, "refused"),
-            (tally.rounded, "with rounded numbers"),
+            (tally.incomplete, "imported with losses"),
             (tally.of_modules, "of modules left out"),
             (
                 tally.module_data,
@@ -368,7 +368,7 @@ impl Import<'_> {
         let lost = [
             tally.busy,
             tally.refused,
-            tally.rounded,
+            tally.incomplete,
             tally.functions_skipped,
             tally.of_modules,
             tally.module_data,

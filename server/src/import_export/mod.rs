@@ -20,7 +20,7 @@ mod follow;
 mod from_data;
 mod import;
 mod instant;
-mod long_numbers;
+mod losses;
 mod progress;
 mod reading;
 mod restore;
@@ -36,7 +36,7 @@ use bailiwick_cluster::group::RecoverError;
 use bailiwick_state_machine::commands::SCRIPT_STACK_BYTES;
 
 pub use follow::follow;
-pub(crate) use long_numbers::{ROUNDED, has_long_number, is_rounded};
+pub(crate) use losses::{LOSES_PRODUCERS, has_long_number, loss_of};
 pub(crate) use progress::Progress;
 pub(crate) use scanning::{page_of, scan_page, select};
 pub(crate) use source::Source;

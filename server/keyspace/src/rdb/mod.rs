@@ -53,6 +53,7 @@ pub use listpack::ListpackForm;
 pub use lzf::decompress;
 pub use module::document_text;
 pub use output::{put_length, put_string};
+pub use skip::has_producers;
 pub use stream_tail::StreamTail;
 
 use crate::{Entry, Layout, Object, ObjectRef, ValueRef};

@@ -139,6 +139,19 @@ fn skip_stream(input: &mut Input<'_>, version: u8) -> Result<(), Stop> {
     })
 }
 
+/// Whether a serialized value is a stream with records of `XADD ... IDMP`, which are not kept.
+#[must_use]
+pub fn has_producers(kind: u8, value: &[u8]) -> bool {
+    let version = match kind {
+        kind::STREAM_4 => 4,
+        kind::STREAM_5 => 5,
+        _ => return false,
+    };
+    let input = &mut Input::new(value);
+    let skipped = skip_stream(input, version).and_then(|()| skip_lengths(input, 2));
+    skipped.is_ok() && input.length().is_ok_and(|producers| producers > 0)
+}
+
 /// Skips the data by which a stream recognizes duplicate additions from its producers.
 pub(super) fn skip_producers(input: &mut Input<'_>) -> Result<(), Stop> {
     skip_lengths(input, 2)?;

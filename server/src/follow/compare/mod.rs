@@ -20,9 +20,7 @@ use super::values::{DumpedValue, PIPELINE_KEYS, ValueReader};
 use super::{FollowError, Master, Result, UNIT_MAX_BYTES, fail, masters_of};
 use crate::clock::now_ms;
 use crate::config::CompareArgs;
-use crate::import_export::{
-    self, Completion, Progress, ROUNDED, page_of, scan_page, select, shown_key,
-};
+use crate::import_export::{self, Completion, Progress, page_of, scan_page, select, shown_key};
 use crate::node_client::{NodeClient, Requests};
 
 /// Number of differences at which the comparison stops.
@@ -278,8 +276,8 @@ fn difference(theirs: Option<DumpedValue>, ours: Option<DumpedValue>) -> Option<
     if expected.is_none() || expected != content::digest(&ours.dump, now_ms) {
         return Some("has a different value");
     }
-    if theirs.is_rounded() {
-        return Some(ROUNDED);
+    if let Some(loss) = theirs.loss() {
+        return Some(loss);
     }
     match (theirs.expires_at_ms, ours.expires_at_ms) {
         (None, None) => None,

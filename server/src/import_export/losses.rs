@@ -1,6 +1,6 @@
-//! Finds numbers in JSON that would lose digits here.
+//! Finds values that can be restored here, but not completely.
 //!
-//! Valkey stores the text of a number. Documents here have 64-bit integers and doubles, as in Redis.
+//! Valkey stores the text of a JSON number. Documents here have 64-bit integers and doubles, as in Redis.
 
 use bailiwick_keyspace::rdb;
 
@@ -9,12 +9,17 @@ const EXACT_DIGITS: usize = 15;
 /// Programs print a double with at most this many significant digits.
 const PRINTED_DIGITS: usize = 17;
 
-/// Describes a document for which [`is_rounded`] holds.
-pub(crate) const ROUNDED: &str = "has a number with more digits than a double, which is rounded";
+const ROUNDED: &str = "has a number with more digits than a double, which is rounded";
+/// Describes a stream that could get a message twice if its producer retries.
+pub(crate) const LOSES_PRODUCERS: &str =
+    "has records of idempotent producers (IDMP), which are left out";
 
-/// Whether a serialized value of this type is a document that loses digits when it is restored.
-pub(crate) fn is_rounded(kind: u8, value: &[u8]) -> bool {
-    rdb::document_text(kind, value).is_some_and(|json| has_long_number(&json))
+/// Describes what a serialized value of this type loses when it is restored, if anything.
+pub(crate) fn loss_of(kind: u8, value: &[u8]) -> Option<&'static str> {
+    if rdb::document_text(kind, value).is_some_and(|json| has_long_number(&json)) {
+        return Some(ROUNDED);
+    }
+    rdb::has_producers(kind, value).then_some(LOSES_PRODUCERS)
 }
 
 /// Whether a JSON text has a number that loses digits.
