@@ -139,3 +139,27 @@ fn readers_leave_the_stream_to_the_group() {
     .unwrap();
     expect(us, &[("XREAD STREAMS eu:none eu:log 0 1-1", "-TRIMMED")]);
 }
+
+#[test]
+fn streams_that_move_while_their_rule_changes_get_each_mark_once() {
+    let world = two_regions();
+    let client = &mut world.cluster.lines(2);
+    let start = ("PREFIX SET eu: FEED eu:log:{*}", "+OK");
+    expect(
+        client,
+        &[
+            ("CLUSTER PLAN PAUSE", "+OK"),
+            start,
+            ("PREFIX SET eu: SPREAD GROUPS eu us", "+OK"),
+        ],
+    );
+    let rules = world.connect("us").unwrap().run("PREFIX POLICIES").unwrap();
+    expect(client, &[("PREFIX MOVE eu: SLOTS 0-16383 GROUP us", "+OK")]);
+    for _ in 0..5 {
+        expect(client, &[("PREFIX SET eu: FEED NO", "+OK"), start]);
+    }
+    let marks = format!("start{}", " stop start".repeat(5));
+    for stream in in_map(&rules.list()[0], "streams").unwrap().list() {
+        assert_eq!(column(client, &stream.text(), "event"), marks, "{stream:?}");
+    }
+}

@@ -406,13 +406,14 @@ impl Source {
     }
 
     /// Adds what the keys of the frozen prefix share with other keys of the group: the fencing
-    /// counter, the stage id, and the marks of full prefixes.
+    /// counter, the stage id, the feeds, and the marks of full prefixes.
     fn with_shared_state(&self, order: Order, state: &State) -> Order {
         let (keyspace, head) = (&state.keyspace, prefix_of(&self.prefix));
         let order = order.number(keyspace.fence()).number(keyspace.stage_id());
         if state.level < Level::V8 {
             return order;
         }
+        let order = order.number(state.authority.feeds_digest(&self.prefix));
         let below = keyspace.ledger.full().under(head).map(|it| it.0);
         let full = keyspace
             .ledger

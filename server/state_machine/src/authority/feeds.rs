@@ -4,7 +4,9 @@
 //! The owner of the domain checks a new feed against its prefixes, and new prefixes against the feeds
 //! that it has logged.
 
+use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_keyspace::{SlotRange, child_at};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::spread::held;
 use super::{Authority, OpenStage, Phase, Place, Refusal, Reshape};
@@ -84,6 +86,19 @@ impl Authority {
         self.place(stream) == Place::Here && self.homeless(stream).is_none()
     }
 
+    /// A digest of the feeds that may have keys or streams in a prefix or range.
+    #[must_use]
+    pub fn feeds_digest(&self, name: &[u8]) -> u64 {
+        digest_of_feeds(&self.policies, name)
+    }
+
+    /// Refuses policies that change the feeds of frozen keys, whose streams cannot take a mark.
+    pub fn refuse_frozen_feeds(&self, next: &Policies) -> Result<(), Refusal> {
+        let mut frozen = self.frozen.iter();
+        let changed = frozen.find(|it| self.feeds_digest(it) != digest_of_feeds(next, it));
+        changed.map_or(Ok(()), |name| Err(Refusal::FeedsChanging(name.to_vec())))
+    }
+
     /// Refuses a new prefix that would part keys from their stream.
     pub(super) fn refuse_parted_feed(&self, prefix: &[u8]) -> Result<(), Refusal> {
         Ok(Feed::all(&self.policies).try_for_each(|it| it.check_prefix(&self.policies, prefix))?)
@@ -116,6 +131,14 @@ impl Authority {
             .and_then(|it| it.moving);
         moving.is_some_and(|it| it.drops) || self.reshapes.get(prefix) == Some(&Reshape::Dissolve)
     }
+}
+
+fn digest_of_feeds(policies: &Policies, name: &[u8]) -> u64 {
+    let head = prefix_of(name);
+    Feed::all(policies)
+        .filter(|feed| feed.has_keys_under(policies, head))
+        .flat_map(|feed| [feed.prefix, &feed.rule.stream])
+        .fold(0, |digest, bytes| xxh3_64_with_seed(bytes, digest))
 }
 
 #[cfg(test)]

@@ -15,11 +15,12 @@
 //!   `_RECLAIM prefix epoch group decider fence delegations`
 //! - Destination: `_ARRIVE prefix epoch from attempt`,
 //!   `_IMPORT prefix epoch attempt chunk payload`,
-//!   `_COMMIT prefix epoch attempt count digest delegations [fence [stage-id [full..]]]`,
+//!   `_COMMIT prefix epoch attempt count digest delegations [fence [stage-id [feeds full..]]]`,
 //!   `_ABORT prefix epoch attempt`; for a small child all in one:
-//!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id [full..]]`
+//!   `_RECEIVE child epoch from attempt payload count digest fence [stage-id [feeds full..]]`
 //!
-//! From level 8, `full` names the prefixes of the keys that are over their `MAXMEMORY`.
+//! From level 8, `feeds` is a digest of the feeds under which the source has frozen the keys, and
+//! `full` names their prefixes that are over their `MAXMEMORY`.
 //!
 //! `_GROUP` returns the group's number, all others return OK. Refusals are those of [`Refusal`].
 
@@ -323,17 +324,24 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     let stage_id = args.get(8).map_or(Ok(0), |_| number(args, 8))?;
     // The source may have applied a flush and taken writes since, which this group's flush would hit.
     let domain = ctx.authority.domain(args.arg(1));
-    if ctx.authority.transactions.is_whole_group_locked()
-        && domain.is_some_and(|it| it.arriving.is_some())
-    {
+    let is_arriving = domain.is_some_and(|it| it.arriving.is_some());
+    if is_arriving && ctx.authority.transactions.is_whole_group_locked() {
         return Err(Refusal::Locked(args.arg(1).to_vec()).into());
+    }
+    // Their streams would miss the marks of the change, which only one of the groups has logged.
+    if is_arriving
+        && ctx.level >= Level::V8
+        && args.len() > 9
+        && ctx.authority.feeds_digest(args.arg(1)) != number::<u64>(args, 9)?
+    {
+        return Err(Refusal::FeedsChanging(args.arg(1).to_vec()).into());
     }
     let effect = ctx
         .authority
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;
     ctx.keyspace.raise_stage_id(stage_id);
     ctx.keyspace.raise_fence(fence);
-    mark_full(ctx, args.iter().skip(9));
+    mark_full(ctx, args.iter().skip(10));
     carry_out(ctx, args, effect, out)
 }
 
@@ -352,24 +360,20 @@ fn mark_full<'a>(ctx: &mut WriteContext<'_>, prefixes: impl Iterator<Item = &'a 
 fn receive(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let [child, epoch, from, attempt, payload, count, digest, fence] =
         std::array::from_fn(|at| args.arg(at + 1));
-    let stage_id = args.get(9).unwrap_or(b"0");
     let (start, none) = (out.position(), Delegations::default().encode());
+    let mut commit_words = vec![
+        b"_COMMIT", child, epoch, attempt, count, digest, &none, fence,
+    ];
+    commit_words.extend(args.iter().skip(9));
     let steps: [(WriteHandler, &[&[u8]]); 3] = [
         (arrive, &[b"_ARRIVE", child, epoch, from, attempt]),
         (import, &[b"_IMPORT", child, epoch, attempt, b"0", payload]),
-        (
-            commit,
-            &[
-                b"_COMMIT", child, epoch, attempt, count, digest, &none, fence, stage_id,
-            ],
-        ),
+        (commit, &commit_words),
     ];
     steps.into_iter().try_for_each(|(handler, words)| {
         out.rewind(start);
         handler(ctx, RequestBuf::of(words.iter().copied()).get(0), out)
-    })?;
-    mark_full(ctx, args.iter().skip(10));
-    Ok(())
+    })
 }
 
 fn abort(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

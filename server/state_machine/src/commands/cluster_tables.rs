@@ -2,6 +2,7 @@
 //! clients use ACL, CONFIG CLUSTER and PREFIX SET.
 
 use bailiwick_frame::{Args, Encoder};
+use bailiwick_replication::Level;
 use bytes::Bytes;
 
 use super::parse;
@@ -52,6 +53,9 @@ fn copy_policies(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'
 fn adopt_policies(ctx: &mut WriteContext<'_>, table: ClusterTable) -> Outcome {
     if table.version > ctx.authority.policies().version() {
         let policies = Policies::decode(table).map_err(|_| CommandError::Syntax)?;
+        if ctx.level >= Level::V8 {
+            ctx.authority.refuse_frozen_feeds(&policies)?;
+        }
         let before = ctx.authority.policies().clone();
         ctx.authority.set_policies(policies);
         super::feeds::adopt_rules(ctx, &before);
