@@ -111,7 +111,7 @@ fn a_restore_keeps_the_databases_that_an_outdated_root_member_lacks() {
 }
 
 #[test]
-fn a_group_that_has_missed_the_increase_applies_a_verdict_for_a_new_database() {
+fn a_group_that_has_missed_the_increase_takes_part_in_transactions_in_new_databases() {
     let mut layout = Layout::three(1);
     layout.root = vec![1];
     let mut world = World::start(&layout).unwrap();
@@ -127,6 +127,12 @@ fn a_group_that_has_missed_the_increase_applies_a_verdict_for_a_new_database() {
     world.cluster.spawn(3).unwrap();
     let mut client = world.cluster.lines(2);
     wait_until("the group is back", || client.call("EXISTS ap:k") == ":0").unwrap();
+    assert_eq!(in_new.call("MGET ap:k us:k"), "*2|$-1|$3|old");
+    assert_eq!(in_new.call("SUNION ap:s ap:t us:s"), "*0");
+    assert_eq!(
+        client.call("EVAL \"return redis.call('MSET',KEYS[1],1,KEYS[2],2)\" 3 ap:a ap:b us:k"),
+        "+OK"
+    );
     let script = "redis.call('SELECT',63) return redis.call('MSET',KEYS[1],1,KEYS[2],2)";
     assert_eq!(
         client.call(&format!("EVAL \"{script}\" 2 us:k ap:k")),

@@ -45,7 +45,7 @@ use crate::transactions::{
 };
 use discovery::run_decisive;
 use install::{highest_database, install};
-use part::{ParsedPart, PartStep, report_only};
+use part::{ParsedPart, PartStep, report_only, usable_databases};
 use scratch::{Scratch, read_step};
 
 const DISOWNED: CommandError =
@@ -158,7 +158,10 @@ pub(super) fn handles_locks(command: &Command) -> bool {
 }
 
 fn peek(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (
+        ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
+        out.position(),
+    );
     if let Some(database) = part.head.database.filter(|_| part.keys.len() > 1) {
         ctx.keyspace
             .prefetch(part.keys.iter().map(|key| (database, key)));
@@ -245,7 +248,11 @@ fn due_ms(ctx: &WriteContext<'_>, part: &ParsedPart<'_>) -> i64 {
 }
 
 fn prepare(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (
+        ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
+        out.position(),
+    );
+    ctx.keyspace.raise_databases(part.database_count);
     // What a script does beside its keys could not wait for the verdict.
     let has_script = part.steps.iter().any(|it| it.command.runs_script());
     if has_script || ctx.authority.transactions.is_prepared(part.head.id) {
@@ -302,7 +309,11 @@ fn unshared_bytes(set: &WriteSet, keyspace: &Keyspace, args: Args<'_>) -> usize 
 }
 
 fn decide(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let (part, start) = (ParsedPart::parse(args, ctx.keyspace)?, out.position());
+    let (part, start) = (
+        ParsedPart::parse(args, ctx.keyspace, ctx.level)?,
+        out.position(),
+    );
+    ctx.keyspace.raise_databases(part.database_count);
     residency::note_loans(ctx.authority, &part, ctx.now_ms);
     if !part.head.loans.is_empty() && !ctx.authority.transactions.may_commit(part.head.id) {
         return report_only(&PartReport::Aborted, start, out);
@@ -353,13 +364,14 @@ fn commit(
     };
     ctx.authority.transactions.commit(head.id, record);
     ctx.authority.transactions.withdraw(head.priority);
+    add_databases(ctx.keyspace, &own, ctx.level);
     install(ctx, &own);
     ctx.counters.key_changes.note_transaction(head.id);
     Ok(true)
 }
 
 fn reserve(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
-    let part = ParsedPart::parse(args, ctx.keyspace)?;
+    let part = ParsedPart::parse(args, ctx.keyspace, ctx.level)?;
     out.ok();
     with_locks(ctx, |ctx| {
         let (keys, priority) = (part.keys.iter(), part.head.priority);
@@ -382,19 +394,23 @@ fn release(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) ->
     apply_verdict(ctx, args, out)
 }
 
-/// A verdict cannot be refused, so a group that has missed an increase adds the databases that it names.
 fn decode_changes(ctx: &mut WriteContext<'_>, changes: &[u8]) -> Option<WriteSet> {
-    let may_add = ctx.level >= Level::V8;
-    let databases = if may_add {
-        Keyspace::MAX_DATABASES
-    } else {
-        ctx.keyspace.databases()
-    };
-    let set = WriteSet::decode(changes, ctx.keyspace.seed(), databases)?;
-    if may_add && let Some(highest) = highest_database(&set).filter(|it| *it < databases) {
-        ctx.keyspace.raise_databases(highest + 1);
-    }
+    let set = WriteSet::decode(
+        changes,
+        ctx.keyspace.seed(),
+        usable_databases(ctx.keyspace, ctx.level),
+    )?;
+    add_databases(ctx.keyspace, &set, ctx.level);
     Some(set)
+}
+
+/// Adds the databases that a set names, to a keyspace whose group has missed an increase.
+fn add_databases(keyspace: &mut Keyspace, set: &WriteSet, level: Level) {
+    if let Some(highest) =
+        highest_database(set).filter(|it| *it < usable_databases(keyspace, level))
+    {
+        keyspace.raise_databases(highest + 1);
+    }
 }
 
 fn apply_verdict(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {

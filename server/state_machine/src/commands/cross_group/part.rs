@@ -5,6 +5,7 @@ use std::ops::Range;
 use bailiwick_frame::{Args, Encoder};
 use bailiwick_keyspace::injected_bug::{self, InjectedBug};
 use bailiwick_keyspace::{Entry, Keyspace};
+use bailiwick_replication::Level;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{handles_locks, needs_whole_groups};
@@ -31,11 +32,17 @@ pub(super) struct ParsedPart<'a> {
     /// The keys that this group serves; the lent ones come last.
     pub(super) keys: Args<'a>,
     pub(super) steps: Vec<PartStep<'a>>,
+    /// The number of databases with those that it names, which a group that is behind still lacks.
+    pub(super) database_count: usize,
     databases: Range<usize>,
 }
 
 impl<'a> ParsedPart<'a> {
-    pub(super) fn parse(args: Args<'a>, keyspace: &Keyspace) -> Result<Self, CommandError> {
+    pub(super) fn parse(
+        args: Args<'a>,
+        keyspace: &Keyspace,
+        level: Level,
+    ) -> Result<Self, CommandError> {
         let head = TransactionPart::decode(args.arg(1)).ok_or(MALFORMED)?;
         let (count, mut rest): (usize, _) = (number(args, 2)?, args.from(KEYS_AT));
         let mut take = |count: usize| {
@@ -65,19 +72,21 @@ impl<'a> ParsedPart<'a> {
         let named = (head.steps.iter().map(|it| it.0))
             .chain(head.watched.iter().map(|it| it.0))
             .chain(head.database);
-        if named.max() >= Some(keyspace.databases()) {
+        let database_count = named.fold(keyspace.databases(), |count, it| {
+            count.max(it.saturating_add(1))
+        });
+        if database_count > usable_databases(keyspace, level) {
             return Err(CommandError::DatabaseOutOfRange);
         }
         if head.lent > keys.len() {
             return Err(MALFORMED);
         }
-        let databases = head
-            .database
-            .map_or(0..keyspace.databases(), |it| it..it + 1);
+        let databases = head.database.map_or(0..database_count, |it| it..it + 1);
         Ok(Self {
             head,
             keys,
             steps,
+            database_count,
             databases,
         })
     }
@@ -197,6 +206,15 @@ impl<'a> ParsedPart<'a> {
             }
         }
         Ok(())
+    }
+}
+
+/// The number of databases that a transaction may name. From level 8, a group that has missed an
+/// increase adds those that it lacks.
+pub(super) fn usable_databases(keyspace: &Keyspace, level: Level) -> usize {
+    match level >= Level::V8 {
+        true => Keyspace::MAX_DATABASES,
+        false => keyspace.databases(),
     }
 }
 

@@ -11,9 +11,9 @@ use bailiwick_keyspace::{Entry, Expiry, Keyspace, NewValue, Stamp};
 use bailiwick_replication::GroupId;
 
 use super::install::put_event;
-use super::part::{ParsedPart, PartStep};
+use super::part::{ParsedPart, PartStep, usable_databases};
 use super::whole_group::{WholeGroup, take_written};
-use super::{KeyScope, needs_whole_groups};
+use super::{KeyScope, add_databases, needs_whole_groups};
 use crate::authority::Authority;
 use crate::commands::authority::MALFORMED;
 use crate::commands::key_change::KeyChange;
@@ -45,7 +45,7 @@ impl<'a> Scratch<'a> {
         let (from, loans) = (ctx.keyspace, &part.head.loans);
         let borrowed = loans.iter().flat_map(|it| it.keys.iter().copied());
         let mut scratch = Self {
-            keyspace: Keyspace::new(from.databases(), from.seed()),
+            keyspace: Keyspace::new(part.database_count, from.seed()),
             own,
             scope: KeyScope::new(own.iter().chain(borrowed.clone())),
             events: Vec::new(),
@@ -59,8 +59,10 @@ impl<'a> Scratch<'a> {
             scratch.add(database, entry, entry.access());
         }
         for loan in loans.iter().filter(|it| !it.keys.is_empty()) {
-            let values = WriteSet::decode(loan.values, from.seed(), from.databases());
+            let values =
+                WriteSet::decode(loan.values, from.seed(), usable_databases(from, ctx.level));
             let values = values.ok_or(MALFORMED)?;
+            add_databases(&mut scratch.keyspace, &values, ctx.level);
             scratch.keyspace.raise_fence(values.fence);
             for (prefix, mark) in &values.full {
                 scratch.keyspace.ledger.mark(prefix, Some(*mark));
