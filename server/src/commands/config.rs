@@ -1,11 +1,12 @@
 //! CONFIG: the settings, and the counters that it resets.
 
-use bailiwick_frame::{Args, RequestBuf};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bailiwick_cluster::cluster_file::Secret;
 use bailiwick_cluster::databases;
+use bailiwick_frame::{Args, RequestBuf};
 use bailiwick_state_machine::commands::{CommandError, glob_matches, is_option, lookup};
 
 use super::{Flow, NodeContext, NodeOutcome};
@@ -20,9 +21,23 @@ pub(super) fn get(context: &mut NodeContext<'_>) -> NodeOutcome {
     thresholds::refresh(node);
     node.settings
         .note_databases(databases::in_force(&node.core));
+    node.settings.note_shards(shards_in_force(node));
     node.settings
         .write_get(patterns, &mut context.encoder(), glob_matches);
     Ok(Flow::Continue)
+}
+
+/// The number of groups that share the empty prefix, if the setting `shards` does not determine it.
+fn shards_in_force(node: &Node) -> Option<usize> {
+    let is_ignored = node.settings.ignores_shards.load(Ordering::Relaxed);
+    let view = node
+        .core
+        .cluster_node()
+        .filter(|_| is_ignored)?
+        .directory
+        .snapshot();
+    let groups = BTreeSet::from_iter(view.ranges_of(b"").map(|(_, owner)| owner.group));
+    Some(groups.len().max(1))
 }
 
 pub(super) fn set(context: &mut NodeContext<'_>) -> NodeOutcome {

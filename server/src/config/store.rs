@@ -5,7 +5,7 @@ mod cluster_values;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use bailiwick_cluster::cluster_file::{Address, Cluster};
@@ -34,6 +34,10 @@ pub struct Store {
     version: AtomicU64,
     /// The number of databases in force; 0 if unknown. The settings keep the one that was asked for.
     databases: AtomicUsize,
+    /// True while the setting `shards` has no effect.
+    pub ignores_shards: AtomicBool,
+    /// The number of shards in force while it has none; otherwise 0.
+    shards: AtomicUsize,
     /// Held during a change or a rewrite.
     writer: Mutex<()>,
     file: Option<PathBuf>,
@@ -76,6 +80,8 @@ impl Store {
             current: ArcSwap::from_pointee(settings),
             version: AtomicU64::new(0),
             databases: AtomicUsize::new(0),
+            ignores_shards: AtomicBool::new(false),
+            shards: AtomicUsize::new(0),
             writer: Mutex::new(()),
             layer: Mutex::default(),
             file,
@@ -186,6 +192,9 @@ impl Store {
         let mut settings = in_force(&self.load());
         if let databases @ 1.. = self.databases.load(Ordering::Relaxed) {
             settings.databases = databases;
+        }
+        if let shards @ 1.. = self.shards.load(Ordering::Relaxed) {
+            settings.joining.shards = shards;
         }
         let mut found: Vec<(Vec<u8>, &'static str, &'static Parameter)> = Vec::new();
         let mut add = |shown: &[u8], name: &'static str, row: &'static Parameter| {
@@ -336,6 +345,11 @@ impl Store {
     /// Notes the number of databases that is in force, so that it is shown.
     pub fn note_databases(&self, databases: usize) {
         self.databases.fetch_max(databases, Ordering::Relaxed);
+    }
+
+    /// Notes the number of shards to show in place of the setting, if any.
+    pub fn note_shards(&self, shards: Option<usize>) {
+        self.shards.store(shards.unwrap_or(0), Ordering::Relaxed);
     }
 
     /// Whether a parameter was given as a flag, or differs from its default.

@@ -8,6 +8,7 @@
 //! prefix has no rule or one that this module could have set.**
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -70,6 +71,8 @@ enum ShardProgress {
     Moving,
     /// Nothing is left that the planner would not do by itself.
     Done,
+    /// The groups are the operator's to arrange.
+    Ignored,
 }
 
 fn run(node: &Weak<Node>, wanted: usize) {
@@ -85,7 +88,13 @@ fn run(node: &Weak<Node>, wanted: usize) {
         {
             tracing::warn!(%error, "the shards are not as the setting says; the node keeps trying");
         }
-        if progress == Ok(ShardProgress::Done) {
+        let is_ignored = progress
+            .as_ref()
+            .map_or(is_late, |it| *it == ShardProgress::Ignored);
+        node.settings
+            .ignores_shards
+            .store(is_ignored && wanted > 1, Ordering::Relaxed);
+        if matches!(progress, Ok(ShardProgress::Done | ShardProgress::Ignored)) {
             return;
         }
         drop(node);
@@ -99,7 +108,7 @@ fn step(core: &NodeCore, wanted: usize) -> Result<ShardProgress, CommandError> {
         if wanted > 1 {
             tracing::warn!(reason, "the setting shards has no effect");
         }
-        Ok(ShardProgress::Done)
+        Ok(ShardProgress::Ignored)
     };
     let cluster_node = order::cluster_node(core)?;
     if cluster_node.host().cluster().nodes.len() > 1 {

@@ -3,7 +3,7 @@
 mod databases;
 mod memory;
 mod redis_conf;
-mod shards;
+pub(crate) mod shards;
 mod storage_memory;
 
 use std::fs;

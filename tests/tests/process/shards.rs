@@ -8,7 +8,7 @@ use super::run;
 const KEYS: usize = 100;
 
 /// The groups, and those that have slots of the empty prefix.
-fn groups(server: &Server) -> (Vec<String>, Vec<String>) {
+pub(crate) fn groups(server: &Server) -> (Vec<String>, Vec<String>) {
     let status: serde_json::Value = serde_json::from_str(&run(server, "CLUSTER STATUS")).unwrap();
     let names = |list: &serde_json::Value, field: &str| {
         let entries = list.as_array().into_iter().flatten();
@@ -96,4 +96,26 @@ fn shards_are_refused_where_they_cannot_work() {
     let founder = Launch::bailiwick_in(&holder).args(["--found", "shop"]);
     founder.start().unwrap().kill().unwrap();
     assert!(refusal(&[]).contains("belongs to the cluster 'shop'"));
+}
+
+#[test]
+fn a_number_of_shards_that_has_no_effect_is_not_shown() {
+    let launch = Launch::unsynced().unwrap();
+    let start = |shards| launch.clone().args(["--shards", shards]).start().unwrap();
+    let server = start("2");
+    assert_eq!(
+        server.lines().call("CONFIG GET shards"),
+        "*2|$6|shards|$1|2"
+    );
+    wait_until("slots move", || !groups(&server).1.is_empty()).unwrap();
+    wait_until("the operator has set a rule", || {
+        server.lines().call("PREFIX SET \"\" SPREAD GROUPS shard-1") == "+OK"
+    })
+    .unwrap();
+    drop(server);
+    let server = start("5");
+    wait_until("the number in force is shown", || {
+        server.lines().call("CONFIG GET shards") == "*2|$6|shards|$1|1"
+    })
+    .unwrap();
 }
