@@ -9,6 +9,7 @@
 //! number written into LOCK is only used in the error message. It is held until the directory and
 //! every log opened from it are dropped, or until it is released.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use crate::identity::{self, Identity, Membership, Reason};
 use crate::log_file_name::FileName;
 use crate::log_manifest::{LOG_MANIFEST, LogManifest, SharedManifest};
 use crate::memory_dir::MemoryDir;
-use crate::{Error, GroupId, checkpoint, place, sys};
+use crate::{Error, GroupId, checkpoint, place, spare, sys};
 
 const LOCK: &str = "LOCK";
 pub(crate) const IDENTITY: &str = "IDENTITY";
@@ -57,8 +58,7 @@ impl DataDir {
     /// # Errors
     /// The errors of `open_for`, or there is no such directory.
     pub fn open_existing(path: &Path) -> Result<DataDir, Error> {
-        let file = path.join(IDENTITY);
-        let identity = read(&file, Identity::decode)?.ok_or_else(|| {
+        let identity = read_identity(path)?.ok_or_else(|| {
             let text = "it is not a node's data directory";
             Error::io("cannot use", path)(io::Error::new(io::ErrorKind::NotFound, text))
         })?;
@@ -77,7 +77,7 @@ impl DataDir {
     pub fn open_for(path: &Path, membership: Option<Membership>) -> Result<DataDir, Error> {
         durable::create_directory(path).map_err(Error::io("cannot create", path))?;
         let lock = lock(path)?;
-        let identity = match read(&path.join(IDENTITY), Identity::decode)? {
+        let identity = match read_identity(path)? {
             Some(identity) => identity,
             None => create_identity(path, membership)?,
         };
@@ -150,6 +150,17 @@ impl DataDir {
             .join(format!("{GROUP_PREFIX}{group}"))
     }
 
+    /// The groups that have a checkpoint of at least one entry.
+    pub fn checkpointed_groups(&self) -> Result<Vec<GroupId>, Error> {
+        let mut groups = Vec::new();
+        for (group, path) in group_directories(&self.checkpoint_path())? {
+            if checkpoint::list(&path)?.iter().any(|it| it.index.0 > 0) {
+                groups.push(group);
+            }
+        }
+        Ok(groups)
+    }
+
     /// Moves the checkpoints of a group to another directory and returns its path; `None` if there
     /// are none.
     pub fn set_aside(&self, group: GroupId) -> Result<Option<PathBuf>, Error> {
@@ -204,15 +215,13 @@ impl DataDir {
     /// The place in a cluster of the directory at `path`, without locking it. `None` also if its
     /// identity cannot be read, which opening it reports.
     pub fn membership_at(path: &Path) -> Option<Membership> {
-        read(&path.join(IDENTITY), Identity::decode)
-            .ok()??
-            .membership()
+        read_identity(path).ok()??.membership()
     }
 
     /// Gives the directory of a node that runs alone a place in a cluster, for good.
     pub fn assign(&self, membership: Membership) -> Result<(), Error> {
         assert_eq!(self.identity.membership(), None);
-        self.replace(
+        self.replace_with_spare(
             IDENTITY,
             &self.identity.with_membership(membership).encode(),
         )
@@ -221,6 +230,21 @@ impl DataDir {
     /// Replaces a small file: after a crash it has either the old content or the new.
     pub fn replace(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
         write_durably(&self.path, name, bytes)
+    }
+
+    /// Like [`replace`](Self::replace), for a file with a [spare copy](spare).
+    pub fn replace_with_spare(&self, name: &str, bytes: &[u8]) -> Result<(), Error> {
+        let path = self.path.join(name);
+        spare::write_both(&path, bytes, durable::SHARED).map_err(Error::io("cannot write", &path))
+    }
+
+    /// Writes the identity of a member and its spare copy again, unless they are intact. Returns
+    /// whether the original was missing or damaged.
+    pub fn repair_identity(&self) -> Result<bool, Error> {
+        assert!(self.identity.membership().is_some());
+        let original = read(&self.path.join(IDENTITY), Identity::decode);
+        self.replace_with_spare(IDENTITY, &self.identity.encode())?;
+        Ok(!matches!(original, Ok(Some(_))))
     }
 
     /// The identity of this node when the directory was opened.
@@ -314,10 +338,24 @@ fn create_identity(dir: &Path, membership: Option<Membership>) -> Result<Identit
     if !FileName::all_in(&dir.join("log"))?.is_empty() {
         return Err(Error::IdentityLost { path });
     }
+    spare::remove_all(dir).map_err(Error::io("cannot remove old files from", dir))?;
     let identity =
         Identity::random(membership).map_err(Error::io("cannot read random bytes for", &path))?;
     write_durably(dir, IDENTITY, &identity.encode())?;
     Ok(identity)
+}
+
+/// Only members have a spare copy, because their identity never changes.
+fn read_identity(dir: &Path) -> Result<Option<Identity>, Error> {
+    let path = dir.join(IDENTITY);
+    let original = read(&path, Identity::decode);
+    // If the directory was emptied name by name, the node has forgotten its votes, and must be new.
+    let is_emptied = matches!(original, Ok(None)) && !dir.join(INCARNATION).exists();
+    if is_emptied || matches!(original, Ok(Some(_))) {
+        return original;
+    }
+    let spare = spare::read(&path).and_then(|it| Identity::decode(&it).ok());
+    spare.map_or(original, |it| Ok(Some(it)))
 }
 
 fn last_incarnation(dir: &Path) -> Result<u64, Error> {
@@ -358,16 +396,27 @@ fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), Error> {
 
 fn remove_leftovers(checkpoints: &Path) -> Result<(), Error> {
     checkpoint::remove_leftovers(checkpoints)?;
+    for path in group_directories(checkpoints)?.values() {
+        checkpoint::remove_leftovers(path)?;
+    }
+    Ok(())
+}
+
+fn group_directories(checkpoints: &Path) -> Result<BTreeMap<GroupId, PathBuf>, Error> {
+    let mut directories = BTreeMap::new();
     let entries = fs::read_dir(checkpoints).map_err(Error::io("cannot list", checkpoints))?;
     for entry in entries {
         let path = entry.map_err(Error::io("cannot list", checkpoints))?.path();
         // The directories of a volume itself, such as `lost+found`, may not be readable.
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.starts_with(GROUP_PREFIX) && path.is_dir() {
-            checkpoint::remove_leftovers(&path)?;
+        let number = name
+            .strip_prefix(GROUP_PREFIX)
+            .and_then(|it| it.parse().ok());
+        if let Some(number) = number.filter(|_| path.is_dir()) {
+            directories.insert(GroupId(number), path);
         }
     }
-    Ok(())
+    Ok(directories)
 }
 
 #[cfg(test)]

@@ -63,8 +63,8 @@ pub enum Error {
     #[error(
         "{path} has no log files, but this node has had a log; nothing was changed. If the log has \
          its own volume, mount it. If the log is permanently lost, restore a backup, or replace a \
-         member of a cluster; a single node without shards can continue from its last checkpoint if \
-         you copy only the directory checkpoint to a new data directory"
+         member of a cluster; without either, bailiwick restore --from-data with --partial recovers \
+         the last checkpoints"
     )]
     LogLost {
         /// The log directory.

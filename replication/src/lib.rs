@@ -46,6 +46,7 @@ mod log_manifest;
 pub mod log_tap;
 mod memory_dir;
 mod place;
+pub mod spare;
 mod sys;
 mod version;
 mod wal;

@@ -283,8 +283,11 @@ impl Running {
     /// Waits until the node is told to stop, and shuts it down in order.
     pub fn wait(self) {
         let storage = self.node.settings.load().storage;
+        let group = self.node.core.group();
+        let lacks_files = group.is_some_and(|it| it.disk_space().lacks_files());
         self.stop();
         match storage {
+            _ if lacks_files => tracing::error!("stopped without some files of the data directory"),
             Storage::Disk | Storage::Tiered => {
                 tracing::info!("stopped; everything that was acknowledged is on disk")
             }

@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 use raft_engine::env::{FileSystem, Handle, Permission, WriteExt};
 
 use super::obsolete::{ObsoleteFiles, remove_file};
-use super::scan::FILE_HEADER_BYTES;
+use super::scan::{FILE_HEADER_BYTES, are_whole_records};
 use super::sync_times::SyncTimes;
 use crate::log_file_name::{FileName, FileQueue};
 use crate::log_manifest::SharedManifest;
@@ -53,6 +53,8 @@ const ZERO_AHEAD_BYTES: u64 = 256 << 10;
 /// Syncs up to this size count as frequent, and from [`SYNC_AHEAD_BYTES`] on as rare. In between,
 /// zeros save less than it costs to write everything to the disk twice.
 const SMALL_SYNC_BYTES: u64 = 64 << 10;
+/// A check of the current file reads its new records only up to this size, while they are cached.
+const CHECKED_BYTES_MAX: u64 = SYNC_AHEAD_BYTES;
 static ZEROS: [u8; ZERO_AHEAD_BYTES as usize] = [0; ZERO_AHEAD_BYTES as usize];
 
 /// Whether the files of a log can still be trusted, and how fast they sync; shared by all of them.
@@ -205,8 +207,29 @@ impl LogFile {
         {
             return false;
         }
-        *sample = self.sample_before(self.written()).or(*sample);
+        let Some(latest) = self.sample_before(self.written()) else {
+            return true;
+        };
+        let earlier = sample.filter(|it| it.cuts == latest.cuts);
+        if self.has_hole(earlier.map_or(0, |it| it.end), latest) {
+            return false;
+        }
+        *sample = Some(latest);
         true
+    }
+
+    /// Whether records between `start` and a sample are missing, as after the file was overwritten
+    /// with a copy that was made since the previous check.
+    fn has_hole(&self, start: u64, latest: ContentSample) -> bool {
+        let start = start.max(FILE_HEADER_BYTES as u64);
+        let len = latest.end.saturating_sub(start);
+        if len > CHECKED_BYTES_MAX {
+            return latest.bytes == [0; 8];
+        }
+        let mut bytes = vec![0; len as usize];
+        self.file.read_exact_at(&mut bytes, start).is_ok()
+            && !are_whole_records(&bytes)
+            && self.cuts.load(Ordering::Acquire) == latest.cuts
     }
 
     fn sample_before(&self, end: u64) -> Option<ContentSample> {

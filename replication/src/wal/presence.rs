@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use super::Wal;
-use crate::WalError;
 use crate::data_dir::IDENTITY;
+use crate::{WalError, spare};
 
 impl Wal {
     /// Returns a file that the next start needs and would not find as it was written. If there is
@@ -19,10 +19,12 @@ impl Wal {
         let replaced = current.and_then(|file| file.replaced_path());
         // The lock keeps the listed files from being deleted meanwhile.
         let mut manifest = self.manifest.lock();
+        let identity =
+            Some(self.dir.with_file_name(IDENTITY)).filter(|it| spare::read(it).is_none());
         let listed = manifest.files.keys();
         let missing = listed
             .map(|name| (name.path_in(&self.dir), manifest.synced_bytes(*name)))
-            .chain([(self.dir.with_file_name(IDENTITY), 1)])
+            .chain(identity.map(|path| (path, 1)))
             .find_map(|(path, bytes)| has_less(&path, bytes).then_some(path))
             .or(replaced);
         let lacked_files = self.lacks_files.swap(missing.is_some(), Ordering::Relaxed);

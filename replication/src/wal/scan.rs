@@ -53,7 +53,9 @@ pub(crate) const MARK_KEY: &[u8] = &[0];
 const SEARCH_FACTOR: usize = 16;
 
 const ADVICE: &str = "nothing was changed; check the disk, restore this node's directory from a \
-                      copy, or remove it and let the node join again as a new one";
+                      copy, or remove it and let the node join again as a new one. Without \
+                      other members or a backup, bailiwick restore --from-data with --partial \
+                      recovers its last checkpoints";
 
 /// A part that was cut off a file because it was not completely written when the node died.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -279,6 +281,17 @@ fn check_file_header(bytes: &[u8]) -> Result<(), String> {
         return Ok(());
     }
     Err("this is not the header of a log file of version 2".to_owned())
+}
+
+/// Whether the headers of records lead from the first of these bytes exactly to their end.
+pub(super) fn are_whole_records(mut bytes: &[u8]) -> bool {
+    while let Some(rest) = record_header(bytes)
+        .ok()
+        .and_then(|(_, len)| bytes.get(len..))
+    {
+        bytes = rest;
+    }
+    bytes.is_empty()
 }
 
 /// The length of the record at the start of `bytes`, or the error in it. `budget` limits the bytes

@@ -1,15 +1,15 @@
 //! The keys with which nodes sign: a node's own key pair, and the public half of it.
 //!
 //! The secret is stored in a file of the data directory, created at the first start and readable
-//! only by its owner. If the file is damaged the node refuses to start; the file is never replaced,
-//! because other nodes have pinned its key. Not here: the source of random bytes.
+//! only by its owner. Other nodes have pinned the key, so a damaged file is repaired from its spare
+//! copy, or else refused. Not here: the source of random bytes.
 
 use std::fmt;
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use bailiwick_replication::durable;
+use bailiwick_replication::{durable, spare};
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
 
 /// Length of a signature in bytes.
@@ -18,6 +18,9 @@ pub const SIGNATURE_BYTES: usize = 64;
 /// First line of the file; the secret follows in hexadecimal digits.
 const FILE_HEAD: &str = "bailiwick node key 1\n";
 const SECRET_BYTES: usize = 32;
+/// A key that shares this many bytes with the spare one is damaged rather than new. The file has no
+/// checksum, and two random keys are practically never so similar.
+const SIMILAR_BYTES: usize = SECRET_BYTES / 2;
 
 /// A node's key pair.
 pub struct NodeKey {
@@ -77,22 +80,26 @@ impl NodeKey {
     /// # Errors
     /// The file cannot be read or written, or its content is not a key.
     pub fn open(path: &Path, new_secret: [u8; SECRET_BYTES]) -> Result<Self, KeyError> {
-        match fs::read(path) {
-            Ok(text) => {
-                let text = String::from_utf8_lossy(&text);
-                let secret = text
-                    .strip_prefix(FILE_HEAD)
-                    .and_then(|hex| from_hex(hex.trim_end()));
-                secret
-                    .map(Self::from_secret)
-                    .ok_or_else(|| KeyError::Damaged(path.to_owned()))
+        let text = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            read => Some(read.map_err(failed("read", path))?),
+        };
+        let original = text.as_deref().and_then(decode);
+        let secret = match (original, spare::read(path).as_deref().and_then(decode)) {
+            (Some(original), spare) if spare.is_none_or(|it| !is_damaged(original, it)) => original,
+            (_, Some(spare)) => {
+                tracing::warn!(file = %path.display(), "the node key was missing or damaged; using its spare copy");
+                spare
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                create(path, new_secret).map_err(failed("create", path))?;
-                Ok(Self::from_secret(new_secret))
-            }
-            Err(error) => Err(failed("read", path)(error)),
-        }
+            _ if text.is_some() => return Err(KeyError::Damaged(path.to_owned())),
+            _ => new_secret,
+        };
+        // An intact file stays as it is, since an operator may have mounted it read-only.
+        let text = text.filter(|_| original == Some(secret));
+        let text =
+            text.unwrap_or_else(|| format!("{FILE_HEAD}{}\n", PublicKey::new(secret)).into());
+        spare::write_both(path, &text, durable::PRIVATE).map_err(failed("create", path))?;
+        Ok(Self::from_secret(secret))
     }
 
     /// Checks that the key, read from `path`, is the one given in the cluster's file, if any.
@@ -177,12 +184,18 @@ impl fmt::Debug for PublicKey {
     }
 }
 
-/// Creates the file atomically: after a crash it exists either completely or not at all.
-fn create(path: &Path, secret: [u8; SECRET_BYTES]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    durable::replace(path, &temporary, durable::PRIVATE, |file| {
-        writeln!(file, "{FILE_HEAD}{}", PublicKey::new(secret))
-    })
+fn decode(text: &[u8]) -> Option<[u8; SECRET_BYTES]> {
+    from_hex(
+        str::from_utf8(text)
+            .ok()?
+            .strip_prefix(FILE_HEAD)?
+            .trim_end(),
+    )
+}
+
+fn is_damaged(original: [u8; SECRET_BYTES], spare: [u8; SECRET_BYTES]) -> bool {
+    let equal = original.iter().zip(&spare).filter(|(a, b)| a == b).count();
+    (SIMILAR_BYTES..SECRET_BYTES).contains(&equal)
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> KeyError {
@@ -227,7 +240,9 @@ mod tests {
         assert_eq!(first.public(), public(1));
         let mode = fs::metadata(&path).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
-        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+        let spare = fs::metadata(path.with_extension("spare")).unwrap();
+        assert_eq!(spare.permissions().mode(), mode);
     }
 
     #[test]
@@ -242,11 +257,23 @@ mod tests {
     }
 
     #[test]
+    fn a_key_that_an_operator_installs_replaces_the_spare_one() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("NODEKEY");
+        NodeKey::open(&path, [1; 32]).unwrap();
+        for text in [format!("{FILE_HEAD}{}", "02".repeat(32)), String::new()] {
+            fs::write(&path, text).unwrap();
+            assert_eq!(NodeKey::open(&path, [3; 32]).unwrap().public(), public(2));
+        }
+    }
+
+    #[test]
     fn a_damaged_key_file_is_refused_and_kept() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("NODEKEY");
         NodeKey::open(&path, [1; 32]).unwrap();
         let text = fs::read_to_string(&path).unwrap();
+        fs::remove_file(path.with_extension("spare")).unwrap();
         for damaged in ["", &text[..text.len() - 2], &text.replace('1', "2"), "x"] {
             fs::write(&path, damaged).unwrap();
             assert!(matches!(

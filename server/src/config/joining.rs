@@ -7,7 +7,7 @@ use std::{env, io, path};
 
 use bailiwick_cluster::cluster_file::{Address, is_name};
 use bailiwick_cluster::text_file;
-use bailiwick_replication::{DataDir, Error};
+use bailiwick_replication::{DataDir, Error, spare};
 
 use super::Settings;
 use super::error::ConfigError;
@@ -104,10 +104,10 @@ impl Settings {
         if env::var(SECRET_VARIABLE).is_ok() {
             text += &format!("{SECRET_VARIABLE}\n");
         }
-        if !zone.is_empty() || data.path().join(ZONE_FILE).exists() {
-            data.replace(ZONE_FILE, zone.as_bytes())?;
+        if !zone.is_empty() || is_noted(&data.path().join(ZONE_FILE)) {
+            data.replace_with_spare(ZONE_FILE, zone.as_bytes())?;
         }
-        data.replace(FILE, text.as_bytes())
+        data.replace_with_spare(FILE, text.as_bytes())
     }
 }
 
@@ -140,13 +140,13 @@ pub(super) fn recall(
     has_file: bool,
 ) -> Result<(), ConfigError> {
     let file = settings.data.join(FILE);
-    if !file.exists() || DataDir::membership_at(&settings.data).is_none() {
+    if !is_noted(&file) || DataDir::membership_at(&settings.data).is_none() {
         return Ok(());
     }
     settings.joining.has_joined = true;
     let text = recall_file(&file, settings, flags, has_file)?;
     let zone_file = settings.data.join(ZONE_FILE);
-    if zone_file.exists() {
+    if is_noted(&zone_file) {
         recall_file(&zone_file, settings, flags, has_file)?;
     }
     let has_secret = env::var(SECRET_VARIABLE).is_ok() || !settings.joining.secret_file.is_empty();
@@ -160,7 +160,11 @@ pub(super) fn recall(
     Ok(())
 }
 
-/// Applies the lines of one file, and returns its text.
+fn is_noted(file: &path::Path) -> bool {
+    file.exists() || spare::read(file).is_some()
+}
+
+/// Applies the lines of one file, or of its spare copy if it is damaged, and returns their text.
 fn recall_file(
     file: &path::Path,
     settings: &mut Settings,
@@ -169,16 +173,31 @@ fn recall_file(
 ) -> Result<String, ConfigError> {
     let faulty = |reason: String| ConfigError::Usage(format!("{}: {reason}", file.display()));
     let text = text_file::read(file).and_then(|text| text.map_err(io::Error::other));
-    let text = text.map_err(|error| faulty(error.to_string()))?;
+    let spare = spare::read(file).and_then(|it| String::from_utf8(it).ok());
+    let is_intact = |text: &str, spare: &str| {
+        let is_cut = spare.trim_end() != text && spare.starts_with(text) && !text.ends_with('\n');
+        !is_cut && apply_lines(text, &mut settings.clone(), flags, has_file).is_ok()
+    };
+    let text = match (text, spare) {
+        (Ok(text), Some(spare)) if is_intact(&text, &spare) => text,
+        (_, Some(spare)) => spare,
+        (text, None) => text.map_err(|error| faulty(error.to_string()))?,
+    };
+    apply_lines(&text, settings, flags, has_file).map_err(faulty)?;
+    Ok(text)
+}
+
+fn apply_lines(
+    text: &str,
+    settings: &mut Settings,
+    flags: &[&str],
+    has_file: bool,
+) -> Result<(), String> {
     for line in text
         .lines()
         .filter(|line| !["", SECRET_VARIABLE].contains(line))
     {
-        let damaged = || {
-            faulty(format!(
-                "{line:?} is no setting; correct or remove this line"
-            ))
-        };
+        let damaged = || format!("{line:?} is no setting; correct or remove this line");
         let (name, value) = line.split_once(' ').ok_or_else(damaged)?;
         let (row, _) = find(name).ok_or_else(damaged)?;
         let is_given = flags.contains(&name) || has_file && LISTENERS.contains(&name);
@@ -186,7 +205,7 @@ fn recall_file(
             row.apply(settings, value).map_err(|_| damaged())?;
         }
     }
-    Ok(text)
+    Ok(())
 }
 
 fn seeds(text: &str) -> Option<Vec<Address>> {

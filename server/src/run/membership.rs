@@ -11,8 +11,8 @@ use bailiwick_cluster::joining::{
     JoinError, Roster, RosterConfig, RosterService, Seed, ask_to_join,
 };
 use bailiwick_cluster::node_key::NodeKey;
-use bailiwick_replication::DataDir;
 use bailiwick_replication::link::LinkSecurity;
+use bailiwick_replication::{DataDir, spare};
 
 use super::own_entry::{FIRST_NODE, Surroundings};
 use super::{host_config, shards};
@@ -103,7 +103,8 @@ impl Membership {
         };
         let applicant = Applicant::new(&surroundings, data)?;
         let roster = saved.or_else(|error| {
-            let advice = format!("{error}; add --join with a running node to fetch it again");
+            let advice = format!("{error}; add --join with a running node to fetch it again. If there is no other node, \
+                 move the data to a new directory with bailiwick restore --from-data");
             applicant
                 .fetch_roster(settings)
                 .ok_or(JoinError::Refused(advice))
@@ -191,7 +192,10 @@ impl Membership {
 impl Applicant {
     pub(super) fn new(surroundings: &Surroundings<'_>, data: &DataDir) -> Result<Self, JoinError> {
         let key_file = data.path().join(KEY_FILE);
-        if surroundings.before.is_some() && !key_file.try_exists()? {
+        if surroundings.before.is_some()
+            && !key_file.try_exists()?
+            && spare::read(&key_file).is_none()
+        {
             return Err(JoinError::Refused(format!(
                 "{} is missing; restore that file, or join with an empty data directory",
                 key_file.display()

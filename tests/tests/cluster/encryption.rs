@@ -131,7 +131,9 @@ fn a_node_with_a_foreign_key_gets_nowhere_and_all_say_why() {
     cluster.wait_for_trust("first-use").unwrap();
     let reason = format!("{} is known as its key", logged_key(&cluster, 3));
     cluster.kill(3).unwrap();
-    fs::remove_file(cluster.launch(3).data_path().join("NODEKEY")).unwrap();
+    for name in ["NODEKEY", "NODEKEY.spare"] {
+        fs::remove_file(cluster.launch(3).data_path().join(name)).unwrap();
+    }
     cluster.spawn(3).unwrap();
     expect_node_3_refused(&mut cluster, &reason);
     let restart_others = |cluster: &mut Cluster| {

@@ -305,7 +305,9 @@ fn joining_needs_the_secret_and_a_restart_needs_no_flags() {
     );
     for is_damaged in [false, true] {
         if is_damaged {
-            fs::write(launch.data_path().join("ROSTER"), "torn").unwrap();
+            for name in ["ROSTER", "ROSTER.spare"] {
+                fs::write(launch.data_path().join(name), "torn").unwrap();
+            }
         }
         let again = launch.start().unwrap();
         eventually(&again, "GET k", "$1|v");

@@ -176,24 +176,8 @@ fn a_member_of_three_heals() {
     let launch = cluster.launch(3);
     let data = launch.data_path();
     age(&launch.start().unwrap(), data, &["1", "2", "3"]);
-    Contents::of(data).damage_each(data, 13, |path| {
-        // The output of all starts is in one file.
-        let earlier_bytes = fs::read(data.with_file_name("output")).unwrap().len();
-        let mut node = launch.spawn().unwrap();
-        // No other node can give this one its identity back.
-        if path.ends_with("IDENTITY") {
-            return assert_refusal(&mut node, data, path);
-        } else if path.ends_with("NODEKEY") {
-            let reasons = ["is not a node key", "is known as its key"];
-
-            let is_told = || {
-                reasons
-                    .iter()
-                    .any(|it| node.output()[earlier_bytes..].contains(it))
-            };
-            return wait_until("the key is refused", is_told).unwrap();
-        }
-        node.wait_until_ready().unwrap();
+    Contents::of(data).damage_each(data, 13, |_| {
+        let node = launch.start().unwrap();
         // Only a full member can lead, and a leader reads its own data.
         for group in ["root", "quiet"] {
             eventually(
@@ -204,6 +188,33 @@ fn a_member_of_three_heals() {
         }
         await_all_keys(&node);
     });
+}
+
+#[test]
+fn the_files_of_a_membership_are_repaired_from_their_spare_copies() {
+    let launch = founder();
+    order(&mut launch.start().unwrap().lines(), "SET key value");
+    let paths = ["IDENTITY", "NODEKEY", "ROSTER", "JOINED"].map(|it| launch.data_path().join(it));
+    let read_all = || paths.clone().map(|it| fs::read(it).unwrap());
+    let whole = read_all();
+    for (harm, extension) in HARMS.into_iter().flat_map(|it| [(it, ""), (it, "spare")]) {
+        for path in paths.iter().map(|it| it.with_extension(extension)) {
+            let mut bytes = fs::read(&path).unwrap();
+            // In NODEKEY, this results in another valid key.
+            let digit = bytes.iter().rposition(u8::is_ascii_digit);
+            match harm {
+                Harm::Flip => bytes[digit.filter(|_| path.ends_with("NODEKEY")).unwrap_or(1)] ^= 1,
+                Harm::Cut => bytes.truncate(bytes.len() - 3),
+                Harm::Empty | Harm::Remove => bytes.clear(),
+            }
+            match harm {
+                Harm::Remove => fs::remove_file(path).unwrap(),
+                _ => fs::write(path, bytes).unwrap(),
+            }
+        }
+        eventually(&mut launch.start().unwrap().lines(), "GET key", "value");
+        assert_eq!(read_all(), whole, "{harm:?} {extension}");
+    }
 }
 
 #[test]

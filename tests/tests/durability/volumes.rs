@@ -10,7 +10,9 @@ use bailiwick_harness::server::{
 };
 
 use super::aged::{await_cold_values, eventually, founder, order, value};
-use super::{assert_filled, files, fill, refused, write_keys};
+use super::{Which, assert_filled, files, fill, log_file, refused, write_keys};
+use crate::backup::expect_tool;
+use crate::process::shards::groups;
 
 fn alone_and_in_a_cluster() -> [Launch; 2] {
     [Launch::bailiwick().unwrap(), founder()]
@@ -53,11 +55,50 @@ fn a_start_without_the_log_or_with_a_foreign_one_is_refused() {
 }
 
 #[test]
+fn the_checkpoints_of_a_node_without_a_usable_log_can_be_restored() {
+    for (shards, is_removed) in [("1", false), ("2", true)] {
+        let launch = Launch::unsynced().unwrap().args(["--shards", shards]);
+        let mut node = launch.start().unwrap();
+        if shards == "2" {
+            wait_until("the slots have moved", || {
+                groups(&node).1 == ["shard-1", "shard-2"]
+            })
+            .unwrap();
+        }
+        write_keys(&mut node.connect().unwrap(), 20);
+        let mut client = node.lines();
+        client.send("SHUTDOWN");
+        assert_eq!(node.wait_for_end().unwrap(), 0);
+        match is_removed {
+            true => fs::remove_dir_all(launch.data_path().join("log")).unwrap(),
+            false => fs::write(log_file(launch.data_path(), Which::Last), "damaged").unwrap(),
+        }
+        refused(&launch, &["restore --from-data", "--partial"]);
+        let next = Launch::unsynced().unwrap();
+        let [from, to] = [&launch, &next].map(|it| it.data_path().to_str().unwrap());
+        let restore = [
+            "restore",
+            "--from-data",
+            from,
+            "--at",
+            "latest",
+            "--data",
+            to,
+            "--partial",
+        ];
+        expect_tool(&restore[..7], 1, "--partial");
+        expect_tool(&restore, 3, "only its checkpoints");
+        assert_filled(&next.start().unwrap(), 20);
+    }
+}
+
+#[test]
 fn a_node_refuses_writes_while_its_files_are_gone() {
     for launch in alone_and_in_a_cluster() {
         let node = launch.start().unwrap();
         let (data, client) = (launch.data_path(), &mut node.lines());
         order(client, "SET key old");
+        fs::write(data.join("IDENTITY.spare"), "").unwrap();
         for path in [data.to_owned(), data.join("log"), data.join("IDENTITY")] {
             let away = data.with_file_name("away");
             fs::rename(&path, &away).unwrap();
@@ -65,7 +106,10 @@ fn a_node_refuses_writes_while_its_files_are_gone() {
             let reply = client.call("SET key new");
             assert!(reply.starts_with("-MISCONF"), "{reply}");
             let status = await_status(&node, "files of the data directory were removed");
-            assert!(!status.contains("disk of node"), "{status}");
+            assert!(
+                !status.contains("disk of node") && !status.contains("room"),
+                "{status}"
+            );
             assert_eq!(client.call("GET key"), "$3|old");
             fs::rename(&away, &path).unwrap();
             eventually(client, "SET other 1", "+OK");
@@ -111,6 +155,7 @@ fn a_node_without_the_files_of_its_membership_is_not_ready() {
     for name in ["NODEKEY", "JOINED"] {
         let path = launch.data_path().join(name);
         let away = path.with_extension("away");
+        fs::remove_file(path.with_extension("spare")).unwrap();
         fs::rename(&path, &away).unwrap();
         await_status(&node, "files of the data directory were removed");
         fs::rename(&away, &path).unwrap();

@@ -224,6 +224,8 @@ fn a_certificate_is_tied_to_its_node_and_does_not_replace_the_node_key() {
         .unwrap();
     hang_up(&cluster, 3, TAKEN);
     cluster.wait_for_trust("certificate").unwrap();
-    fs::remove_file(cluster.launch(3).data_path().join("NODEKEY")).unwrap();
+    for name in ["NODEKEY", "NODEKEY.spare"] {
+        fs::remove_file(cluster.launch(3).data_path().join(name)).unwrap();
+    }
     expect_node_3_refused(&mut cluster, "is known as its key");
 }

@@ -104,3 +104,22 @@ fn a_log_is_rebuilt_only_if_each_group_has_other_members() {
         }
     }
 }
+
+#[test]
+fn a_copy_that_is_written_over_the_open_file_between_two_checks_is_noticed() {
+    for appends_afterwards in [false, true] {
+        let temp = tempfile::tempdir().unwrap();
+        let wal = open(temp.path());
+        append(&wal, 1, &entry(1), true).unwrap();
+        assert_eq!(wal.check_files(), None);
+        let file = log_files(temp.path(), "raftlog").remove(0);
+        let copy = fs::read(&file).unwrap();
+        append(&wal, 2, &entry(2), true).unwrap();
+        fs::write(&file, copy).unwrap();
+        if appends_afterwards {
+            append(&wal, 3, &entry(3), true).unwrap();
+        }
+        assert_eq!(wal.check_files().as_ref(), Some(&file));
+        assert_eq!(wal.check_files(), Some(file));
+    }
+}

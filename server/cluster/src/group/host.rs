@@ -13,7 +13,7 @@ mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
@@ -131,6 +131,9 @@ impl Host {
     ) -> Result<Arc<Self>, RecoverError> {
         let key = open_key(&data, &config, new_key)?;
         let wal = repair::open_log(&data, &config, &key, &mut listener)?;
+        if data.repair_identity()? {
+            tracing::warn!("the file IDENTITY was missing or damaged; using its spare copy");
+        }
         let incarnation = incarnation::begin(&data)?;
         let is_copied = data.is_copied()?;
         if is_copied {
@@ -270,6 +273,12 @@ impl Host {
         self.router.table.read().up.get(&node).copied()
     }
 
+    /// The number of times that a link has come up.
+    #[must_use]
+    pub fn sessions_begun(&self) -> u64 {
+        self.router.sessions_begun.load(Ordering::Acquire)
+    }
+
     /// The identities of all nodes whose links are up.
     #[must_use]
     pub fn all_linked(&self) -> Vec<Hello> {
@@ -372,6 +381,7 @@ pub(super) struct FrameRouter {
     early: Mutex<Option<HeldFrames>>,
     calls: OnceLock<SyncSender<IncomingCall>>,
     refusals: LinkRefusals,
+    sessions_begun: AtomicU64,
 }
 
 #[derive(Default)]
@@ -439,6 +449,7 @@ impl FrameRouter {
             early: Mutex::new(Some(HeldFrames::default())),
             calls: OnceLock::new(),
             refusals: LinkRefusals::default(),
+            sessions_begun: AtomicU64::new(0),
         })
     }
 
@@ -595,6 +606,7 @@ impl LinkEvents for FrameRouter {
         let mut table = self.table.write();
         Self::forget(&mut table, peer);
         table.up.insert(peer, *hello);
+        self.sessions_begun.fetch_add(1, Ordering::Release);
         for inbox in table.groups.values() {
             inbox.push(Event::Up(peer, *hello));
         }

@@ -11,7 +11,7 @@
 use std::{fs, io};
 
 use bailiwick_keyspace::codec::{Reader, put_bytes, put_varint};
-use bailiwick_replication::{DataDir, Error, NodeId};
+use bailiwick_replication::{DataDir, Error, NodeId, spare};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::roster::{Roster, RosterRow};
@@ -24,21 +24,38 @@ const FORMAT: u8 = 1;
 const TEXT_BYTES_MAX: usize = 262;
 
 impl Roster {
-    /// Reads the roster in a data directory; `None` if there is none.
+    /// Reads the roster in a data directory, and repairs a damaged copy of it; `None` if there is none.
     ///
     /// # Errors
     /// A description of why the file cannot be used.
     pub fn load(data: &DataDir) -> Result<Option<Self>, String> {
         let path = data.path().join(FILE);
-        let bytes = match fs::read(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(|error| format!("cannot read {}: {error}", path.display()))?,
-        };
-        let parts = bytes.split_last_chunk();
-        let whole = parts.filter(|(content, sum)| xxh3_64(content) == u64::from_le_bytes(**sum));
-        let roster = whole.and_then(|(content, _)| Self::decode(content));
         let damaged = || format!("{} is damaged, or of a later version", path.display());
-        roster.map(Some).ok_or_else(damaged)
+        let original = match fs::read(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(format!("cannot read {}: {error}", path.display())),
+            Ok(bytes) => Self::of_file(&bytes).map(Some).ok_or_else(damaged),
+        };
+        let roster = match (
+            original,
+            spare::read(&path).and_then(|it| Self::of_file(&it)),
+        ) {
+            (Ok(Some(roster)), _) => roster,
+            (_, Some(spare)) => {
+                tracing::warn!(file = %path.display(), "the roster was missing or damaged; using its spare copy");
+                spare
+            }
+            (original, None) => return original,
+        };
+        if let Err(error) = roster.save(data) {
+            tracing::warn!(%error, "the roster has only one intact copy");
+        }
+        Ok(Some(roster))
+    }
+
+    fn of_file(bytes: &[u8]) -> Option<Self> {
+        let (content, checksum) = bytes.split_last_chunk()?;
+        (xxh3_64(content) == u64::from_le_bytes(*checksum)).then(|| Self::decode(content))?
     }
 
     /// Replaces the roster in a data directory.
@@ -48,7 +65,7 @@ impl Roster {
     pub fn save(&self, data: &DataDir) -> Result<(), Error> {
         let mut bytes = self.encode();
         bytes.extend(xxh3_64(&bytes).to_le_bytes());
-        data.replace(FILE, &bytes)
+        data.replace_with_spare(FILE, &bytes)
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {

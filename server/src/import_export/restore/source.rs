@@ -28,7 +28,7 @@ pub(super) fn read(
     reading: &mut Reading,
 ) -> Result<Restored, Error> {
     if !args.from_data.is_empty() {
-        let nodes = StoppedNodes::open(&args.from_data)?;
+        let nodes = StoppedNodes::open(args, reading)?;
         let at = announce(args.at.unwrap_or(nodes.latest()), reading);
         let image = reading.restore(&nodes, at, &args.prefix, args.accepts_gaps);
         let image = image.map_err(|it| nodes.explain(it))?;

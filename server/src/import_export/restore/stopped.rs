@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
 
 use bailiwick_backup::Error as BackupError;
 use bailiwick_backup::layout::StreamId;
@@ -12,18 +11,31 @@ use bailiwick_cluster::group::{ROOT_GROUP, StoppedNode};
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
 
+use crate::config::RestoreArgs;
 use crate::import_export::Error;
+use crate::import_export::reading::Reading;
 
 pub(super) struct StoppedNodes(Vec<StoppedNode>);
 
 impl StoppedNodes {
-    pub(super) fn open(paths: &[PathBuf]) -> Result<Self, Error> {
-        let nodes: Result<_, _> = paths.iter().map(|it| StoppedNode::open(it)).collect();
-        nodes.map(Self).map_err(|it| {
-            Error::Refused(format!(
-                "{it}. Of a running node, name a copy of its directory (cp -a)"
-            ))
-        })
+    pub(super) fn open(args: &RestoreArgs, reading: &mut Reading) -> Result<Self, Error> {
+        let mut nodes = Vec::new();
+        for path in &args.from_data {
+            let node = StoppedNode::open(path, args.accepts_gaps).map_err(|it| {
+                Error::Refused(format!(
+                    "{it}. Of a running node, name a copy of its directory (cp -a)"
+                ))
+            })?;
+            if node.has_lost_log() {
+                reading.warn(format_args!(
+                    "the log in {} is missing or damaged, so only its checkpoints are used. Later \
+                     writes are missing, and transactions and moves between groups may be incomplete",
+                    path.display()
+                ));
+            }
+            nodes.push(node);
+        }
+        Ok(Self(nodes))
     }
 
     /// The moment of the last entry of any group.

@@ -201,6 +201,12 @@ fn is_full(status: &ClusterStatus, group: &GroupStatus, id: u64) -> bool {
     disk.is_some_and(|disk| disk.full) || member(status, group, id).is_some_and(|it| it.disk_full)
 }
 
+/// Such a node refuses writes like one with a full disk, so its groups report it as full.
+fn lacks_files(status: &ClusterStatus, id: u64) -> bool {
+    let report = status.find_node(id).and_then(|node| node.report.as_ref());
+    report.is_some_and(|it| it.not_ready.as_deref() == Some(FILES_GONE))
+}
+
 fn without_room(status: &ClusterStatus) -> Option<Problem> {
     let is_stuck = |group: &&GroupStatus| {
         let writes = |id: &&u64| status.is_connected(**id) && !is_full(status, group, **id);
@@ -209,7 +215,12 @@ fn without_room(status: &ClusterStatus) -> Option<Problem> {
     };
     let stuck: Vec<_> = status.groups.iter().filter(is_stuck).collect();
     let groups = groups_have(&stuck);
-    let text = format!("{groups} no majority with room on its disks, so writes are refused.");
+    let mut members = stuck.iter().flat_map(|group| &group.members);
+    let lacking = match members.any(|id| lacks_files(status, *id)) {
+        true => "that can write to its log",
+        false => "with room on its disks",
+    };
+    let text = format!("{groups} no majority {lacking}, so writes are refused.");
     (!stuck.is_empty()).then(|| Severity::Outage.says(text))
 }
 
@@ -283,8 +294,7 @@ fn of_member(status: &ClusterStatus, node: &NodeStatus) -> Vec<Problem> {
     // A group without a leader makes all of its members unready, and has been named.
     let is_explained = !texts.is_empty() || own.clone().any(|group| group.leader.is_none());
     let reason = node.report.as_ref().and_then(|it| it.not_ready.as_ref());
-    // Such a node refuses writes like one with a full disk, so its groups report it as full.
-    let lacks_files = reason.is_some_and(|it| it == FILES_GONE);
+    let lacks_files = lacks_files(status, id);
     if let Some(reason) = reason.filter(|_| lacks_files || !is_explained) {
         texts.push(format!("Node {id} is not ready: {reason}."));
     }

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_replication::consensus::Meta;
 use bailiwick_replication::{
-    CheckpointReader, DataDir, GroupId, LogIndex, Wal, WalOptions, checkpoint,
+    CheckpointReader, DataDir, Error, GroupId, LogIndex, Wal, WalOptions, checkpoint,
 };
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{Executor, State, moment_of};
@@ -27,7 +27,8 @@ const READ_BYTES: usize = 4 << 20;
 /// The files of a node that does not run.
 pub struct StoppedNode {
     data: DataDir,
-    wal: Wal,
+    /// `None` if it is missing or damaged.
+    wal: Option<Wal>,
     /// The groups with their records of consensus, which a node that runs alone does not have.
     groups: BTreeMap<GroupId, Option<Meta>>,
 }
@@ -43,20 +44,25 @@ struct StartingPoint {
 /// # Errors
 /// The directory is in use, or its data cannot be used.
 pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
-    let node = StoppedNode::open(path)?;
+    let node = StoppedNode::open(path, false)?;
     node.groups()
         .map(|id| Ok((id, node.state_at(id, i64::MAX)?)))
         .collect()
 }
 
 impl StoppedNode {
-    /// Opens a data directory.
+    /// Opens a data directory. With `accepts_lost_log`, its log may be missing or damaged.
     ///
     /// # Errors
     /// It is in use, or its log cannot be used.
-    pub fn open(path: &Path) -> Result<Self, RecoverError> {
+    pub fn open(path: &Path, accepts_lost_log: bool) -> Result<Self, RecoverError> {
         let data = DataDir::open_existing(path)?;
-        let (wal, recovery) = Wal::open(&data, WalOptions::default())?;
+        let (wal, recovery) = match Wal::open(&data, WalOptions::default()) {
+            Err(Error::Damaged { .. } | Error::LogLost { .. }) if accepts_lost_log => {
+                return Self::without_log(data);
+            }
+            opened => opened?,
+        };
         report_cuts(&recovery);
         let mut groups = BTreeMap::from([(ROOT_GROUP, None)]);
         if data.identity().membership().is_some() {
@@ -73,7 +79,30 @@ impl StoppedNode {
                 }
             }
         }
-        Ok(Self { data, wal, groups })
+        Ok(Self {
+            data,
+            wal: Some(wal),
+            groups,
+        })
+    }
+
+    fn without_log(data: DataDir) -> Result<Self, RecoverError> {
+        let groups = data
+            .checkpointed_groups()?
+            .into_iter()
+            .map(|group| (group, None))
+            .collect();
+        Ok(Self {
+            data,
+            wal: None,
+            groups,
+        })
+    }
+
+    /// Whether it has only checkpoints, and so lacks the writes after them.
+    #[must_use]
+    pub fn has_lost_log(&self) -> bool {
+        self.wal.is_none()
     }
 
     /// The groups that it has data of.
@@ -144,21 +173,26 @@ impl StoppedNode {
         if let Some(meta) = &self.groups[&group] {
             return Some((meta.trimmed(), meta.end()));
         }
-        let Some(first) = self.wal.first_index(group, FIRST_CONFIGURATION) else {
-            let compacted = self.wal.compacted_index(group, FIRST_CONFIGURATION);
+        let wal = self.wal.as_ref()?;
+        let Some(first) = wal.first_index(group, FIRST_CONFIGURATION) else {
+            let compacted = wal.compacted_index(group, FIRST_CONFIGURATION);
             return (compacted > LogIndex::ZERO).then_some((compacted, compacted));
         };
         Some((
             LogIndex(first.0 - 1),
-            self.wal.last_index(group, FIRST_CONFIGURATION)?,
+            wal.last_index(group, FIRST_CONFIGURATION)?,
         ))
     }
 
     fn moment_at(&self, group: GroupId, index: LogIndex) -> Option<i64> {
         let mut found = None;
         let note = &mut |entry: &[u8]| found = Some(moment_of(entry));
-        self.wal
-            .read_beside_trimming((group, FIRST_CONFIGURATION), index..=index, 1, note);
+        self.wal.as_ref()?.read_beside_trimming(
+            (group, FIRST_CONFIGURATION),
+            index..=index,
+            1,
+            note,
+        );
         found
     }
 
@@ -202,11 +236,14 @@ impl StoppedNode {
         mut state: State,
         moment_ms: i64,
     ) -> Result<State, RecoverError> {
+        let Some(wal) = &self.wal else {
+            return Ok(state);
+        };
         let (mut executor, counters) = (Executor::default(), Counters::default());
         let mut last = self.bounds(group).map_or(LogIndex(0), |it| it.1);
         while state.applied < last {
             let from = state.applied.next();
-            let next = self.wal.read(
+            let next = wal.read(
                 group,
                 FIRST_CONFIGURATION,
                 from,

@@ -101,9 +101,8 @@ pub enum RecoverError {
     /// The log lacks entries that it is known to have had.
     #[error(
         "the log in {path} is damaged: group {group} lacks entries between {first} and {last}; \
-         restore this node's directory from a copy, or restore a backup. A single node without shards \
-         can continue from its last checkpoint if you copy only the directory checkpoint to a new data \
-         directory"
+         restore this node's directory from a copy, or restore a backup. Without either, move the log \
+         away; bailiwick restore --from-data with --partial then recovers the last checkpoints"
     )]
     Entries {
         /// The log.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::{LogIndex, checkpoint};
+use bailiwick_replication::{LogIndex, checkpoint, spare};
 
 use crate::group::{DiskSpace, Group};
 
@@ -18,7 +18,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const TIME_SHARE: u32 = 200;
 /// The pause never exceeds this, even after a check that was held up.
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
-/// Files that only some nodes of a cluster have, but that those cannot start without.
+/// Files that only some nodes of a cluster have, which need them or their spare copies to start.
 const MEMBERSHIP_FILES: [&str; 3] = ["NODEKEY", "ROSTER", "JOINED"];
 
 /// The state of the checks.
@@ -73,7 +73,9 @@ impl FileWatch {
                 Ok(true) => {
                     self.seen.insert(name);
                 }
-                Ok(false) if self.seen.contains(name) => return Some(path),
+                Ok(false) if self.seen.contains(name) && spare::read(&path).is_none() => {
+                    return Some(path);
+                }
                 _ => {}
             }
         }

@@ -1,0 +1,61 @@
+//! Spare copies of the small files that a node of a cluster cannot get back from other nodes.
+//!
+//! `NAME.spare` has the content of `NAME`, followed by its CRC-32. It is read only if the original is
+//! missing or damaged, because earlier versions and operators change only the original.
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+use crate::durable;
+
+/// Returns the content of the spare copy of a file, unless that is missing or damaged.
+pub fn read(path: &Path) -> Option<Vec<u8>> {
+    let bytes = fs::read(spare_path(path)).ok()?;
+    let (content, checksum) = bytes.split_last_chunk()?;
+    (crc32fast::hash(content) == u32::from_le_bytes(*checksum)).then(|| content.to_vec())
+}
+
+/// Gives a file and its spare copy this content. Writes only what differs.
+///
+/// # Errors
+/// The original cannot be written.
+pub fn write_both(path: &Path, content: &[u8], permissions: u32) -> io::Result<()> {
+    let write = |path: &Path, bytes: &[u8]| {
+        durable::replace(path, &path.with_extension("tmp"), permissions, |file| {
+            file.write_all(bytes)
+        })
+    };
+    let is_spare_current = read(path).is_some_and(|it| it == content);
+    if !is_spare_current {
+        // A crash must not leave an outdated copy beside a new original.
+        match fs::remove_file(spare_path(path)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            removed => removed?,
+        }
+    }
+    if !fs::read(path).is_ok_and(|it| it == content) {
+        write(path, content)?;
+    }
+    if !is_spare_current {
+        // The change has taken effect, so it cannot fail any more. The next start retries this.
+        let checksum = crc32fast::hash(content).to_le_bytes();
+        let _ = write(&spare_path(path), &[content, &checksum].concat());
+    }
+    Ok(())
+}
+
+/// Removes the copies that an earlier node has left in a directory.
+pub(crate) fn remove_all(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path == spare_path(&path) && read(&path).is_some() {
+            fs::remove_file(path)?;
+        }
+    }
+    Ok(())
+}
+
+fn spare_path(path: &Path) -> PathBuf {
+    path.with_extension("spare")
+}
