@@ -78,3 +78,30 @@ fn groups_that_were_away_or_came_later_have_the_scripts_and_functions_of_the_oth
         "NOSCRIPT",
     );
 }
+
+#[test]
+fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
+    let layout = Layout {
+        root: vec![1],
+        ..Layout::three(1).with("--request-timeout", "60000")
+    };
+    let mut world = World::start(&layout).unwrap();
+    for (version, caller) in [1, 2, 1, 2].into_iter().enumerate() {
+        world.cluster.kill(3).unwrap();
+        let is_down = || {
+            ensure!(world.cluster.link(caller, 3, "state")? != "up");
+            Ok(())
+        };
+        world.wait_for("the link is up", is_down).unwrap();
+        let mut client = world.cluster.lines(caller);
+        let code = format!(
+            "#!lua name=app\\nredis.register_function('version', function() return {version} end)"
+        );
+        assert_eq!(
+            client.call(&format!("FUNCTION LOAD REPLACE \"{code}\"")),
+            "$3|app"
+        );
+        world.cluster.spawn(3).unwrap();
+        assert_eq!(client.call("FCALL version 1 ap:k"), format!(":{version}"));
+    }
+}

@@ -2,8 +2,9 @@
 //!
 //! `FUNCTION LOAD` and its kind change the root group, which puts them in order. **Invariant: every
 //! other group that can be reached comes to have the same libraries.** Three parties see to that,
-//! all in the same way: the client's node before it replies, a group before it hands over a prefix,
-//! and the root group's leader for groups that are new or were away.
+//! all in the same way: the client's node before it replies (and before a call in a group that was
+//! unreachable), a group before it hands over a prefix, and the root group's leader for groups that
+//! are new or were away.
 //!
 //! They may do so at the same time, and one may be slow. So a copy replaces only the libraries that
 //! were seen before the root group was read, and is checked afterwards.

@@ -9,6 +9,7 @@
 //! Libraries have names and can be replaced, so their changes need an order
 //! ([`libraries`](bailiwick_cluster::routing::libraries)).
 
+mod functions;
 mod limited;
 mod questions;
 
@@ -129,7 +130,7 @@ impl FanOutRequest {
 }
 
 impl Connection {
-    /// Whether the batch may have an `EVALSHA` that runs in one of several groups.
+    /// Whether the batch may have an `EVALSHA` or `FCALL` that runs in one of several groups.
     #[inline]
     pub(super) fn may_lack_scripts(&mut self) -> bool {
         if self.guard.worker.node.core.host().is_none() {
@@ -138,7 +139,10 @@ impl Connection {
         let proposal = &*self.proposal();
         (0..proposal.request.requests.len()).any(|request| {
             let name = proposal.request.args(request).get(0);
-            matches!(name, Some([b'e' | b'E', b'v' | b'V', _, _, _, ..]))
+            matches!(
+                name,
+                Some([b'e' | b'E', b'v' | b'V', _, _, _, ..] | [b'f' | b'F', b'c' | b'C', ..])
+            )
         }) && self.guard.worker.node.core.routes().is_some()
     }
 
@@ -147,6 +151,8 @@ impl Connection {
         let worker = self.guard.worker.clone();
         let doubtful = self.doubtful_scripts(&worker).into_iter().take(SOUGHT_MAX);
         all(doubtful.map(|place| supply(&worker, place))).await;
+        let doubtful = self.groups_with_doubtful_libraries().into_iter();
+        all(doubtful.map(|group| functions::supply_libraries(&worker.node, group))).await;
     }
 
     fn doubtful_scripts(&self, worker: &Worker) -> BTreeSet<ScriptPlace> {
