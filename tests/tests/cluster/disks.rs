@@ -95,6 +95,28 @@ fn a_leader_with_too_little_room_for_a_write_hands_over_and_does_not_refuse_it()
     cluster.wait_for_agreement().unwrap();
 }
 
+#[test]
+fn a_transaction_names_the_group_whose_disk_is_full() {
+    let Some(cluster) = cluster() else { return };
+    let client = &mut cluster.lines(1);
+    assert_eq!(client.call("PREFIX CREATE far: NODES 3 AS far"), "+OK");
+    wait_until("the prefix has moved", || {
+        client.call("PREFIX OWNER far:").ends_with("|far")
+    })
+    .unwrap();
+    fill(&cluster, 3);
+    wait_until("a write is refused", || {
+        client.call("INCR far:n").starts_with("-MISCONF")
+    })
+    .unwrap();
+    let reply = client.call("MSET key 1 far:key 1");
+    assert!(
+        reply.starts_with("-MISCONF") && reply.ends_with("(group 'far')"),
+        "{reply}"
+    );
+    assert_eq!(client.call("EXISTS key"), ":0");
+}
+
 /// Fills the leader's disk and waits until another node leads and has logged an entry, which the
 /// first one cannot write. Returns the new leader and the follower that has room.
 fn fill_first(cluster: &Cluster) -> (u32, u32) {

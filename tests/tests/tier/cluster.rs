@@ -142,6 +142,11 @@ fn a_member_without_room_for_values_stays_within_its_memory_and_gets_no_child() 
     let refusal = replies.find(|it| it.starts_with('-')).unwrap();
     assert!(refusal.starts_with("-OOM"), "{refusal}");
     assert!(refusal.contains("disk is full"), "{refusal}");
+    wait_until("the status blames the disk", || {
+        let status = client.call("CLUSTER STATUS");
+        status.contains("Node 3 cannot move values to disk") && !status.contains("its maxmemory")
+    })
+    .unwrap();
     disk.empty().unwrap();
     for key in 0..200 {
         wait_until("room", || client.call(&write(key)) == ":50000").unwrap();

@@ -584,10 +584,13 @@ fn rules_of_prefixes_are_read_and_those_that_cannot_hold_are_refused() {
         policy.starts_with("WITHIN us EACH") && policy.ends_with("FOLLOW 60"),
         "{policy}"
     );
-    let fed = Cluster::parse(&file("feed = \"room:log\"\nmaxlen = 5\nvalues = 9")).unwrap();
+    let fed = Cluster::parse(&file(
+        "feed = \"room:log\"\nmaxlen = 5\nmaxbytes = \"2kb\"\nvalues = 9",
+    ))
+    .unwrap();
     assert_eq!(
         fed.prefixes[2].policy.to_string(),
-        "FEED room:log MAXLEN 5 VALUES 9"
+        "FEED room:log MAXLEN 5 MAXBYTES 2kb VALUES 9"
     );
     for (rest, reason) in [
         ("feed = \"log\"", "could move"),
