@@ -72,6 +72,7 @@ struct ModelLog {
     now_ms: i64,
     entries: Vec<Vec<u8>>,
     trimmed: u64,
+    has_other_members: bool,
     held: EntryRun,
     /// The digest of the keys from each moment on.
     past: Vec<(i64, u64)>,
@@ -142,6 +143,10 @@ impl StreamSource for ModelLog {
 
     fn time_of(&mut self, index: u64) -> Option<i64> {
         (index > self.trimmed).then(|| Some(moment_of(self.entries.get(index as usize - 1)?)))?
+    }
+
+    fn has_other_members(&self) -> bool {
+        self.has_other_members
     }
 
     fn snapshot(&self) -> SnapshotJob {
@@ -361,6 +366,29 @@ fn lost_users_are_never_replaced_by_those_of_another_moment() {
                 "{lost:b}"
             );
         }
+    }
+}
+
+#[test]
+fn a_new_member_leaves_a_gap_only_if_no_other_one_uploads_the_log() {
+    for is_helped in [false, true] {
+        let mut world = World::new();
+        world.log.has_other_members = true;
+        let [mut old, mut new] = [world.upload(), world.upload()];
+        assert!(world.advance(&mut old));
+        (0..3).for_each(|_| world.log.write());
+        world.log.trimmed = 3;
+        assert!(!world.advance(&mut new));
+        if is_helped {
+            world.log.trimmed = 0;
+            assert!(world.advance(&mut old));
+            world.log.trimmed = 3;
+        } else {
+            world.log.now_ms += 10_000;
+        }
+        assert!(world.advance(&mut new) && world.advance(&mut new));
+        let spans = &world.catalog().unwrap().spans()[&StreamId::ROOT];
+        assert_eq!(spans.len(), if is_helped { 1 } else { 2 });
     }
 }
 

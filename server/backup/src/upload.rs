@@ -35,6 +35,8 @@ const MAX_LOG_SPAN: Duration = Duration::from_secs(6 * 3600);
 const YOUNG_LOG: Duration = Duration::from_secs(60);
 /// Interval for looking whether the target still has the generation, or a newer one.
 const REVIEW_EVERY: Duration = Duration::from_secs(30);
+/// Time in which another member may upload the log that this node lacks, even just after a reboot.
+const MEMBERS_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause after a snapshot has failed.
 const SNAPSHOT_REST: Duration = Duration::from_secs(10);
 
@@ -59,6 +61,9 @@ pub trait StreamSource: Send {
     /// The log time of an applied entry, if other nodes and runs have the same at that index.
     fn time_of(&mut self, index: u64) -> Option<i64>;
 
+    /// Whether other nodes have the same log, and upload it while this one reports an error.
+    fn has_other_members(&self) -> bool;
+
     /// Prepares a snapshot that has all entries so far.
     fn snapshot(&self) -> SnapshotJob;
 }
@@ -81,6 +86,8 @@ pub struct Upload {
     ownership: Ownership,
     current: Option<Current>,
     safe: Option<Moment>,
+    /// Since when this node could only continue with a gap.
+    lacks_log_since: Option<Moment>,
 }
 
 /// The generation that is being written.
@@ -116,6 +123,7 @@ impl Upload {
             ownership: Ownership::new(uploaders),
             current: None,
             safe: None,
+            lacks_log_since: None,
         }
     }
 
@@ -172,6 +180,7 @@ impl Upload {
         }
         head.mark = Some(self.ownership.mark());
         self.review(source, &head)?;
+        self.lacks_log_since = None;
         while self
             .current
             .as_ref()
@@ -300,7 +309,27 @@ impl Upload {
         Ok(())
     }
 
-    fn begin(&self, source: &mut dyn StreamSource, head: &Head) -> Result<Current, Error> {
+    /// Fails for a while in place of leaving a gap that another member may be able to fill.
+    fn find_branch(
+        &mut self,
+        source: &mut dyn StreamSource,
+        now: Moment,
+    ) -> Result<Option<Branch>, Error> {
+        let branch = Branch::find(&self.repository, self.stream, source, now)?;
+        if branch.is_none()
+            && source.has_other_members()
+            && self.ownership.has_predecessor
+            && now.since(*self.lacks_log_since.get_or_insert(now)) < MEMBERS_PATIENCE
+        {
+            return Err(Error::Uncovered(format!(
+                "this node does not have the log that {} lacks, and waits for another member to upload it",
+                self.repository.place()
+            )));
+        }
+        Ok(branch)
+    }
+
+    fn begin(&mut self, source: &mut dyn StreamSource, head: &Head) -> Result<Current, Error> {
         // After a fork, the earlier moments belong to the other history.
         let born = source
             .time_of(1)
@@ -309,7 +338,7 @@ impl Upload {
         let born = born.filter(|it| head.sealed.since(*it) < YOUNG_LOG && source.read(1).is_some());
         let branch = match born.is_some() || self.ownership.is_contested() {
             true => None,
-            false => Branch::find(&self.repository, self.stream, source, head.sealed)?,
+            false => self.find_branch(source, head.sealed)?,
         };
         let writer = GenerationWriter::begin(&self.repository, self.stream, head)?;
         let mut current = Current::new(writer, head.index + 1, head.sealed);

@@ -233,6 +233,17 @@ impl StreamSource for TappedStream {
         })
     }
 
+    fn has_other_members(&self) -> bool {
+        let (LocalStream::Group(group), Some(node)) = (&self.stream, self.core.cluster_node())
+        else {
+            return false;
+        };
+        node.directory
+            .view()
+            .group(group.id())
+            .is_some_and(|it| it.members.len() > 1)
+    }
+
     fn snapshot(&self) -> SnapshotJob {
         let stream = self.stream.clone();
         Box::new(move || match stream {

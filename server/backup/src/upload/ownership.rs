@@ -46,6 +46,8 @@ pub(super) struct Ownership {
     pub(super) fork: Option<Fork>,
     /// When this upload last wrote a head; `None` unless it is the owner.
     pub(super) written: Option<Moment>,
+    /// True if the latest head was that of a generation that can be restored.
+    pub(super) has_predecessor: bool,
     checked: Moment,
     watched: Option<WatchedOwner>,
     replaced: Option<Predecessor>,
@@ -70,6 +72,7 @@ impl Ownership {
             is_final: false,
             fork: None,
             written: None,
+            has_predecessor: false,
             checked: Moment(0),
             watched: None,
             replaced: None,
@@ -87,7 +90,9 @@ impl Ownership {
         self.fork = Fork::read_all(repository)?
             .into_iter()
             .rfind(|it| it.stream == stream);
-        let may_write = match self.latest_head(repository, stream)? {
+        let latest = self.latest_head(repository, stream)?;
+        self.has_predecessor = latest.as_ref().is_some_and(|it| it.has_snapshot);
+        let may_write = match latest {
             Some(head)
                 if !self
                     .uploaders
