@@ -10,6 +10,7 @@
 mod circles;
 mod crates;
 mod docs;
+mod links;
 mod names;
 mod settings;
 mod troubleshooting;
