@@ -47,7 +47,7 @@ pub(super) static WORKING: &[Parameter] = rows! {
              left to the log and the system";
         joining.shards "shards": range(1, 64), "1", AtStart,
             "Groups over which a node that runs alone divides its keys, each on a core of its own; \
-             commands with keys of several are refused";
+             commands with keys of several shards work, but are slower";
         request_linger "request-linger": SWITCH, "yes", AtRunTime,
             "Whether a thread sleeps for about 0.1 ms to gather requests, while it has many busy \
              clients that all send pipelines or wait for syncs; saves processor time";
