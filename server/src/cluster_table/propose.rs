@@ -17,8 +17,6 @@ use super::{TableCopy, TableKeeper, TableKind};
 /// Maximum time that a reply waits for linked nodes to confirm a change.
 pub(crate) const SPREAD_TIMEOUT: Duration = Duration::from_secs(1);
 
-const MOVE_POLL: Duration = Duration::from_millis(2);
-
 const MALFORMED: CommandError = CommandError::text("ERR malformed reply from the root group");
 
 /// Result of one compare-and-set.
@@ -26,8 +24,6 @@ enum CasOutcome {
     Stored(ClusterTable),
     /// Another change came first, with this result.
     Conflict(ClusterTable),
-    /// Keys that it concerns are frozen for a move.
-    Postponed,
     /// Nodes run a version that has no such table.
     Unsupported,
 }
@@ -55,7 +51,6 @@ pub(crate) fn update(
         match copy.compare_and_set(base, content)? {
             CasOutcome::Stored(table) => break table,
             CasOutcome::Conflict(table) => keeper.install(&mut copy.state.lock(), table),
-            CasOutcome::Postponed => std::thread::sleep(MOVE_POLL),
             CasOutcome::Unsupported => return Ok(false),
         }
         if Instant::now() >= deadline {
@@ -108,7 +103,6 @@ impl<L> TableCopy<L> {
                 table.map(CasOutcome::Conflict).map_err(|_| MALFORMED)
             }
             Ok(_) => Err(MALFORMED),
-            Err(failure) if failure.awaits_move() => Ok(CasOutcome::Postponed),
             Err(failure) if base == 0 && failure.is_unsupported() => Ok(CasOutcome::Unsupported),
             Err(failure) => Err(CommandError::composed(format!(
                 "{failure} ({} are kept by group '{}')",

@@ -155,11 +155,27 @@ fn streams_that_move_while_their_rule_changes_get_each_mark_once() {
     );
     let rules = world.connect("us").unwrap().run("PREFIX POLICIES").unwrap();
     expect(client, &[("PREFIX MOVE eu: SLOTS 0-16383 GROUP us", "+OK")]);
-    for _ in 0..5 {
-        expect(client, &[("PREFIX SET eu: FEED NO", "+OK"), start]);
+    // Each rule has streams of its own, so that one rule cannot undo another.
+    let names = ["log", "a", "b", "c", "d"];
+    for name in &names[1..] {
+        expect(
+            client,
+            &[(&format!("PREFIX SET eu: FEED eu:{name}:{{*}}"), "+OK")],
+        );
     }
-    let marks = format!("start{}", " stop start".repeat(5));
     for stream in in_map(&rules.list()[0], "streams").unwrap().list() {
-        assert_eq!(column(client, &stream.text(), "event"), marks, "{stream:?}");
+        let marks = names.map(|it| column(client, &stream.text().replace("log", it), "event"));
+        assert_eq!(
+            [&marks[0], &marks[4]],
+            ["start stop", "start"],
+            "{stream:?}"
+        );
+        // A range may have been frozen for all the time of a rule.
+        assert!(
+            marks[1..4]
+                .iter()
+                .all(|it| ["start stop", ""].contains(&&**it)),
+            "{marks:?}"
+        );
     }
 }

@@ -54,12 +54,6 @@ impl Failure {
         }
     }
 
-    /// Whether a group cannot change its feeds until a move has ended.
-    #[must_use]
-    pub fn awaits_move(&self) -> bool {
-        self.code() == "MOVING"
-    }
-
     /// Whether a member of the group runs a version that lacks the command. Such versions have no
     /// error code for that.
     #[must_use]

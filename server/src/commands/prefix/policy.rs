@@ -372,11 +372,7 @@ fn store(
     // The directory may lack an owner, so all that can be reached are asked.
     let others = core.known_groups().into_iter();
     let others = others.filter(|it| !owners.contains(it) && !core.seems_lost(*it));
-    let groups = Vec::from_iter(owners.iter().copied().chain(others));
-    children::wait(node, || {
-        let copied = policies::copy_to(core, &policies, groups.iter().copied());
-        change.feed.is_none() || !copied.is_err_and(|(_, failure)| failure.awaits_move())
-    });
+    let _ = policies::copy_to(core, &policies, owners.iter().copied().chain(others));
     let lacking = owners
         .into_iter()
         .find(|it| !policies::is_logged(core, &policies, *it));

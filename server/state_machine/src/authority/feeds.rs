@@ -4,6 +4,9 @@
 //! The owner of the domain checks a new feed against its prefixes, and new prefixes against the feeds
 //! that it has logged.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use bailiwick_keyspace::slot_range::prefix_of;
 use bailiwick_keyspace::{SlotRange, child_at};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -86,17 +89,32 @@ impl Authority {
         self.place(stream) == Place::Here && self.homeless(stream).is_none()
     }
 
-    /// A digest of the feeds that may have keys or streams in a prefix or range.
+    /// A digest of the feeds of a prefix or range, as far as its streams have been told of them.
     #[must_use]
     pub fn feeds_digest(&self, name: &[u8]) -> u64 {
-        digest_of_feeds(&self.policies, name)
+        digest_of_feeds(
+            self.frozen_policies.get(name).unwrap_or(&self.policies),
+            name,
+        )
     }
 
-    /// Refuses policies that change the feeds of frozen keys, whose streams cannot take a mark.
-    pub fn refuse_frozen_feeds(&self, next: &Policies) -> Result<(), Refusal> {
-        let mut frozen = self.frozen.iter();
-        let changed = frozen.find(|it| self.feeds_digest(it) != digest_of_feeds(next, it));
-        changed.map_or(Ok(()), |name| Err(Refusal::FeedsChanging(name.to_vec())))
+    /// Keeps the present policies for frozen keys whose feeds the next ones change.
+    pub(crate) fn keep_frozen_policies(&mut self, next: &Policies) {
+        for name in &self.frozen {
+            if digest_of_feeds(&self.policies, name) != digest_of_feeds(next, name) {
+                self.frozen_policies
+                    .entry(name.clone())
+                    .or_insert_with(|| self.policies.clone());
+            }
+        }
+    }
+
+    /// Removes and returns the kept policies of domains that are no longer frozen.
+    pub(crate) fn take_thawed_policies(&mut self) -> BTreeMap<Box<[u8]>, Arc<Policies>> {
+        let all = std::mem::take(&mut self.frozen_policies).into_iter();
+        let (frozen, thawed) = all.partition(|(name, _)| self.frozen.contains(name));
+        self.frozen_policies = frozen;
+        thawed
     }
 
     /// Refuses a new prefix that would part keys from their stream.

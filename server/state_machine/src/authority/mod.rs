@@ -140,6 +140,9 @@ pub struct Authority {
     digest: u64,
     /// Domains that are frozen.
     frozen: BTreeSet<Box<[u8]>>,
+    /// The policies under which domains were frozen, if their feeds have changed since. Their streams
+    /// get the marks when they are thawed.
+    pub(crate) frozen_policies: BTreeMap<Box<[u8]>, Arc<Policies>>,
     /// Domains with a move under way.
     unsettled: BTreeSet<Box<[u8]>>,
     /// True once the contents of the cluster file have been created; only in the root group.
@@ -438,6 +441,7 @@ impl Authority {
             cordons: BTreeMap::new(),
             digest: 0,
             frozen: BTreeSet::new(),
+            frozen_policies: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             is_founded: false,
             fence: Fence::Domains,

@@ -63,8 +63,8 @@ pub enum Refusal {
     /// Transactions across groups have locked keys of the prefix.
     #[error("LOCKED Prefix {} has keys that transactions have locked", quoted(.0))]
     Locked(Vec<u8>),
-    /// A change of feeds has met the last step of a move. Either can be retried.
-    #[error("MOVING Prefix {} is moving while its feeds change", quoted(.0))]
+    /// The source and the destination of a move have different feeds for its keys.
+    #[error("TRYAGAIN The feeds of prefix {} have changed during its move", quoted(.0))]
     FeedsChanging(Vec<u8>),
     /// The prefix has this rule, and so has to stay a prefix.
     #[error("ERR the rule {0} needs its prefix; remove it first with PREFIX SET and WITHIN NO")]

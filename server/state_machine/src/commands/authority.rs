@@ -466,6 +466,7 @@ pub(super) fn apply_effect(ctx: &mut WriteContext<'_>, prefix: &[u8], effect: Ef
             }
         }
     }
+    super::feeds::mark_thawed(ctx);
 }
 
 impl From<Refusal> for CommandError {

@@ -54,7 +54,7 @@ fn adopt_policies(ctx: &mut WriteContext<'_>, table: ClusterTable) -> Outcome {
     if table.version > ctx.authority.policies().version() {
         let policies = Policies::decode(table).map_err(|_| CommandError::Syntax)?;
         if ctx.level >= Level::V8 {
-            ctx.authority.refuse_frozen_feeds(&policies)?;
+            ctx.authority.keep_frozen_policies(&policies);
         }
         let before = ctx.authority.policies().clone();
         ctx.authority.set_policies(policies);

@@ -10,6 +10,7 @@
 //!         | [NODES u8 | numbers of nodes] | [PARTITIONS u8 | arrivals and sorting]
 //!         | [TRANSACTIONS u8 | locks and decisions] | [SWAPS u8 | count u32 of each database]
 //!         | [UNWATCHED_EDITS u8 | count u32 of each slot]
+//!         | (FROZEN_POLICIES u8 | prefix | version u64 | policies)*
 //!         | [STAGE_ID u8 | id u64] | mark of a full prefix* | record* | staged*
 //! group   = origins | replies | 0 u8 or 1 u8, configuration, sealed at | waiters
 //! staged  = Partition u8 | prefix | record*
@@ -55,6 +56,7 @@ use crate::cluster_table::ClusterTable;
 use crate::commands::Scripts;
 use crate::configuration::{Configuration, put_members, take_members};
 use crate::node_numbers::NodeNumbers;
+use crate::policy::Policies;
 use crate::record::{
     LAST_ENTRY, NODES, PARTITION, SETTINGS, Stop, THRESHOLDS, UPSTREAM, USERS, full_mark, take,
     take_bytes, take_record,
@@ -82,6 +84,10 @@ const SWAPS: u8 = 0x6e;
 /// First byte of the item with the counts behind the revisions of keys, from level 8. No record
 /// begins with it.
 const UNWATCHED_EDITS: u8 = 0x63;
+
+/// First byte of an item with the policies under which a prefix was frozen, from level 8. No record
+/// begins with it.
+const FROZEN_POLICIES: u8 = 0x54;
 
 /// First byte of the item with the number of the latest restore. No record begins with it.
 const STAGE_ID: u8 = 0x6a;
@@ -257,6 +263,12 @@ impl FrozenState {
         if !self.unwatched_edits.is_empty() {
             out.push(UNWATCHED_EDITS);
             put_bytes(&mut out, &self.unwatched_edits);
+        }
+        for (name, policies) in &self.authority.frozen_policies {
+            out.push(FROZEN_POLICIES);
+            put_bytes(&mut out, name);
+            out.extend_from_slice(&policies.version().to_le_bytes());
+            put_bytes(&mut out, &policies.table().content);
         }
         if self.stage_id > 0 {
             out.push(STAGE_ID);
@@ -445,6 +457,13 @@ impl Restorer {
             _ => Err(RestoreError::Truncated(self.consumed)),
         }
     }
+}
+
+/// Reads the log time from the first block of a checkpoint.
+#[must_use]
+pub fn time_of_content(block: &[u8]) -> Option<i64> {
+    let after_index = block.get(size_of::<u64>()..)?;
+    after_index.first_chunk().copied().map(i64::from_le_bytes)
 }
 
 /// Reads the state up to its records; `None` if more bytes are needed.
@@ -643,6 +662,18 @@ fn read_record(
         let [_] = take(rest)?;
         let is_fit = keyspace.restore_unwatched_edits(take_bytes(rest)?);
         return is_fit.then_some(()).ok_or(Stop::Malformed);
+    }
+    if rest.first() == Some(&FROZEN_POLICIES) {
+        let [_] = take(rest)?;
+        let (name, version) = (take_bytes(rest)?, u64::from_le_bytes(take(rest)?));
+        let content = take_bytes(rest)?.to_vec().into();
+        let policies =
+            Policies::decode(ClusterTable { version, content }).map_err(|_| Stop::Malformed)?;
+        state
+            .authority
+            .frozen_policies
+            .insert(name.into(), Arc::new(policies));
+        return Ok(());
     }
     if rest.first() == Some(&TRANSACTIONS) {
         let [_] = take(rest)?;

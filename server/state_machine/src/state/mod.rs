@@ -44,7 +44,9 @@ use bailiwick_replication::{GroupId, Level, LogIndex};
 
 pub use crate::record::MovedKey;
 pub use bailiwick_replication::consensus::Member;
-pub use checkpoint::{CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, Restorer};
+pub use checkpoint::{
+    CONTENT_VERSION, ContentWriter, FrozenState, RestoreError, Restorer, time_of_content,
+};
 pub use digest::{ASK_FOR_DIGEST, DIGEST_EVERY, REMEMBERED_DIGESTS};
 pub use durability::Durability;
 pub use entry::{

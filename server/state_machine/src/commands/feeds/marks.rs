@@ -1,5 +1,7 @@
 //! *Marks*: the entries without a key, which concern all keys of a feed.
 
+use bailiwick_keyspace::slot_range::{covers, prefix_of};
+
 use crate::commands::WriteContext;
 use crate::policy::{FEED_DATABASE, Feed, Policies};
 use crate::transactions::{DatabaseChange, StageChange};
@@ -20,28 +22,47 @@ impl WriteContext<'_> {
         let policies = self.authority.policies();
         Feed::all(policies)
             .filter(|it| it.has_keys_under(policies, prefix) || it.rule.head().starts_with(prefix))
-            .for_each(|feed| mark(self, feed, RESTORED));
+            .for_each(|feed| mark(self, feed, RESTORED, &|_| true));
     }
 }
 
 /// Begins and ends feeds, after the group has replaced these policies.
 pub(in crate::commands) fn adopt_rules(ctx: &WriteContext<'_>, before: &Policies) {
+    ctx.counters
+        .key_changes
+        .record_for_feeds(Some(ctx.authority.policies()));
+    mark_changes(ctx, before, &|_| true);
+}
+
+/// Does the same for the streams that were frozen meanwhile, and are served here again.
+pub(in crate::commands) fn mark_thawed(ctx: &mut WriteContext<'_>) {
+    for (name, before) in ctx.authority.take_thawed_policies() {
+        let is_thawed = |stream: &[u8]| {
+            let owner = ctx.authority.owner_of(stream);
+            covers(&name, stream) && owner.is_none_or(|(it, _)| it.len() <= prefix_of(&name).len())
+        };
+        mark_changes(ctx, &before, &is_thawed);
+    }
+}
+
+fn mark_changes(ctx: &WriteContext<'_>, before: &Policies, concerns: &dyn Fn(&[u8]) -> bool) {
     let now = ctx.authority.policies();
-    ctx.counters.key_changes.record_for_feeds(Some(now));
     let is_in = |policies: &Policies, feed: &Feed<'_>| {
         let rule = policies.own(feed.prefix).and_then(|it| it.feed.as_ref());
         rule.is_some_and(|it| it.stream == feed.rule.stream)
     };
     let ended = Vec::from_iter(Feed::all(before).filter(|it| !is_in(now, it)));
     let begun = Vec::from_iter(Feed::all(now).filter(|it| !is_in(before, it)));
-    ended.iter().for_each(|feed| mark(ctx, *feed, STOP));
+    ended
+        .iter()
+        .for_each(|feed| mark(ctx, *feed, STOP, concerns));
     // A feed also starts anew when one on a longer prefix takes keys from it, or gives them back.
     let heirs = ended.iter().filter_map(|it| Feed::of(now, it.prefix));
     let donors = begun.iter().filter_map(|it| Feed::of(before, it.prefix));
     let changed = Vec::from_iter(heirs.chain(donors).chain(begun.iter().copied()));
     Feed::all(now)
         .filter(|feed| changed.iter().any(|it| it.prefix == feed.prefix))
-        .for_each(|feed| mark(ctx, feed, START));
+        .for_each(|feed| mark(ctx, feed, START, concerns));
 }
 
 /// Runs a flush, a swap or a step of a restore. The streams of feeds stay where they are, with their
@@ -91,8 +112,13 @@ pub(in crate::commands) fn around_flush(
     }
 }
 
-fn mark(ctx: &WriteContext<'_>, feed: Feed<'_>, event: &'static str) {
-    for name in streams(ctx, feed) {
+fn mark(
+    ctx: &WriteContext<'_>,
+    feed: Feed<'_>,
+    event: &'static str,
+    concerns: &dyn Fn(&[u8]) -> bool,
+) {
+    for name in streams(ctx, feed).into_iter().filter(|it| concerns(it)) {
         ctx.counters.key_changes.mark(FEED_DATABASE, &name, event);
     }
 }

@@ -18,7 +18,7 @@ use bytes::Bytes;
 pub(crate) use append::append_changes;
 pub(super) use append::catch_up;
 pub(super) use gap::check_position;
-pub(super) use marks::{adopt_rules, around_flush};
+pub(super) use marks::{adopt_rules, around_flush, mark_thawed};
 
 use super::authority::MALFORMED;
 use super::context::held;

@@ -374,3 +374,20 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_frozen_stream_gets_its_mark_when_it_is_thawed_even_after_a_checkpoint() {
+    let mut group = FedGroup::new("");
+    assert_eq!(group.call("_DELEGATE p: 1"), "+OK");
+    group.rule("p:", "FEED p:log");
+    let digest = group.state.authority.feeds_digest(b"p:");
+    assert_eq!(group.call("_FREEZE p: 2 1"), "+OK");
+    group.rule("p:", "FEED NO");
+    group.rule("d:", "FEED NO");
+    group.state = restored(&group.state);
+    assert_eq!(group.state.authority.feeds_digest(b"p:"), digest);
+    assert_eq!(group.call("_THAW p: 2 1"), "+OK");
+    assert_ne!(group.state.authority.feeds_digest(b"p:"), digest);
+    assert_eq!(group.call("XRANGE p:log - +").matches("stop").count(), 1);
+    assert_eq!(group.news("event"), "stop");
+}
