@@ -11,13 +11,13 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::durable;
 use crate::identity::{self, Identity, Membership, Reason};
-use crate::log_file_name::FileName;
+use crate::log_file_name::{FileName, FileQueue};
 use crate::log_manifest::{LOG_MANIFEST, LogManifest, SharedManifest};
 use crate::memory_dir::MemoryDir;
 use crate::{Error, GroupId, checkpoint, place, spare, sys};
@@ -195,6 +195,32 @@ impl DataDir {
         Ok(names.iter().map(|name| name.path_in(&dir)).collect())
     }
 
+    /// Creates a data directory at `path` whose log ends at an offset in one of this log's files.
+    /// `None` unless that is a file of appended records.
+    pub fn copy_log_before(
+        &self,
+        file: &Path,
+        offset: u64,
+        path: &Path,
+    ) -> Result<Option<DataDir>, Error> {
+        let Some(last) = FileName::parse(file).filter(|it| it.queue == FileQueue::Append) else {
+            return Ok(None);
+        };
+        write_durably(path, IDENTITY, &self.identity.encode())?;
+        let copy = DataDir::open_existing(path)?;
+        for name in FileName::all_in(&self.log_path())? {
+            if name.queue == FileQueue::Append && name.seq > last.seq {
+                continue;
+            }
+            let [from, to] = [self, &copy].map(|it| name.path_in(&it.log_path()));
+            let len = if name == last { offset } else { u64::MAX };
+            let copied = File::open(from)
+                .and_then(|it| io::copy(&mut it.take(len), &mut File::create(&to)?));
+            copied.map_err(Error::io("cannot copy the log to", &to))?;
+        }
+        Ok(Some(copy))
+    }
+
     /// Deletes the log, which must not be open, as if no node had run here.
     pub fn discard_log(&self) -> Result<(), Error> {
         let traces = [LOG_MANIFEST, INCARNATION].map(|name| self.path.join(name));
@@ -238,10 +264,9 @@ impl DataDir {
         spare::write_both(&path, bytes, durable::SHARED).map_err(Error::io("cannot write", &path))
     }
 
-    /// Writes the identity of a member and its spare copy again, unless they are intact. Returns
+    /// Writes the identity and its spare copy again, unless they are intact. Returns
     /// whether the original was missing or damaged.
     pub fn repair_identity(&self) -> Result<bool, Error> {
-        assert!(self.identity.membership().is_some());
         let original = read(&self.path.join(IDENTITY), Identity::decode);
         self.replace_with_spare(IDENTITY, &self.identity.encode())?;
         Ok(!matches!(original, Ok(Some(_))))
@@ -345,7 +370,6 @@ fn create_identity(dir: &Path, membership: Option<Membership>) -> Result<Identit
     Ok(identity)
 }
 
-/// Only members have a spare copy, because their identity never changes.
 fn read_identity(dir: &Path) -> Result<Option<Identity>, Error> {
     let path = dir.join(IDENTITY);
     let original = read(&path, Identity::decode);
@@ -355,6 +379,8 @@ fn read_identity(dir: &Path) -> Result<Option<Identity>, Error> {
         return original;
     }
     let spare = spare::read(&path).and_then(|it| Identity::decode(&it).ok());
+    // An earlier version may have made the node a member without updating the copy.
+    let spare = spare.filter(|it| it.membership().is_some() || !dir.join(place::PLACE).exists());
     spare.map_or(original, |it| Ok(Some(it)))
 }
 

@@ -165,7 +165,8 @@ fn wrong_member(path: &Path, found: Option<&Membership>, asked: Option<&Membersh
         ),
         (Some(found), None) => format!(
             "{path} holds the data of {found}; start it with that cluster's file and as that node, \
-             or choose another data directory"
+             or choose another data directory. If the node has joined without a cluster file, create \
+             the empty file JOINED there and give its flags again"
         ),
         (None, asked) => {
             let asked = asked.map_or_else(|| "another node".to_owned(), ToString::to_string);

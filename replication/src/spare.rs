@@ -1,4 +1,4 @@
-//! Spare copies of the small files that a node of a cluster cannot get back from other nodes.
+//! Spare copies of the small files that a node cannot get back from anywhere else.
 //!
 //! `NAME.spare` has the content of `NAME`, followed by its CRC-32. It is read only if the original is
 //! missing or damaged, because earlier versions and operators change only the original.
@@ -43,6 +43,12 @@ pub fn write_both(path: &Path, content: &[u8], permissions: u32) -> io::Result<(
         let _ = write(&spare_path(path), &[content, &checksum].concat());
     }
     Ok(())
+}
+
+/// Whether a file was created after its spare copy, as when an earlier version has replaced it.
+pub fn is_outdated(path: &Path) -> bool {
+    let created = |path: &Path| path.metadata().and_then(|it| it.created()).ok();
+    created(path) > created(&spare_path(path))
 }
 
 /// Removes the copies that an earlier node has left in a directory.

@@ -55,7 +55,7 @@ const SEARCH_FACTOR: usize = 16;
 const ADVICE: &str = "nothing was changed; check the disk, restore this node's directory from a \
                       copy, or remove it and let the node join again as a new one. Without \
                       other members or a backup, bailiwick restore --from-data with --partial \
-                      recovers its last checkpoints";
+                      recovers the data from before the damage";
 
 /// A part that was cut off a file because it was not completely written when the node died.
 #[derive(Clone, Debug, PartialEq, Eq)]

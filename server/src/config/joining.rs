@@ -175,8 +175,8 @@ fn recall_file(
     let text = text_file::read(file).and_then(|text| text.map_err(io::Error::other));
     let spare = spare::read(file).and_then(|it| String::from_utf8(it).ok());
     let is_intact = |text: &str, spare: &str| {
-        let is_cut = spare.trim_end() != text && spare.starts_with(text) && !text.ends_with('\n');
-        !is_cut && apply_lines(text, &mut settings.clone(), flags, has_file).is_ok()
+        (!looks_damaged(text, spare) || spare::is_outdated(file))
+            && apply_lines(text, &mut settings.clone(), flags, has_file).is_ok()
     };
     let text = match (text, spare) {
         (Ok(text), Some(spare)) if is_intact(&text, &spare) => text,
@@ -185,6 +185,17 @@ fn recall_file(
     };
     apply_lines(&text, settings, flags, has_file).map_err(faulty)?;
     Ok(text)
+}
+
+/// Whether a text differs from its spare copy by a cut or by one bit, which an edit
+/// is unlikely to do.
+fn looks_damaged(text: &str, spare: &str) -> bool {
+    let is_cut = text.len() < spare.trim_end().len() && spare.starts_with(text);
+    let flipped = text
+        .bytes()
+        .zip(spare.bytes())
+        .map(|(a, b)| (a ^ b).count_ones());
+    is_cut || text.len() == spare.len() && flipped.sum::<u32>() == 1
 }
 
 fn apply_lines(

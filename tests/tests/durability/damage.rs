@@ -200,10 +200,10 @@ fn the_files_of_a_membership_are_repaired_from_their_spare_copies() {
     for (harm, extension) in HARMS.into_iter().flat_map(|it| [(it, ""), (it, "spare")]) {
         for path in paths.iter().map(|it| it.with_extension(extension)) {
             let mut bytes = fs::read(&path).unwrap();
-            // In NODEKEY, this results in another valid key.
+            // In the text files, this results in another valid key or port.
             let digit = bytes.iter().rposition(u8::is_ascii_digit);
             match harm {
-                Harm::Flip => bytes[digit.filter(|_| path.ends_with("NODEKEY")).unwrap_or(1)] ^= 1,
+                Harm::Flip => bytes[digit.unwrap_or(1)] ^= 1,
                 Harm::Cut => bytes.truncate(bytes.len() - 3),
                 Harm::Empty | Harm::Remove => bytes.clear(),
             }
@@ -215,6 +215,17 @@ fn the_files_of_a_membership_are_repaired_from_their_spare_copies() {
         eventually(&mut launch.start().unwrap().lines(), "GET key", "value");
         assert_eq!(read_all(), whole, "{harm:?} {extension}");
     }
+}
+
+#[test]
+fn a_node_that_runs_alone_repairs_its_identity() {
+    let launch = Launch::bailiwick().unwrap();
+    super::fill(&launch, 3);
+    let path = launch.data_path().join("IDENTITY");
+    let whole = fs::read(&path).unwrap();
+    fs::remove_file(&path).unwrap();
+    super::assert_filled(&launch.start().unwrap(), 3);
+    assert_eq!(fs::read(path).unwrap(), whole);
 }
 
 #[test]

@@ -86,14 +86,17 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
         ..Layout::three(1).with("--request-timeout", "60000")
     };
     let mut world = World::start(&layout).unwrap();
-    for (version, caller) in [1, 2, 1, 2].into_iter().enumerate() {
-        world.cluster.kill(3).unwrap();
+    for (version, caller) in [1, 2, 3, 3].into_iter().enumerate() {
+        match caller {
+            3 => world.cluster.signal(3, libc::SIGSTOP).unwrap(),
+            _ => world.cluster.kill(3).unwrap(),
+        }
         let is_down = || {
-            ensure!(world.cluster.link(caller, 3, "state")? != "up");
+            ensure!(world.cluster.link(2, 3, "state")? != "up");
             Ok(())
         };
         world.wait_for("the link is up", is_down).unwrap();
-        let mut client = world.cluster.lines(caller);
+        let mut client = world.cluster.lines(2);
         let code = format!(
             "#!lua name=app\\nredis.register_function('version', function() return {version} end)"
         );
@@ -101,7 +104,13 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
             client.call(&format!("FUNCTION LOAD REPLACE \"{code}\"")),
             "$3|app"
         );
-        world.cluster.spawn(3).unwrap();
-        assert_eq!(client.call("FCALL version 1 ap:k"), format!(":{version}"));
+        match caller {
+            3 => world.cluster.signal(3, libc::SIGCONT).unwrap(),
+            _ => world.cluster.spawn(3).unwrap(),
+        }
+        assert_eq!(
+            world.cluster.lines(caller).call("FCALL version 1 ap:k"),
+            format!(":{version}")
+        );
     }
 }

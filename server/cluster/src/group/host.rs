@@ -7,13 +7,14 @@
 //! missing within a session. If too many have come, the session is ended when the group replica is
 //! created.
 
+mod continuity;
 mod incarnation;
 mod repair;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, OnceLock, Weak};
 use std::thread;
@@ -30,6 +31,7 @@ use bailiwick_replication::link::{
 use bailiwick_replication::{DataDir, GroupId, Level, Membership, NodeId, Wal};
 use parking_lot::{Mutex, RwLock};
 
+use super::checkpoint::recovery::repair_identity;
 use super::clock::boot_ns;
 use super::order::replica::inbox::{Event, Inbox};
 use super::order::replica::scheduler::Scheduler;
@@ -39,6 +41,7 @@ use crate::node_key::{KeyError, NodeKey, PublicKey};
 use crate::peer_keys::PeerKeys;
 use crate::service::{NODE_SERVICES, Service};
 use crate::threads;
+pub use continuity::Continuity;
 use incarnation::LinkRefusals;
 
 /// The identity of this node and the settings of its groups.
@@ -131,9 +134,7 @@ impl Host {
     ) -> Result<Arc<Self>, RecoverError> {
         let key = open_key(&data, &config, new_key)?;
         let wal = repair::open_log(&data, &config, &key, &mut listener)?;
-        if data.repair_identity()? {
-            tracing::warn!("the file IDENTITY was missing or damaged; using its spare copy");
-        }
+        repair_identity(&data)?;
         let incarnation = incarnation::begin(&data)?;
         let is_copied = data.is_copied()?;
         if is_copied {
@@ -273,10 +274,10 @@ impl Host {
         self.router.table.read().up.get(&node).copied()
     }
 
-    /// The number of times that a link has come up.
+    /// `None` if links are opened on demand, and so say nothing about a node's absence.
     #[must_use]
-    pub fn sessions_begun(&self) -> u64 {
-        self.router.sessions_begun.load(Ordering::Acquire)
+    pub fn continuity(&self) -> Option<&Continuity> {
+        self.links.is_mesh().then_some(&self.router.continuity)
     }
 
     /// The identities of all nodes whose links are up.
@@ -381,7 +382,7 @@ pub(super) struct FrameRouter {
     early: Mutex<Option<HeldFrames>>,
     calls: OnceLock<SyncSender<IncomingCall>>,
     refusals: LinkRefusals,
-    sessions_begun: AtomicU64,
+    continuity: Continuity,
 }
 
 #[derive(Default)]
@@ -449,7 +450,7 @@ impl FrameRouter {
             early: Mutex::new(Some(HeldFrames::default())),
             calls: OnceLock::new(),
             refusals: LinkRefusals::default(),
-            sessions_begun: AtomicU64::new(0),
+            continuity: Continuity::default(),
         })
     }
 
@@ -606,7 +607,7 @@ impl LinkEvents for FrameRouter {
         let mut table = self.table.write();
         Self::forget(&mut table, peer);
         table.up.insert(peer, *hello);
-        self.sessions_begun.fetch_add(1, Ordering::Release);
+        self.continuity.note_link();
         for inbox in table.groups.values() {
             inbox.push(Event::Up(peer, *hello));
         }

@@ -67,7 +67,7 @@ pub use checkpoint::store::{CheckpointPiece, CheckpointStore};
 pub use cluster_level::ClusterLevel;
 pub use disk::space::{DiskSpace, SpaceClaim};
 pub use hooks::{GroupHooks, GroupThreads, ScriptNotice};
-pub use host::{DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
+pub use host::{Continuity, DirectoryMode, Host, HostConfig, KEY_FILE, NodeServices, RingSettings};
 pub use leases::{LEASE_NS, Leases};
 pub use memory::{Allowance, NodeMemory};
 pub use observer::Observer;

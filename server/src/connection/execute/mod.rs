@@ -146,8 +146,16 @@ impl Connection {
         if self.guard.worker.node.core.may_lack_records() {
             Box::pin(self.resolve_prefixes()).await;
         }
-        if self.may_lack_scripts() {
-            Box::pin(self.supply_scripts()).await;
+        if self.may_lack_scripts()
+            && let Err(error) = Box::pin(self.supply_scripts()).await
+        {
+            let mut proposal = self.proposal.take().expect("nothing is under way");
+            self.refuse(
+                &error,
+                proposal.request.args(0),
+                &mut proposal.outcome.replies,
+            );
+            (self.proposal, next) = (Some(proposal), 1);
         }
         self.count_requests();
         self.resumption.begin_batch();

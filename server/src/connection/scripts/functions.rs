@@ -1,7 +1,7 @@
 //! Keeps `FCALL` from running the libraries that a group had before it was unreachable.
 //!
 //! A change of libraries does not wait for such a group, and the root group's leader supplies it only
-//! some time after its return. So after a link has come up, the first call in each group compares its
+//! some time after its return. So after an interruption, the first call in each group compares its
 //! libraries with the root group's. **The call runs even if the root group does not answer.**
 
 use std::cell::RefCell;
@@ -11,23 +11,26 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bailiwick_cluster::NodeCore;
-use bailiwick_cluster::group::ROOT_GROUP;
+use bailiwick_cluster::group::{Continuity, ROOT_GROUP};
 use bailiwick_cluster::routing::{fan_out, libraries};
 use bailiwick_replication::{GroupId, Level};
-use bailiwick_state_machine::commands::lookup;
+use bailiwick_state_machine::commands::{Outcome, lookup};
 use tokio::sync::OnceCell;
 
 use super::{PATIENCE, Round};
+use crate::clients::ClientFlag;
 use crate::connection::Connection;
+use crate::connection::routing::join::all;
 use crate::node::Node;
 
 /// Number of requests to each of the two groups in a comparison that replaces the libraries.
 const ROUND_TRIPS: u32 = 4;
+const LINK_POLL: Duration = Duration::from_millis(10);
 
-/// The comparisons of one thread since a link last came up.
+/// The comparisons of one thread since the node's last interruption.
 #[derive(Default)]
 struct Comparisons {
-    sessions_begun: u64,
+    interruptions: u64,
     /// A cell is set when the comparison has ended. Connections that need the same one share it.
     of_groups: BTreeMap<GroupId, Rc<OnceCell<()>>>,
 }
@@ -37,8 +40,25 @@ thread_local! {
 }
 
 impl Connection {
+    /// Gives the groups in which the batch calls functions the root group's libraries, as far as both
+    /// can be reached. An error is the reply to the batch's only request.
+    pub(super) async fn supply_libraries(&mut self) -> Outcome {
+        let groups = self.groups_with_doubtful_libraries();
+        if groups.is_empty() {
+            return Ok(());
+        }
+        let is_single =
+            self.proposal().request.requests.len() == 1 && self.session.queued.is_none();
+        let node = &self.guard.worker.node;
+        let supplied = all(groups
+            .into_iter()
+            .map(|group| supply(node, group, is_single)))
+        .await;
+        supplied.into_iter().collect()
+    }
+
     /// The groups in which the batch may call a function, and which may have missed a change.
-    pub(super) fn groups_with_doubtful_libraries(&self) -> BTreeSet<GroupId> {
+    fn groups_with_doubtful_libraries(&self) -> BTreeSet<GroupId> {
         let (core, mut groups) = (&self.guard.worker.node.core, BTreeSet::new());
         let has_peers = core.host().is_some_and(|it| it.cluster().nodes.len() > 1);
         let routes = core
@@ -52,6 +72,12 @@ impl Connection {
             let Some(command) = lookup(args).ok().filter(|it| it.name.starts_with("fcall")) else {
                 continue;
             };
+            // Such a call accepts old data, and may not need the group at all.
+            let accepts_copy =
+                command.name == "fcall_ro" && self.session.client.has(ClientFlag::Readonly);
+            if accepts_copy || self.session.user.denies(command, args).is_some() {
+                continue;
+            }
             let mut keys = command.keys.indexes(args).map(|at| args.arg(at));
             groups.insert(routes.group_of(keys.next().unwrap_or_default()));
             groups.extend(keys.map(|key| routes.group_of(key)));
@@ -63,41 +89,59 @@ impl Connection {
     }
 }
 
-/// Gives a group the root group's libraries, as far as both can be reached.
-pub(super) async fn supply_libraries(node: &Arc<Node>, group: GroupId) {
-    // The call would wait for the group, too, and run as soon as it returns.
-    let timeout = Duration::from_millis(node.settings.load().request_timeout_ms);
-    let mut probe = Round::begin(
-        &node.core,
-        &BTreeSet::from([group]),
-        &[b"SCRIPT", b"EXISTS", b""],
-    );
-    let answer = probe.next(Instant::now() + timeout + PATIENCE).await;
-    if answer.is_some_and(|(_, reply)| fan_out::error_of(&reply).is_none()) {
-        let comparison = comparison_of(&node.core, group);
-        comparison
-            .get_or_init(|| compare(node.clone(), group))
-            .await;
+/// A call waits for its group, and runs as soon as that returns. So a single call waits here instead.
+/// In a pipeline, that would hold up the requests for other groups.
+async fn supply(node: &Arc<Node>, group: GroupId, is_single: bool) -> Outcome {
+    let core = &node.core;
+    let wait = match is_single {
+        true => Duration::from_millis(node.settings.load().request_timeout_ms) + PATIENCE,
+        false if core.seems_lost(group) => return Ok(()),
+        false => PATIENCE + 2 * core.round_trip(group).unwrap_or_default(),
+    };
+    let mut probe = Round::begin(core, &BTreeSet::from([group]), &[b"SCRIPT", b"EXISTS", b""]);
+    let Some((_, reply)) = probe.next(Instant::now() + wait).await else {
+        return Ok(());
+    };
+    if let Some(error) = fan_out::error_of(&reply) {
+        // Outside a lost group, the call itself now fails immediately, and names its prefix.
+        let is_member = core
+            .group_replicas
+            .get(group)
+            .is_some_and(|it| it.standing().takes_part());
+        let would_wait_again = is_member || !core.seems_lost(group);
+        let is_final = is_single && would_wait_again && reply.starts_with(b"-CLUSTERDOWN");
+        return if is_final { Err(error) } else { Ok(()) };
     }
+    comparison_of(core, group)
+        .get_or_init(|| compare(node.clone(), group))
+        .await;
+    Ok(())
 }
 
 fn comparison_of(core: &NodeCore, group: GroupId) -> Rc<OnceCell<()>> {
-    // Links that are opened on demand come up all the time, and say nothing about an absence.
-    let host = core.host().filter(|it| it.links().is_mesh());
-    let sessions_begun = host.map_or(0, |it| it.sessions_begun());
+    let interruptions = continuity(core).map_or(0, Continuity::interruptions);
     COMPARISONS.with_borrow_mut(|all| {
-        if std::mem::replace(&mut all.sessions_begun, sessions_begun) != sessions_begun {
+        if std::mem::replace(&mut all.interruptions, interruptions) != interruptions {
             all.of_groups.clear();
         }
         all.of_groups.entry(group).or_default().clone()
     })
 }
 
+fn continuity(core: &NodeCore) -> Option<&Continuity> {
+    core.host()?.continuity()
+}
+
 async fn compare(node: Arc<Node>, group: GroupId) {
+    let relinking = || continuity(&node.core).map_or(Duration::ZERO, Continuity::time_to_relink);
+    while node.core.seems_lost(ROOT_GROUP) && !relinking().is_zero() {
+        tokio::time::sleep(LINK_POLL).await;
+    }
     let Some(to_root) = node.core.round_trip(ROOT_GROUP) else {
         return;
     };
     let to_group = node.core.round_trip(group).unwrap_or_default();
+    let patience = relinking() + PATIENCE + ROUND_TRIPS * (to_root + to_group);
     let copy = tokio::task::spawn_blocking(move || {
         // Earlier builds and a followed master send each change to all groups themselves.
         if node.core.lasting_level() >= Level::V7
@@ -108,5 +152,5 @@ async fn compare(node: Arc<Node>, group: GroupId) {
         }
     });
     // After the timeout, the copy continues without the call.
-    let _ = tokio::time::timeout(PATIENCE + ROUND_TRIPS * (to_root + to_group), copy).await;
+    let _ = tokio::time::timeout(patience, copy).await;
 }

@@ -147,12 +147,12 @@ impl Connection {
     }
 
     /// Gives groups the scripts that the batch is going to call there, as far as they can be found.
-    pub(super) async fn supply_scripts(&mut self) {
+    /// An error is the reply to the batch's only request.
+    pub(super) async fn supply_scripts(&mut self) -> Outcome {
         let worker = self.guard.worker.clone();
         let doubtful = self.doubtful_scripts(&worker).into_iter().take(SOUGHT_MAX);
         all(doubtful.map(|place| supply(&worker, place))).await;
-        let doubtful = self.groups_with_doubtful_libraries().into_iter();
-        all(doubtful.map(|group| functions::supply_libraries(&worker.node, group))).await;
+        self.supply_libraries().await
     }
 
     fn doubtful_scripts(&self, worker: &Worker) -> BTreeSet<ScriptPlace> {

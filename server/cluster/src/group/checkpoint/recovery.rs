@@ -179,6 +179,7 @@ impl Group {
             wal.compact(ROOT_GROUP, FIRST_CONFIGURATION, checkpoint_index)?;
             wal.sync()?;
         }
+        repair_identity(&data)?;
         let first = (first_origin(&data, &state)?, data.identity().hash_seed);
         let wal = Arc::new(wal);
         let files = Some(Files { data, wal });
@@ -264,6 +265,14 @@ fn first_origin(data: &DataDir, state: &State) -> Result<Origin, Error> {
         node: if has_waiters { random } else { ONLY_NODE },
         incarnation: data.next_incarnation(state.origins.incarnation_of(ONLY_NODE) + 1)?,
     })
+}
+
+/// Restores the file IDENTITY, or its spare copy.
+pub(crate) fn repair_identity(data: &DataDir) -> Result<(), Error> {
+    if data.repair_identity()? {
+        tracing::warn!("the file IDENTITY was missing or damaged; using its spare copy");
+    }
+    Ok(())
 }
 
 /// Reports what was cut off the log.

@@ -29,6 +29,7 @@ impl Host {
         let interval = Duration::from_nanos(self.router.heartbeats.interval_ns());
         self.repeat("heartbeats", interval, Self::send_heartbeats);
         self.repeat("replica-watch", LOOK, |host| {
+            host.router.continuity.tick();
             host.scheduler.look(&host.links, &host.wal)
         });
     }
