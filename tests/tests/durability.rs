@@ -1,9 +1,10 @@
 //! Acknowledged writes survive any end of the process; damage is reported, and damaged data is
 //! never served.
 
-mod aged;
+pub(crate) mod aged;
 mod damage;
 mod power_cuts;
+mod salvage;
 mod volumes;
 
 use std::fs::{self, File, OpenOptions};

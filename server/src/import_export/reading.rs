@@ -121,18 +121,21 @@ impl Reading {
     }
 }
 
+/// Creates a private directory for data that may not fit into memory.
+pub(super) fn scratch_directory() -> std::io::Result<tempfile::TempDir> {
+    static CLEANED: std::sync::Once = std::sync::Once::new();
+    // `/tmp` is often in memory.
+    let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
+    CLEANED.call_once(|| remove_leftovers(parent.as_ref()));
+    tempfile::Builder::new()
+        .prefix(SPILL_FOLDER)
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+}
+
 impl Watcher for Reading {
     fn tier(&mut self) -> Option<Arc<Tier>> {
-        // `/tmp` is often in memory.
-        let parent = std::env::var_os("TMPDIR").unwrap_or_else(|| "/var/tmp".into());
-        if self.spilled.is_empty() {
-            remove_leftovers(parent.as_ref());
-        }
-        let mut builder = tempfile::Builder::new();
-        let builder = builder
-            .prefix(SPILL_FOLDER)
-            .permissions(Permissions::from_mode(0o700));
-        let directory = builder.tempdir_in(parent).ok()?;
+        let directory = scratch_directory().ok()?;
         let tier = Arc::<NodeTier>::default()
             .open(ROOT_GROUP, directory.path().to_owned(), true)
             .ok()?;

@@ -55,3 +55,12 @@ pub(crate) fn page_of(reply: Resp2Frame) -> Option<(Vec<u8>, Vec<Vec<u8>>)> {
     let keys: Option<Vec<Vec<u8>>> = keys.into_iter().map(key).collect();
     Some((cursor, keys?))
 }
+
+/// The pattern that matches the keys with a prefix.
+pub(super) fn pattern_of(prefix: &[u8]) -> Vec<u8> {
+    let escape = |byte: &u8| b"*?[]\\".contains(byte).then_some(b'\\');
+    let escaped = prefix
+        .iter()
+        .flat_map(|it| escape(it).into_iter().chain([*it]));
+    escaped.chain(*b"*").collect()
+}

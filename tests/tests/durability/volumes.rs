@@ -10,9 +10,7 @@ use bailiwick_harness::server::{
 };
 
 use super::aged::{await_cold_values, eventually, founder, order, value};
-use super::{Which, assert_filled, files, fill, log_file, refused, write_keys};
-use crate::backup::expect_tool;
-use crate::process::shards::groups;
+use super::{assert_filled, files, fill, refused, write_keys};
 
 fn alone_and_in_a_cluster() -> [Launch; 2] {
     [Launch::bailiwick().unwrap(), founder()]
@@ -51,44 +49,6 @@ fn a_start_without_the_log_or_with_a_foreign_one_is_refused() {
         refused(&launch, &["has no log files"]);
         fs::rename(&volume, &log).unwrap();
         assert_filled(&launch.start().unwrap(), 20);
-    }
-}
-
-#[test]
-fn the_checkpoints_of_a_node_without_a_usable_log_can_be_restored() {
-    for (shards, is_removed) in [("1", false), ("2", true)] {
-        let launch = Launch::unsynced().unwrap().args(["--shards", shards]);
-        let mut node = launch.start().unwrap();
-        if shards == "2" {
-            wait_until("the slots have moved", || {
-                groups(&node).1 == ["shard-1", "shard-2"]
-            })
-            .unwrap();
-        }
-        write_keys(&mut node.connect().unwrap(), 20);
-        let mut client = node.lines();
-        client.send("SHUTDOWN");
-        assert_eq!(node.wait_for_end().unwrap(), 0);
-        match is_removed {
-            true => fs::remove_dir_all(launch.data_path().join("log")).unwrap(),
-            false => fs::write(log_file(launch.data_path(), Which::Last), "damaged").unwrap(),
-        }
-        refused(&launch, &["restore --from-data", "--partial"]);
-        let next = Launch::unsynced().unwrap();
-        let [from, to] = [&launch, &next].map(|it| it.data_path().to_str().unwrap());
-        let restore = [
-            "restore",
-            "--from-data",
-            from,
-            "--at",
-            "latest",
-            "--data",
-            to,
-            "--partial",
-        ];
-        expect_tool(&restore[..7], 1, "--partial");
-        expect_tool(&restore, 3, "only its checkpoints");
-        assert_filled(&next.start().unwrap(), 20);
     }
 }
 

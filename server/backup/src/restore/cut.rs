@@ -18,6 +18,7 @@ use bailiwick_replication::GroupId;
 use bailiwick_state_machine::authority::{OpenRecord, Phase};
 use bailiwick_state_machine::state::State;
 
+use super::image::Absent;
 use super::{History, Image, Selection, Watcher};
 use crate::error::Error;
 use crate::layout::StreamId;
@@ -32,6 +33,7 @@ struct Cut<'a> {
     selection: &'a Selection<'a>,
     watcher: &'a mut dyn Watcher,
     gaps: Vec<String>,
+    absent: Absent,
 }
 
 /// Returns the selected keys. Scripts run again, so the thread needs their stack.
@@ -48,10 +50,21 @@ pub fn restore(
         selection,
         watcher,
         gaps: Vec::new(),
+        absent: Absent::default(),
     };
     let orphans = history.orphaned_groups();
+    let mut wanted = history.truncated_groups();
+    if !wanted.is_empty() {
+        cut.note_gap(
+            "recent writes may be missing, and transactions and moves between groups incomplete"
+                .to_owned(),
+        )?;
+    }
     let mut states = if orphans.is_empty() {
-        cut.load_groups(vec![ROOT])?
+        // The root group is loaded first, because it knows which groups were dropped.
+        wanted.retain(|it| *it != ROOT);
+        wanted.push(ROOT);
+        cut.load_groups(wanted)?
     } else {
         cut.load_without_root(orphans)?
     };
@@ -80,7 +93,9 @@ pub fn restore(
             None => partitions.push((id, name)),
         }
     }
-    Ok(Image::new(selection, states, partitions, open, cut.gaps))
+    Ok(Image::new(
+        selection, states, partitions, open, cut.gaps, cut.absent,
+    ))
 }
 
 /// Gives all groups the highest number of databases, since some may have missed an increase.
@@ -100,6 +115,7 @@ impl Cut<'_> {
              and the list of groups are missing"
                 .to_owned(),
         )?;
+        self.absent.root = true;
         let mut states = self.load_groups(orphans)?;
         let serving = states
             .values()
@@ -172,6 +188,9 @@ impl Cut<'_> {
             self.note_gap(format!(
                 "there is no backup of open prefix {prefix} at {at} from nodes {nodes}"
             ))?;
+            if behind.iter().filter(|it| it.2.is_none()).count() >= copies {
+                self.absent.open_prefixes.push(record.prefix.to_vec());
+            }
             for (id, at) in behind.iter().filter_map(|it| Some((it.1, it.2?))) {
                 merged.merge(self.history.copies(id, at, self.watcher)?);
             }

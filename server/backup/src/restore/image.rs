@@ -21,12 +21,20 @@ pub struct Image {
     pub prefix: Vec<u8>,
     /// What it lacks, if gaps were accepted.
     pub gaps: Vec<String>,
+    absent: Absent,
     states: BTreeMap<GroupId, State>,
     /// Sorted by name.
     partitions: Vec<(GroupId, Vec<u8>)>,
     /// The keys of open prefixes, with their databases.
     open: Vec<(usize, Entry)>,
     conflicts: BTreeMap<(usize, Vec<u8>), Vec<Vec<u8>>>,
+}
+
+/// What the states seem to own, although there was no source for its keys.
+#[derive(Default)]
+pub(super) struct Absent {
+    pub(super) root: bool,
+    pub(super) open_prefixes: Vec<Vec<u8>>,
 }
 
 impl Image {
@@ -36,11 +44,13 @@ impl Image {
         partitions: Vec<(GroupId, Vec<u8>)>,
         open: Vec<ArchivedKey>,
         gaps: Vec<String>,
+        absent: Absent,
     ) -> Self {
         let mut image = Self {
             at: selection.at,
             prefix: selection.prefix.to_vec(),
             gaps,
+            absent,
             states,
             partitions,
             open: Vec::new(),
@@ -90,6 +100,22 @@ impl Image {
                 .map(move |it| (database, it))
         });
         all.filter(|(_, it)| it.key().starts_with(&self.prefix) && !it.is_expired(self.at.0))
+    }
+
+    /// Whether the source has had the group or open prefix of a key. If not, the key's absence
+    /// from this image says nothing.
+    #[must_use]
+    pub fn covers(&self, key: &[u8]) -> bool {
+        let owns = |(id, state): (&GroupId, &State)| {
+            let is_made_up = self.absent.root && *id == GroupId(0);
+            !is_made_up && matches!(state.authority.place(key), Place::Here | Place::Held { .. })
+        };
+        !self
+            .absent
+            .open_prefixes
+            .iter()
+            .any(|it| key.starts_with(it))
+            && self.states.iter().any(owns)
     }
 
     /// With gaps, groups are of different moments, and two may think that they serve a key. The one of

@@ -43,6 +43,11 @@ pub trait History {
         Vec::new()
     }
 
+    /// The groups that may lack the end of their logs, and so need not know of each other.
+    fn truncated_groups(&self) -> Vec<GroupId> {
+        Vec::new()
+    }
+
     /// The state of a group at one of those moments.
     ///
     /// # Errors

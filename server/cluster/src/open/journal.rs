@@ -12,7 +12,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use bailiwick_open::has_damage;
+use bailiwick_open::{Archive, has_damage};
 use bailiwick_replication::durable::create_directory;
 use bailiwick_replication::forget_cached;
 
@@ -227,6 +227,15 @@ fn read_from_disk(path: &Path) -> io::Result<Vec<u8>> {
     file.sync_all()?;
     forget_cached(&file, None)?;
     fs::read(path)
+}
+
+/// Reads the intact records in a directory of copies, without changing it.
+pub(super) fn read_intact(directory: &Path) -> io::Result<Archive> {
+    let mut archive = Archive::default();
+    for file in needed_files(directory, None)?.0 {
+        archive.replay(&fs::read(file.path(directory))?);
+    }
+    Ok(archive)
 }
 
 /// The files from the newest snapshot on, and what is known of their lengths.

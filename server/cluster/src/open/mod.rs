@@ -22,8 +22,10 @@ mod manifest;
 pub mod order;
 mod record_file;
 mod settings;
+mod stored;
 mod supervisor;
 
 pub use record_file::stored_prefixes;
 pub use settings::{OPEN_NODES_MAX, OpenNode, OpenOptions, OpenSettings};
+pub use stored::StoredCopies;
 pub use supervisor::start;

@@ -8,7 +8,7 @@ use bailiwick_keyspace::{Entry, rdb};
 
 use super::staging::patiently;
 use crate::import_export::reading::Reading;
-use crate::import_export::scanning::{scan_page, select};
+use crate::import_export::scanning::{pattern_of, scan_page, select};
 use crate::import_export::shown_key;
 use crate::node_client::{NodeClient, NodeError, Requests};
 
@@ -61,14 +61,7 @@ fn remove_others(
     prefix: &[u8],
     kept: &HashSet<&[u8]>,
 ) -> Result<(), NodeError> {
-    let escaped = prefix.iter().flat_map(|it| {
-        b"*?[]\\"
-            .contains(it)
-            .then_some(b'\\')
-            .into_iter()
-            .chain([*it])
-    });
-    let (pattern, mut cursor) = (Vec::from_iter(escaped.chain(*b"*")), b"0".to_vec());
+    let (pattern, mut cursor) = (pattern_of(prefix), b"0".to_vec());
     loop {
         let (next, found) = patiently(|| scan_page(client, &cursor, Some(&pattern)))?;
         let mut words = vec![&b"DEL"[..]];

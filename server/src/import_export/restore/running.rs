@@ -1,5 +1,7 @@
 //! Restores into a running node or cluster, as a client of it.
 
+use std::collections::HashSet;
+
 use bailiwick_backup::layout::database_id;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::Image;
@@ -7,14 +9,15 @@ use bailiwick_keyspace::slot_range::quoted;
 
 use super::definitions::{self, RuleTime, shell_word};
 use super::destination::DestinationNodes;
-use super::staging::{Staging, undo_moment};
+use super::staging::{Staging, patiently, undo_moment};
 use super::{Restored, open_keys};
 use crate::backup::capture::CapturePlan;
 use crate::clock::now_ms;
 use crate::config::{NodeLogin, RestoreArgs};
-use crate::import_export::Error;
 use crate::import_export::capture::plan_of;
 use crate::import_export::reading::Reading;
+use crate::import_export::scanning::{pattern_of, scan_page, select};
+use crate::import_export::{Error, shown_key};
 use crate::node_client::NodeClient;
 
 pub(super) fn restore(
@@ -30,6 +33,9 @@ pub(super) fn restore(
         Some(only) => only.iter().any(|it| it == what),
         None => what == "keys" || is_other && args.prefix.is_empty(),
     };
+    if wants("keys") && !image.gaps.is_empty() {
+        refuse_uncovered_keys(&mut NodeClient::log_in(login)?, image)?;
+    }
     if wants("prefixes") {
         definitions::restore_prefixes(client, image, reading)?;
     } else if is_other && args.only.is_none() {
@@ -47,6 +53,33 @@ pub(super) fn restore(
     // Last, since they may end the rights of this connection.
     if wants("users") {
         definitions::restore_users(client, &restored.users, login.user.as_deref(), reading)?;
+    }
+    Ok(())
+}
+
+/// A restore deletes the keys that its image lacks, which is wrong where the source has a gap.
+fn refuse_uncovered_keys(client: &mut NodeClient, image: &Image) -> Result<(), Error> {
+    let restored: HashSet<Vec<u8>> = image
+        .keys()
+        .filter(|(_, it)| !image.covers(it.key()))
+        .map(|(_, it)| it.key().to_vec())
+        .collect();
+    let (pattern, mut database, mut cursor) = (pattern_of(&image.prefix), 0, b"0".to_vec());
+    while select(client, database)? {
+        let (next, keys) = patiently(|| scan_page(client, &cursor, Some(&pattern)))?;
+        if let Some(key) = keys
+            .iter()
+            .find(|it| !image.covers(it) && !restored.contains(*it))
+        {
+            return Err(Error::Refused(format!(
+                "this would delete keys such as {}, because the source lacks their group or open \
+                 prefix. Nothing was restored. Choose other keys with --prefix, or restore to an \
+                 empty database",
+                shown_key(key)
+            )));
+        }
+        database += u64::from(next == b"0");
+        cursor = next;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! [`StoppedNodes`]: the past that data directories still have, without a backup.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bailiwick_backup::Error as BackupError;
@@ -8,40 +8,70 @@ use bailiwick_backup::layout::StreamId;
 use bailiwick_backup::moment::Moment;
 use bailiwick_backup::restore::{Archive, History, Watcher};
 use bailiwick_cluster::group::{ROOT_GROUP, StoppedNode};
+use bailiwick_cluster::open::StoredCopies;
 use bailiwick_replication::GroupId;
 use bailiwick_state_machine::state::State;
+use tempfile::TempDir;
 
 use crate::config::RestoreArgs;
 use crate::import_export::Error;
-use crate::import_export::reading::Reading;
+use crate::import_export::reading::{Reading, scratch_directory};
 
-pub(super) struct StoppedNodes(Vec<StoppedNode>);
+#[derive(Default)]
+pub(super) struct StoppedNodes {
+    nodes: Vec<StoppedNode>,
+    /// The open prefixes of nodes that cannot start any more. They have only their latest state.
+    copies: BTreeMap<StreamId, StoredCopies>,
+    /// The intact parts of damaged logs.
+    scratch: Vec<TempDir>,
+}
 
 impl StoppedNodes {
     pub(super) fn open(args: &RestoreArgs, reading: &mut Reading) -> Result<Self, Error> {
-        let mut nodes = Vec::new();
+        let mut all = Self::default();
         for path in &args.from_data {
-            let node = StoppedNode::open(path, args.accepts_gaps).map_err(|it| {
-                Error::Refused(format!(
-                    "{it}. Of a running node, name a copy of its directory (cp -a)"
-                ))
-            })?;
+            let scratch = args
+                .accepts_gaps
+                .then(scratch_directory)
+                .and_then(Result::ok);
+            let node =
+                StoppedNode::open(path, scratch.as_ref().map(TempDir::path)).map_err(|it| {
+                    Error::Refused(format!(
+                        "{it}. Of a running node, name a copy of its directory (cp -a)"
+                    ))
+                })?;
             if node.has_lost_log() {
                 reading.warn(format_args!(
-                    "the log in {} is missing or damaged, so only its checkpoints are used. Later \
-                     writes are missing, and transactions and moves between groups may be incomplete",
+                    "the log in {} is missing or damaged, so only its checkpoints and the log before \
+                     the damage are used",
                     path.display()
                 ));
+                let stored = StoredCopies::all_in(node.data());
+                let stored =
+                    stored.map_err(|it| Error::Refused(format!("{}: {it}", path.display())))?;
+                for it in stored.into_iter().filter(|_| args.at.is_none()) {
+                    let id = StreamId::open(&it.record.prefix, it.record.instance, it.node.0);
+                    all.copies.insert(id, it);
+                }
             }
-            nodes.push(node);
+            all.nodes.push(node);
+            all.scratch.extend(scratch);
         }
-        Ok(Self(nodes))
+        if all
+            .nodes
+            .iter()
+            .all(|it| it.has_lost_log() && it.groups().next().is_none())
+        {
+            let text = "there is no checkpoint and no usable log. Nothing was restored";
+            return Err(Error::Refused(text.to_owned()));
+        }
+        Ok(all)
     }
 
     /// The moment of the last entry of any group.
     pub(super) fn latest(&self) -> Moment {
         let all = self
-            .0
+            .nodes
             .iter()
             .flat_map(|node| node.groups().filter_map(|it| node.latest_ms(it)));
         Moment(all.max().unwrap_or(0))
@@ -51,7 +81,7 @@ impl StoppedNodes {
         let BackupError::Uncovered(gap) = error else {
             return error.into();
         };
-        let groups = self.0.iter().flat_map(StoppedNode::groups);
+        let groups = self.nodes.iter().flat_map(StoppedNode::groups);
         let first = groups
             .filter_map(|it| self.earliest(it))
             .max()
@@ -64,7 +94,7 @@ impl StoppedNodes {
     }
 
     fn members(&self, group: GroupId) -> impl Iterator<Item = &StoppedNode> {
-        self.0
+        self.nodes
             .iter()
             .filter(move |node| node.groups().any(|it| it == group))
     }
@@ -84,20 +114,27 @@ impl History for StoppedNodes {
             StreamId::Group(id) => {
                 Vec::from_iter(self.earliest(GroupId(id)).map(|it| it..=Moment::END))
             }
-            StreamId::Open { .. } => Vec::new(),
+            StreamId::Open { .. } => {
+                Vec::from_iter(self.copies.get(&stream).map(|_| Moment(0)..=Moment::END))
+            }
         }
     }
 
     fn orphaned_groups(&self) -> Vec<GroupId> {
         // A node that has never been a member has an empty replica of the root group.
         let mut groups = BTreeSet::new();
-        for node in &self.0 {
+        for node in &self.nodes {
             groups.extend(node.groups().filter(|id| node.latest_ms(*id) > Some(0)));
         }
         match groups.contains(&ROOT_GROUP) {
             true => Vec::new(),
             false => Vec::from_iter(groups),
         }
+    }
+
+    fn truncated_groups(&self) -> Vec<GroupId> {
+        let nodes = self.nodes.iter().filter(|it| it.has_lost_log());
+        Vec::from_iter(BTreeSet::from_iter(nodes.flat_map(StoppedNode::groups)))
     }
 
     fn group(&self, id: GroupId, at: Moment, _: &mut dyn Watcher) -> Result<State, BackupError> {
@@ -119,9 +156,12 @@ impl History for StoppedNodes {
             .map_err(|it| BackupError::Refused(it.to_string()))
     }
 
-    fn copies(&self, _: StreamId, _: Moment, _: &mut dyn Watcher) -> Result<Archive, BackupError> {
-        Err(BackupError::Uncovered(
-            "the journals of open prefixes have no moments".to_owned(),
-        ))
+    fn copies(&self, id: StreamId, _: Moment, _: &mut dyn Watcher) -> Result<Archive, BackupError> {
+        let stored = self.copies.get(&id).ok_or_else(|| {
+            BackupError::Uncovered("the journals of open prefixes have no moments".to_owned())
+        })?;
+        stored
+            .read()
+            .map_err(|it| BackupError::Refused(format!("an open prefix cannot be read: {it}")))
     }
 }

@@ -13,7 +13,7 @@ use std::sync::atomic::AtomicBool;
 use bailiwick_keyspace::AccessPolicy;
 use bailiwick_replication::consensus::Meta;
 use bailiwick_replication::{
-    CheckpointReader, DataDir, Error, GroupId, LogIndex, Wal, WalOptions, checkpoint,
+    CheckpointReader, DataDir, Error, GroupId, LogIndex, Recovery, Wal, WalOptions, checkpoint,
 };
 use bailiwick_state_machine::commands::Counters;
 use bailiwick_state_machine::state::{Executor, State, moment_of};
@@ -27,8 +27,9 @@ const READ_BYTES: usize = 4 << 20;
 /// The files of a node that does not run.
 pub struct StoppedNode {
     data: DataDir,
-    /// `None` if it is missing or damaged.
+    /// `None` if no part of it is intact.
     wal: Option<Wal>,
+    has_lost_log: bool,
     /// The groups with their records of consensus, which a node that runs alone does not have.
     groups: BTreeMap<GroupId, Option<Meta>>,
 }
@@ -44,25 +45,44 @@ struct StartingPoint {
 /// # Errors
 /// The directory is in use, or its data cannot be used.
 pub fn read_states(path: &Path) -> Result<Vec<(GroupId, State)>, RecoverError> {
-    let node = StoppedNode::open(path, false)?;
+    let node = StoppedNode::open(path, None)?;
     node.groups()
         .map(|id| Ok((id, node.state_at(id, i64::MAX)?)))
         .collect()
 }
 
 impl StoppedNode {
-    /// Opens a data directory. With `accepts_lost_log`, its log may be missing or damaged.
+    /// Opens a data directory. With an empty directory as `scratch`, its log may be missing or
+    /// damaged; the intact part is then copied there.
     ///
     /// # Errors
     /// It is in use, or its log cannot be used.
-    pub fn open(path: &Path, accepts_lost_log: bool) -> Result<Self, RecoverError> {
+    pub fn open(path: &Path, scratch: Option<&Path>) -> Result<Self, RecoverError> {
         let data = DataDir::open_existing(path)?;
-        let (wal, recovery) = match Wal::open(&data, WalOptions::default()) {
-            Err(Error::Damaged { .. } | Error::LogLost { .. }) if accepts_lost_log => {
-                return Self::without_log(data);
+        let intact_part = match (Wal::open(&data, WalOptions::default()), scratch) {
+            (Err(Error::Damaged { path, offset, .. }), Some(scratch)) => {
+                data.copy_log_before(&path, offset, scratch)?
             }
-            opened => opened?,
+            (Err(Error::LogLost { .. }), Some(_)) => None,
+            (opened, _) => return Self::with_log(data, opened?),
         };
+        let mut node = match intact_part.and_then(|it| Wal::open(&it, WalOptions::default()).ok()) {
+            Some(opened) => Self::with_log(data, opened)?,
+            None => Self {
+                data,
+                wal: None,
+                has_lost_log: true,
+                groups: BTreeMap::new(),
+            },
+        };
+        node.has_lost_log = true;
+        for group in node.data.checkpointed_groups()? {
+            node.groups.entry(group).or_default();
+        }
+        Ok(node)
+    }
+
+    fn with_log(data: DataDir, (wal, recovery): (Wal, Recovery)) -> Result<Self, RecoverError> {
         report_cuts(&recovery);
         let mut groups = BTreeMap::from([(ROOT_GROUP, None)]);
         if data.identity().membership().is_some() {
@@ -82,27 +102,21 @@ impl StoppedNode {
         Ok(Self {
             data,
             wal: Some(wal),
+            has_lost_log: false,
             groups,
         })
     }
 
-    fn without_log(data: DataDir) -> Result<Self, RecoverError> {
-        let groups = data
-            .checkpointed_groups()?
-            .into_iter()
-            .map(|group| (group, None))
-            .collect();
-        Ok(Self {
-            data,
-            wal: None,
-            groups,
-        })
-    }
-
-    /// Whether it has only checkpoints, and so lacks the writes after them.
+    /// Whether its log is missing or damaged, so that it may lack recent writes.
     #[must_use]
     pub fn has_lost_log(&self) -> bool {
-        self.wal.is_none()
+        self.has_lost_log
+    }
+
+    /// Its data directory.
+    #[must_use]
+    pub fn data(&self) -> &DataDir {
+        &self.data
     }
 
     /// The groups that it has data of.
@@ -205,6 +219,7 @@ impl StoppedNode {
         let (trimmed, mut points) = (self.bounds(group).map_or(newest, |it| it.0), Vec::new());
         // A node that has never been a member writes an empty checkpoint, with the time of its clock.
         let first = match self.groups[&group] {
+            _ if self.wal.is_none() => LogIndex(1),
             Some(_) => trimmed.max(LogIndex(1)),
             None => trimmed,
         };
