@@ -48,6 +48,7 @@ impl Catalog {
             }
         }
         (streams.values_mut()).for_each(|all| all.sort_by(|a, b| a.folder.cmp(&b.folder)));
+        keep_histories_apart(&mut streams, &forks);
         let databases = streams.values().flatten().map(|it| it.head.database);
         let places = Vec::from_iter(repositories.iter().map(Repository::place)).join(" and ");
         if BTreeSet::from_iter(databases.filter(|it| *it != 0)).len() > 1 {
@@ -195,6 +196,25 @@ impl Catalog {
             .iter()
             .map(|it| &it.head)
             .max_by_key(|it| it.sealed)
+    }
+}
+
+/// Each stream's former history ends at another moment. Until the last of these, a reference would
+/// combine the new history of its stream with the former one of others.
+fn keep_histories_apart(streams: &mut BTreeMap<StreamId, Vec<Generation>>, forks: &[Fork]) {
+    let mut ends = BTreeSet::from_iter(forks.iter().map(|it| it.until));
+    // An operator may have deleted the forks.
+    for all in streams.values() {
+        for (earlier, later) in all.iter().zip(all.iter().skip(1)) {
+            let mut references = later.snapshots.iter().filter(|it| it.is_reference);
+            if references.any(|it| it.index < earlier.head.index) {
+                ends.insert(earlier.head.sealed);
+            }
+        }
+    }
+    for generation in streams.values_mut().flatten() {
+        let last_end = ends.range(..generation.began()).next_back();
+        generation.forked_until = last_end.copied().unwrap_or(Moment(0));
     }
 }
 

@@ -20,6 +20,8 @@ pub(crate) struct Generation {
     pub(crate) head: Head,
     /// The oldest first.
     pub(crate) snapshots: Vec<SnapshotName>,
+    /// Its reference does not count up to this moment, since other streams have another history then.
+    pub(crate) forked_until: Moment,
     /// What shows without reading snapshots and log.
     pub(crate) damage: Option<Error>,
 }
@@ -45,6 +47,7 @@ impl Generation {
                 .iter()
                 .filter_map(|it| SnapshotName::parse(it))
                 .collect(),
+            forked_until: Moment(0),
             damage: None,
         };
         this.snapshots.sort_by_key(|it| (it.index, it.moment));
@@ -68,8 +71,26 @@ impl Generation {
 
     /// The moments to which it can be restored, unless it is damaged.
     pub(crate) fn span(&self) -> Option<RangeInclusive<Moment>> {
-        let first = self.snapshots.iter().map(|it| it.moment).min()?;
+        let first = self
+            .snapshots
+            .iter()
+            .map(|it| self.first_moment(*it))
+            .min()?;
         Some(first..=self.head.sealed).filter(|it| !it.is_empty())
+    }
+
+    /// The first moment that a snapshot can be used for.
+    pub(crate) fn first_moment(&self, name: SnapshotName) -> Moment {
+        match name.is_reference {
+            true => name.moment.max(Moment(self.forked_until.0 + 1)),
+            false => name.moment,
+        }
+    }
+
+    /// The moment at which it was created.
+    pub(crate) fn began(&self) -> Moment {
+        let name = self.folder.rsplit('/').next().and_then(numbers);
+        name.map_or(Moment::END, |[ms, _]| Moment(ms as i64))
     }
 
     pub(crate) fn name(&self, object: impl std::fmt::Display) -> String {

@@ -9,7 +9,7 @@ use crate::catalog::Catalog;
 use crate::error::Error;
 use crate::generation::Generation;
 use crate::layout::{
-    FORKS, Head, OWNER, REFERENCE_SUFFIX, SnapshotName, StreamId, USERS, UsersName, numbers,
+    FORKS, Head, OWNER, REFERENCE_SUFFIX, SnapshotName, StreamId, USERS, UsersName,
 };
 use crate::moment::Moment;
 use crate::repository::Repository;
@@ -34,10 +34,8 @@ pub fn prune(catalog: &Catalog, live: &[StreamId], limit: Moment) -> Result<(), 
     // The lowest entry of each generation that a later one refers to.
     let mut referenced = BTreeMap::new();
     for generation in catalog.streams.values().flatten().rev() {
-        let name = generation.folder.rsplit('/').next().and_then(numbers);
-        let began = name.map_or(Moment::END, |[ms, _]| Moment(ms as i64));
         let needed: Option<u64> = referenced.get(&generation.folder).copied();
-        if needed.is_none() && generation.head.sealed.max(began) < limit {
+        if needed.is_none() && generation.head.sealed.max(generation.began()) < limit {
             remove(generation)?;
             continue;
         }

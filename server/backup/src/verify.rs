@@ -88,7 +88,9 @@ impl Findings {
                             .push(generation.repository.damage(&generation.name(name), what));
                     }
                 }
-                let (from, latest) = run.map_or((name.moment, Moment(0)), |it| (it.1, it.2));
+                let (from, latest) = run.map_or((generation.first_moment(name), Moment(0)), |it| {
+                    (it.1, it.2)
+                });
                 run = Some((loaded, from, latest));
             }
             let Some((result, from, latest)) = &mut run else {

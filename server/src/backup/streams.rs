@@ -231,6 +231,7 @@ impl StreamSource for TappedStream {
             let run = group.read_applied(index, 1)?;
             Some(decode_head(entries_in(run.bytes()).next()?.1).ok()?.time_ms)
         })
+        .or_else(|| group.time_of_checkpoint(index))
     }
 
     fn has_other_members(&self) -> bool {

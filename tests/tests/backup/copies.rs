@@ -102,3 +102,29 @@ fn a_copy_of_a_member_stops_unless_the_original_is_gone() {
     })
     .unwrap();
 }
+
+#[test]
+fn the_writes_of_a_node_that_waits_after_a_reboot_can_be_restored() {
+    let directory = server::directory().unwrap();
+    let target = path_in(&directory, "backup");
+    let flags = ["--backup-to", &target, "--backup-interval", "200ms"];
+    let launch = Launch::bailiwick().unwrap().args(flags);
+    let mut node = launch.start().unwrap();
+    run_all(&mut node.lines(), &["SET key before"]);
+    await_moment(&[&target], &moment(&mut node.lines()));
+    // Afterwards, only a checkpoint has the last entry that the backup has.
+    run_all(&mut node.lines(), &["PREFIX PURGE gone:"]);
+    await_moment(&[&target], &moment(&mut node.lines()));
+    node.kill().unwrap();
+    node = copy_of(&launch).args(flags).start().unwrap();
+    run_all(&mut node.lines(), &["SET key waiting"]);
+    let at = moment(&mut node.lines());
+    run_all(&mut node.lines(), &["SET key later"]);
+    await_moment(&[&target], &at);
+    assert_eq!(
+        restored_node(&[&target, "--at", &at], 0)
+            .lines()
+            .call("GET key"),
+        "$7|waiting"
+    );
+}

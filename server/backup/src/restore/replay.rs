@@ -193,7 +193,7 @@ fn replay<R: Replay>(
             .snapshots
             .iter()
             .rev()
-            .filter(|it| it.moment <= at)
+            .filter(|it| generation.first_moment(**it) <= at)
         {
             let loaded = load_snapshot::<R>(generation, name, watcher);
             let has_loaded = loaded.is_ok();

@@ -167,3 +167,20 @@ fn a_reference_to_objects_that_are_gone_restores_nothing() {
         node.assert_restored(&world, Moment(25_000));
     }
 }
+
+#[test]
+fn a_reference_is_not_combined_with_the_former_history_of_another_stream() {
+    let world = World::new();
+    let node = rebooted_three_times(&world, 0);
+    let fork = Fork {
+        stream: StreamId::Group(1),
+        title: String::new(),
+        earlier: String::new(),
+        until: Moment(16_000),
+        later: String::new(),
+    };
+    fork.write(&world.repository).unwrap();
+    let refused = digest_at(&world.catalog().unwrap(), fork.until);
+    assert!(matches!(refused, Err(Error::Uncovered(_))), "{refused:?}");
+    node.assert_restored(&world, Moment(16_001));
+}

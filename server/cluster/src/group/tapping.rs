@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use bailiwick_replication::LogIndex;
 use bailiwick_replication::log_tap::{EntryRun, LogTap};
-use bailiwick_state_machine::state::moment_of;
+use bailiwick_replication::{CheckpointReader, LogIndex, checkpoint};
+use bailiwick_state_machine::state::{moment_of, time_of_content};
 
 use super::order::replica::inbox::Event;
 use super::{FIRST_CONFIGURATION, Group, Shared};
@@ -65,6 +65,18 @@ impl Group {
             }
         }
         Some(run).filter(|it| !it.indexes().is_empty())
+    }
+
+    /// The log time of an entry that a checkpoint ends with, and which the log may no longer have.
+    #[must_use]
+    pub fn time_of_checkpoint(&self, index: u64) -> Option<i64> {
+        let directory = self.files.as_ref()?.data.group_checkpoint_path(self.id);
+        let listed = checkpoint::list(&directory).ok()?;
+        let found = listed.iter().find(|it| it.index.0 == index)?;
+        // The header has the moment, which may be later.
+        let ((_, mut reader), mut block) = (CheckpointReader::open(&found.path).ok()?, Vec::new());
+        reader.next_block(&mut block).ok()?;
+        time_of_content(&block)
     }
 
     /// Free space on the disk of the log, beside its reserve.
