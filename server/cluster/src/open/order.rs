@@ -26,6 +26,9 @@ use crate::routing::internal_request::Reply;
 const LOCKS_PATIENCE: Duration = Duration::from_secs(10);
 const LOCKS_POLL: Duration = Duration::from_millis(10);
 
+/// Maximum wait for links to the nodes of a new placement.
+const LINKS_PATIENCE: Duration = Duration::from_secs(2);
+
 /// Maximum number of open prefixes: each takes two threads on every node.
 const MAX_OPEN_PREFIXES: usize = 64;
 const ASK_AGAIN: Duration = Duration::from_millis(20);
@@ -120,10 +123,47 @@ pub fn set(node: &NodeCore, prefix: &[u8], options: &OpenOptions) -> Outcome {
     let mut settings = OpenSettings::of(&record).unwrap_or_default();
     let mut next = record.next(OpenStage::Open);
     let options = confined(node, &node.policies(), prefix, options, false)?;
+    let before = settings.clone();
     settings.change(&options, &regions(node)?, next.version)?;
+    check_live_copies(node, &before, &settings)?;
     settings.spans_regions &= knows_rules(node);
     next.settings = settings.encode();
     log(node, home, &next)
+}
+
+/// Refuses a new placement that would leave keys without a quorum on reachable nodes, unless they
+/// are no better off now.
+fn check_live_copies(node: &NodeCore, before: &OpenSettings, next: &OpenSettings) -> Outcome {
+    if (&before.nodes, before.copies) == (&next.nodes, next.copies) {
+        return Ok(());
+    }
+    let (host, until) = (cluster_node(node)?.host(), Instant::now() + LINKS_PATIENCE);
+    let unreachable = |settings: &OpenSettings| {
+        let owners = settings
+            .nodes
+            .iter()
+            .filter(|it| it.weight > 0)
+            .map(|it| it.id);
+        Vec::from_iter(
+            owners.filter(|id| *id != host.me().node && host.reach(*id, Instant::now()).is_none()),
+        )
+    };
+    let lacking_copies = |settings: &OpenSettings, unreachable: &[NodeId]| {
+        let live = settings.copies.saturating_sub(unreachable.len());
+        settings.read.max(settings.write).saturating_sub(live)
+    };
+    loop {
+        let (former, missing) = (unreachable(before), unreachable(next));
+        let lacking = lacking_copies(next, &missing);
+        let adds_missing = missing.iter().any(|it| !former.contains(it));
+        if lacking == 0 || lacking <= lacking_copies(before, &former) && !adds_missing {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            return Err(absent(missing[0]));
+        }
+        thread::sleep(ASK_AGAIN);
+    }
 }
 
 /// Changes the nodes of a prefix for the planner, unless its record has another version by now.

@@ -6,6 +6,7 @@ use std::thread;
 
 use bailiwick_harness::lines::Lines;
 use bailiwick_harness::regions::{Layout, World};
+use bailiwick_harness::server::wait_until;
 
 use super::{PAUSE, check, eventually, everywhere, fill, start};
 
@@ -156,6 +157,12 @@ fn nodes_join_and_leave_under_load_and_a_lost_one_is_forgotten() {
     eventually(&world, 1, "INFO cluster", ",keys=0,");
     eventually(&world, 3, "INFO cluster", ",keys=301,");
     world.cluster.kill(3).unwrap();
+    wait_until("the link is down", || {
+        world.cluster.link(2, 3, "state").unwrap() != "up"
+    })
+    .unwrap();
+    let refusal = client.call("PREFIX SET c: NODES 3 COPIES 1");
+    assert!(refusal.starts_with("-CLUSTERDOWN Node 3"), "{refusal}");
     check(&mut client, &[("PREFIX SET c: NODES 1 2 FORGET 3", "+OK")]);
     eventually(&world, 1, "INFO cluster", ",keys=301,");
 }
