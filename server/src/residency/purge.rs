@@ -1,6 +1,7 @@
 //! A node's own part in `PREFIX PURGE`.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bailiwick_cluster::group::{Group, purge_files};
 use bailiwick_cluster::routing::internal_request;
@@ -23,13 +24,17 @@ pub(crate) fn here(node: &Node, head: &[u8]) -> Result<Holding, String> {
     let _turn = TURN.lock();
     let groups = Vec::from_iter(node.core.group_replicas.all().values().cloned());
     catch_up(node, &groups)?;
+    let timeout = Duration::from_millis(node.settings.load().request_timeout_ms);
+    let mut keeps_expired = !await_expired(&groups, Instant::now() + timeout);
     let (mut before, history) = (holding::of(node, head), holding::history(node, head));
     // First, because entries that are trimmed from now on may be in the new checkpoints.
     for group in &groups {
         before.feeds.extend(feeds::leftovers(group, head)?);
     }
     purge_files(&groups)?;
+    let until = Instant::now() + timeout;
     for (prefix, _) in holding::open_copies(node, head) {
+        keeps_expired |= !node.core.open_prefixes.await_expired(&prefix, head, until);
         if !node.core.open_prefixes.purge(&prefix) {
             let prefix = prefix.escape_ascii();
             return Err(format!(
@@ -41,6 +46,9 @@ pub(crate) fn here(node: &Node, head: &[u8]) -> Result<Holding, String> {
     node.slowlog.lock().forget(head);
     node.hotkeys.forget(head);
     node.users.log.lock().forget(head);
+    if keeps_expired {
+        return Err("expired keys have yet to be removed; retry when all nodes are up".to_owned());
+    }
     if before.is_moving {
         return Err("such keys are still on their way; see PREFIX INFO".to_owned());
     }
@@ -66,6 +74,32 @@ fn catch_up(node: &Node, groups: &[Arc<Group>]) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Waits until the groups have removed the keys and fields that have expired by now; false if that
+/// is not done by `until`. The keys of a followed master expire there.
+fn await_expired(groups: &[Arc<Group>], until: Instant) -> bool {
+    groups
+        .iter()
+        .filter(|it| it.standing().takes_part())
+        .all(|group| {
+            let now_ms = group.now_ms();
+            let has_expired = || {
+                let state = group.state();
+                state
+                    .keyspace
+                    .next_expiry_ms()
+                    .is_some_and(|it| it < now_ms)
+                    && !state.upstream.is_following()
+            };
+            while has_expired() {
+                if Instant::now() >= until {
+                    return false;
+                }
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            true
+        })
 }
 
 fn replace_rdb_file(node: &Node) -> Result<(), String> {

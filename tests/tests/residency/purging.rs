@@ -149,3 +149,15 @@ fn a_node_alone_purges_deleted_values_and_keeps_the_rest() {
     let reply = launch.start().unwrap().lines().call("MGET user:7 other");
     assert_eq!(reply, "*2|$3|new|$4|kept");
 }
+
+#[test]
+fn a_purge_removes_values_that_have_just_expired() {
+    let world = World::start(&two_regions(1)).unwrap();
+    order(&world, 1, &["PREFIX CREATE cart: OPEN COPIES 2 WRITE 2"]);
+    for key in ["cart:7", "eu:7"] {
+        order(&world, 1, &[&format!("SET {key} marked-value PX 1")]);
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        order(&world, 1, &[&format!("PREFIX PURGE {key}")]);
+        assert_eq!(nodes_with(&world, "marked-"), [0u32; 0], "{key}");
+    }
+}

@@ -130,6 +130,21 @@ impl OpenReplica {
         reports
     }
 
+    /// Waits until the values of keys that begin with `head` and have expired are removed, which
+    /// takes all nodes of the prefix. False if that is not done by `until`.
+    pub(crate) fn await_expired(&self, head: &[u8], until: Instant) -> bool {
+        let (at_ms, mut range) = (self.state.lock().engine.unix_ms(), 0);
+        loop {
+            let is_kept = self.state.lock().engine.keeps_expired(range, head, at_ms);
+            match is_kept {
+                None => return true,
+                Some(false) => range += 1,
+                Some(true) if Instant::now() >= until => return false,
+                Some(true) => thread::sleep(REPORT_POLL),
+            }
+        }
+    }
+
     /// Has a snapshot written, and waits for it; false if it has failed.
     pub(crate) fn purge(&self) -> bool {
         let mut state = self.state.lock();

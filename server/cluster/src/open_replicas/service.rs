@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Instant;
 
 use bailiwick_open::Link;
 use bailiwick_replication::link::{Frame, Hello};
@@ -84,6 +85,13 @@ impl OpenService {
     /// Replaces this node's journals of a prefix by a snapshot. Blocks; false if that has failed.
     pub fn purge(&self, prefix: &[u8]) -> bool {
         self.replica(prefix).is_none_or(|replica| replica.purge())
+    }
+
+    /// Waits until a prefix has removed the values of its expired keys that begin with `head`; false
+    /// if that is not done by `until`.
+    pub fn await_expired(&self, prefix: &[u8], head: &[u8], until: Instant) -> bool {
+        self.replica(prefix)
+            .is_none_or(|replica| replica.await_expired(head, until))
     }
 
     /// Returns the nodes on which the copies of a key belong.

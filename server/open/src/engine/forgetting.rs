@@ -201,6 +201,19 @@ impl Engine {
         }
     }
 
+    /// Whether a range still has the value of a key that begins with `head` and had expired by
+    /// `at_ms`; `None` after the last range.
+    pub fn keeps_expired(&self, range: usize, head: &[u8], at_ms: u64) -> Option<bool> {
+        let range = self.store.ranges.get(range)?;
+        let mut own = range
+            .entries
+            .iter()
+            .filter(|it| it.key.name.starts_with(head));
+        let is_kept =
+            |state: &State| state.kinds().next().is_some() && state.kind_at(at_ms).is_none();
+        Some(range.totals.untidy > 0 && own.any(|it| is_kept(&it.state)))
+    }
+
     pub(super) fn put_fences(&self, out: &mut Vec<u8>) {
         for (node, fence) in &self.outbox.fences {
             put_numbers(out, &[*node, *fence]);
