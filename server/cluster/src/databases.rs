@@ -1,7 +1,8 @@
 //! Raises the number of databases, which each group keeps in its state.
 //!
 //! The root group comes last, and then publishes the number in the directory, from which nodes and new
-//! groups take it. Its leader also passes it on to groups that were unreachable (`handoff::supplies`).
+//! groups take it. Its leader also passes it on to groups that were unreachable (`handoff::supplies`),
+//! and so does each group's own leader.
 //!
 //! **Invariant: the number never falls, and no key changes its database while groups differ in it.** A
 //! group that is behind adds a database when an entry names it, and refuses moves that use other

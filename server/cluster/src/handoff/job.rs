@@ -20,6 +20,7 @@ use super::{
     Handoffs, JobKind, Key, LeaderTask, Parent, Reshaper, Settlement, Source, Yield, bootstrap,
     settlements,
 };
+use crate::databases;
 use crate::group::{Group, ROOT_GROUP};
 use crate::node_core::NodeCore;
 use crate::routing::internal_request::{self, Failure};
@@ -43,6 +44,7 @@ pub(super) fn run(handoffs: &Handoffs, node: &NodeCore, key: &Key, progress: &Pr
         (JobKind::Policies, Some(_)) => {
             let sent = policies::send(node, &node.policies(), key.group);
             sent.wait()
+                .and_then(|_| databases::align(node, key.group, node.published_databases()))
                 .map_or_else(|it| End::Failed(it.to_string()), |_| End::Done)
         }
         (JobKind::Bootstrap, Some(group)) => bootstrap::run(node, &group),

@@ -57,6 +57,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bailiwick_replication::GroupId;
+use bailiwick_replication::Level;
 use bailiwick_state_machine::authority::FamilyStage;
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
@@ -159,7 +160,7 @@ enum JobKind {
     Yield,
     /// Gives a group the function libraries of the root group.
     Supply,
-    /// Logs newer policies.
+    /// Logs newer policies, and a higher number of databases.
     Policies,
     /// Settles the transactions with this other group that their coordinators have left.
     Settle(GroupId),
@@ -357,7 +358,8 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
         let lost = lost(handoffs, node, group);
         let state = group.state();
         // Before its genesis a group takes no commands.
-        let is_behind = state.authority.policies().version() < node.policies().version();
+        let is_behind = state.authority.policies().version() < node.policies().version()
+            || state.level >= Level::V8 && state.keyspace.databases() < node.published_databases();
         if is_behind && state.keyspace.databases() > 0 {
             wanted.insert(Key::new(JobKind::Policies, id, b""), Lane::within(id));
         }
