@@ -5,6 +5,7 @@ use bailiwick_harness::lines::Lines;
 use bailiwick_harness::server::{Launch, wait_until};
 
 use super::{FULL, await_figure, expect, figure, fill, pipeline, present};
+use crate::durability::aged::founder;
 use crate::feeds::places::two_regions;
 
 const TAKE: &str = "\"local job = redis.call('LPOP','t:jobs') \
@@ -81,6 +82,10 @@ fn only_a_script_that_consumes_may_add_to_a_full_prefix() {
             (&format!("EVAL {TAKE} 0"), "$1|a"),
             (&script(&format!("{allow}{add} {pop}")), "$1|b"),
             ("EXISTS t:new t:reserved", ":2"),
+            (
+                &script(&format!("redis.call('PEXPIRE','t:0',0) return {add}")),
+                "+OK",
+            ),
         ],
     );
 }
@@ -247,4 +252,28 @@ fn a_feed_in_one_group_makes_room_for_the_keys_of_another() {
         })
         .unwrap();
     }
+}
+
+#[test]
+fn a_burst_in_one_group_is_not_refused_for_the_feed_of_another() {
+    let server = founder()
+        .args(["--fsync", "never", "--maxmemory", "600kb"])
+        .start()
+        .unwrap();
+    let client = &mut server.lines();
+    expect(
+        client,
+        &[("PREFIX CREATE f: NODES 1 FEED f:log VALUES", "+OK")],
+    );
+    overwrite(client, "f:a", 700);
+    // The round that removes the second key has measured the whole feed.
+    for count in ["1", "2"] {
+        expect(client, &[("SET short 1 PX 1", "+OK")]);
+        wait_until("the key is removed", || {
+            client.info("stats", "expired_keys") == count
+        })
+        .unwrap();
+    }
+    assert_eq!(fill(client, "t:", 0..300), 300);
+    wait_until("the feed is trimmed", || stream_len(client, "f:log") < 300).unwrap();
 }

@@ -10,7 +10,8 @@
 //!
 //! Invariant: no write that needs memory is logged while the data of a member's node exceeds its
 //! limit by more than [`OVERDRAFT`], or at all if nothing else can be evicted. The leader knows the
-//! size of other groups as of the member's last report.
+//! size of other groups as of the member's last report. Entries of feeds that other groups are about
+//! to trim do not count, up to [`FEED_CREDIT_BYTES`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,8 +20,9 @@ use bailiwick_keyspace::{AccessClock, DefragCursor, DefragStep, Placement};
 use bailiwick_state_machine::commands::Shortage;
 use bailiwick_state_machine::state::State;
 
+use super::clock::boot_ns;
 use super::write::eviction::coldness;
-use super::write::feed_trimming::{Excess, FeedTrim, FeedTrimmer};
+use super::write::feed_trimming::{Excess, FeedTrim, FeedTrimmer, TrimmedSize};
 use super::{Eviction, Group, Shared, Tuning};
 
 /// The coldest group keeps one part in this many of the limit free.
@@ -33,6 +35,8 @@ const SMALL_GROUP: u64 = 64;
 const CHANGE: u64 = 512;
 /// Feeds leave one part in this many of the limit free, because other groups cannot trim them.
 const FEED_HEADROOM: u64 = 16;
+/// Maximum memory that a group may take before other groups have freed it by trimming their feeds.
+const FEED_CREDIT_BYTES: u64 = 16 << 20;
 
 /// The memory of a node's data.
 #[derive(Debug, Default)]
@@ -40,6 +44,8 @@ pub struct NodeMemory {
     /// The sum over all groups and open prefixes.
     used_bytes: AtomicU64,
     open_bytes: AtomicU64,
+    /// The part of the sum that trimming feeds would free.
+    trimmable_bytes: AtomicU64,
     /// Number of groups that have a state on this node.
     groups: AtomicU64,
     /// True if memory is short and no group can evict anything.
@@ -57,6 +63,9 @@ pub struct NodeMemory {
 pub(super) struct GroupMemory {
     node: Arc<NodeMemory>,
     bytes: AtomicU64,
+    trimmable_bytes: AtomicU64,
+    /// The time before which the feeds are not measured again.
+    measured_until_ns: AtomicU64,
     is_coldest: AtomicBool,
     /// True if memory is short and no other group of the node can evict anything.
     is_only_hope: AtomicBool,
@@ -130,6 +139,14 @@ impl Allowance {
         }
     }
 
+    /// Like [`more`](Self::more), but a group that may not grow at all stays so.
+    pub(super) fn with_credit(self, bytes: u64) -> Self {
+        match self.ceiling_bytes < self.target_bytes {
+            true => self,
+            false => self.more(bytes),
+        }
+    }
+
     pub(super) const UNLIMITED: Self = Self {
         target_bytes: u64::MAX,
         ceiling_bytes: u64::MAX,
@@ -196,6 +213,7 @@ impl NodeMemory {
     pub(crate) fn rank<'a>(&self, groups: impl Iterator<Item = &'a Group>, tuning: &Tuning) {
         let groups: Vec<&Group> = groups.collect();
         let (limit, used) = (tuning.max_memory_bytes, self.used_bytes());
+        groups.iter().for_each(|it| it.measure_feeds(limit));
         let is_short = limit > 0 && used > limit - 2 * (limit / HEADROOM);
         let rank = |group: &&Group| Some((group.coldness()?, group.memory_bytes()));
         let ranks: Vec<_> = groups
@@ -232,6 +250,8 @@ impl GroupMemory {
         let memory = Self {
             node,
             bytes: AtomicU64::new(0),
+            trimmable_bytes: AtomicU64::new(0),
+            measured_until_ns: AtomicU64::new(0),
             is_coldest: AtomicBool::new(false),
             is_only_hope: AtomicBool::new(false),
             others_target_bytes: AtomicU64::new(u64::MAX),
@@ -248,7 +268,29 @@ impl GroupMemory {
     /// Notes the size of the keyspace. Call it while holding the state's write lock.
     #[inline]
     pub(super) fn note(&self, bytes: usize) {
+        if let trimmable @ 1.. = self.trimmable_bytes.load(Ordering::Relaxed) {
+            let freed = self
+                .bytes
+                .load(Ordering::Relaxed)
+                .saturating_sub(bytes as u64);
+            self.note_trimmable(trimmable.saturating_sub(freed));
+        }
         self.node.replace(&self.bytes, bytes as u64);
+    }
+
+    fn note_trimmable(&self, bytes: u64) {
+        let before = self.trimmable_bytes.swap(bytes, Ordering::Relaxed);
+        self.node
+            .trimmable_bytes
+            .fetch_add(bytes.wrapping_sub(before), Ordering::Relaxed);
+    }
+
+    /// Returns the memory that the node's other groups will free by trimming their feeds.
+    #[inline]
+    pub(super) fn feed_credit(&self) -> u64 {
+        let all = self.node.trimmable_bytes.load(Ordering::Relaxed);
+        all.saturating_sub(self.trimmable_bytes.load(Ordering::Relaxed))
+            .min(FEED_CREDIT_BYTES)
     }
 
     /// Returns the number of groups that share the node's memory, this one included.
@@ -355,7 +397,9 @@ impl Group {
     #[must_use]
     #[inline]
     pub fn allowance(&self, tuning: &Tuning) -> Allowance {
-        self.shared.allowance(tuning)
+        self.shared
+            .allowance(tuning)
+            .with_credit(self.shared.memory.feed_credit())
     }
 
     /// Whether this node leads the group, and finds a key that the policy would evict.
@@ -388,6 +432,27 @@ impl Group {
     #[must_use]
     pub fn shortage(&self) -> Shortage {
         self.shared.shortage()
+    }
+
+    /// Notes what trimming its feeds would free under `maxmemory`. Only a leader can order that.
+    fn measure_feeds(&self, limit_bytes: u64) {
+        let (memory, standing, now_ns) = (&self.shared.memory, self.standing(), boot_ns());
+        if limit_bytes == 0
+            || !standing.takes_part()
+            || !(standing.leads() || standing.leader().is_some())
+        {
+            return memory.note_trimmable(0);
+        }
+        let is_due = now_ns >= memory.measured_until_ns.load(Ordering::Relaxed);
+        let Some(state) = is_due.then(|| self.state_unless_held()).flatten() else {
+            return;
+        };
+        let bytes = self.memory_bytes();
+        let trimmed = TrimmedSize::of_scope(&state, None, bytes, limit_bytes, now_ns);
+        memory.note_trimmable(trimmed.map_or(0, |it| bytes - it.bytes));
+        memory
+            .measured_until_ns
+            .store(trimmed.map_or(0, |it| it.valid_until_ns), Ordering::Relaxed);
     }
 
     /// Returns how readily the policy gives up keys of this group; `None` if none can be evicted.

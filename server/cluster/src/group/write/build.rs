@@ -221,6 +221,7 @@ impl EntryBuilder {
         }
         let clock = AccessClock::new(tuning.access, now_ms, self.random.u64(..));
         let (allowance, random) = (shared.allowance(&tuning), || self.random.u64(..));
+        let allowance = allowance.with_credit(shared.memory.feed_credit());
         let allowance = allowance.less(state.authority.transactions.memory_bytes() as u64);
         let trims = shared.feeds_to_trim(state, now_ms);
         let allowance = allowance.more(trims.iter().map(|it| it.freed_bytes).sum());

@@ -42,8 +42,15 @@ pub struct FeedTrim {
 /// Chooses the streams of one group to trim.
 #[derive(Debug, Default)]
 pub(in crate::group) struct FeedTrimmer {
-    /// The time until which the scope of an [`Excess`] is not searched.
-    paused_until_ms: Mutex<BTreeMap<Option<Vec<u8>>, i64>>,
+    /// By the scope of an [`Excess`].
+    pauses: Mutex<BTreeMap<Option<Vec<u8>>, SearchPause>>,
+}
+
+/// Follows a search in vain. It ends early if the feeds may have grown by enough to trim them.
+#[derive(Debug)]
+struct SearchPause {
+    until_ms: i64,
+    max_excess_bytes: u64,
 }
 
 /// The memory of a prefix in one group, without what trimming its feeds would free.
@@ -62,18 +69,37 @@ impl TrimmedSize {
         limit_bytes: u64,
         now_ns: u64,
     ) -> Option<Self> {
+        let account = state.keyspace.ledger.account(prefix)?;
+        let share_bytes = limit_bytes / account.share_of(limit_bytes).groups;
+        Self::of_scope(
+            state,
+            Some(prefix),
+            account.usage.bytes,
+            share_bytes,
+            now_ns,
+        )
+    }
+
+    /// The same for the scope of an [`Excess`] that takes `used_bytes`.
+    pub(in crate::group) fn of_scope(
+        state: &State,
+        scope: Option<&[u8]>,
+        used_bytes: u64,
+        share_bytes: u64,
+        now_ns: u64,
+    ) -> Option<Self> {
+        let prefix = scope.unwrap_or_default();
         if state.level < Level::V8 || !state.authority.policies().has_feed_streams_under(prefix) {
             return None;
         }
-        let account = state.keyspace.ledger.account(prefix)?;
         let names = state.authority.feed_streams_under(prefix);
-        let sizes = names
-            .iter()
-            .filter_map(|it| trimmable_bytes(state.keyspace.entry(FEED_DATABASE, it)?, true));
-        let reserve = limit_bytes / account.share_of(limit_bytes).groups / RESERVE;
+        let sizes = names.iter().filter_map(|it| {
+            trimmable_bytes(state.keyspace.entry(FEED_DATABASE, it)?, scope.is_some())
+        });
+        let reserve = share_bytes / RESERVE;
         let trimmable = sizes.sum::<u64>().saturating_sub(2 * reserve);
         Some(Self {
-            bytes: account.usage.bytes.saturating_sub(trimmable),
+            bytes: used_bytes.saturating_sub(trimmable),
             valid_until_ns: now_ns + (names.len() / STREAMS_PER_PAUSE_MS) as u64 * 1_000_000,
         })
     }
@@ -106,14 +132,15 @@ impl FeedTrimmer {
         {
             return Vec::new();
         }
-        let (mut pauses, scope) = (
-            self.paused_until_ms.lock(),
-            excess.scope.map(<[u8]>::to_vec),
-        );
-        pauses.retain(|_, until_ms| now_ms < *until_ms);
-        if pauses.contains_key(&scope) {
+        let (mut pauses, scope) = (self.pauses.lock(), excess.scope.map(<[u8]>::to_vec));
+        pauses.retain(|_, pause| now_ms < pause.until_ms);
+        if pauses
+            .get(&scope)
+            .is_some_and(|it| excess.bytes <= it.max_excess_bytes)
+        {
             return Vec::new();
         }
+        pauses.remove(&scope);
         let names = state.authority.feed_streams_under(head);
         let pause_ms = (names.len() / STREAMS_PER_PAUSE_MS) as i64;
         let planned = BTreeMap::from_iter(planned.iter().map(|it| (&it.stream, it.kept_bytes)));
@@ -128,7 +155,11 @@ impl FeedTrimmer {
         });
         let trims = trim_largest(streams.collect(), excess);
         if trims.is_empty() && pause_ms > 0 {
-            pauses.insert(scope, now_ms + pause_ms);
+            let pause = SearchPause {
+                until_ms: now_ms + pause_ms,
+                max_excess_bytes: excess.bytes + excess.share_bytes / RESERVE / 2,
+            };
+            pauses.insert(scope, pause);
         }
         trims
     }

@@ -54,10 +54,14 @@ impl Overdraft {
             self.added_to.insert(prefix.into());
         }
         self.may_add = true;
-        let changes = ctx.counters.changes.get();
+        let (changes, keys) = (ctx.counters.changes.get(), ctx.keyspace.len());
         effects::run_admitted(ctx, command, handler, args, out)?;
         if ctx.counters.changes.get() != changes {
-            let sources = command.keys.indexes(args).take(consumed_keys(command));
+            // An expiry in the past removes its key.
+            let consumed = consumed_keys(command).max(usize::from(
+                !command.may_grow() && ctx.keyspace.len() < keys,
+            ));
+            let sources = command.keys.indexes(args).take(consumed);
             let full = sources.flat_map(|at| ctx.keyspace.ledger.full_above(args.arg(at)));
             self.consumed_from.extend(full.map(Box::from));
         }
