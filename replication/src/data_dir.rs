@@ -491,7 +491,8 @@ mod tests {
                 None,
                 format!(
                     "holds the data of node 2 of cluster {ours}; start it with that cluster's file \
-                     and as that node, or choose another data directory"
+                     and as that node, or choose another data directory. If the node has joined \
+                     without a cluster file, create the empty file JOINED there and give its flags again"
                 ),
             ),
         ];

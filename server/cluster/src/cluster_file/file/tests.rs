@@ -590,7 +590,7 @@ fn rules_of_prefixes_are_read_and_those_that_cannot_hold_are_refused() {
     .unwrap();
     assert_eq!(
         fed.prefixes[2].policy.to_string(),
-        "FEED room:log MAXLEN 5 MAXBYTES 2kb VALUES 9"
+        "FEED room:log MAXLEN 5 MAXBYTES 2048 VALUES 9"
     );
     for (rest, reason) in [
         ("feed = \"log\"", "could move"),
