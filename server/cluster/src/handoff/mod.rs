@@ -56,8 +56,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use bailiwick_replication::GroupId;
-use bailiwick_replication::Level;
+use bailiwick_replication::{GroupId, Level};
 use bailiwick_state_machine::authority::FamilyStage;
 use bailiwick_state_machine::authority::Phase;
 use bailiwick_state_machine::state::State;
@@ -356,10 +355,11 @@ fn wanted(handoffs: &Handoffs, node: &NodeCore) -> BTreeMap<Key, Lane> {
             wanted.insert(Key::new(JobKind::Bootstrap, id, b""), Lane::within(id));
         }
         let lost = lost(handoffs, node, group);
+        let can_add_databases = node.lasting_level() >= Level::V8;
         let state = group.state();
         // Before its genesis a group takes no commands.
         let is_behind = state.authority.policies().version() < node.policies().version()
-            || state.level >= Level::V8 && state.keyspace.databases() < node.published_databases();
+            || can_add_databases && state.keyspace.databases() < node.published_databases();
         if is_behind && state.keyspace.databases() > 0 {
             wanted.insert(Key::new(JobKind::Policies, id, b""), Lane::within(id));
         }
