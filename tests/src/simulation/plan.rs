@@ -61,6 +61,8 @@ pub(super) struct Plan {
     /// Time at which all machines lose power, in nanoseconds; 0 for never. Most seeds never reach
     /// it.
     pub(super) power_cut_at: u64,
+    /// True if some sources stay frozen for seconds after their destinations have committed.
+    pub(super) stalls_departures: bool,
     /// True if power cuts recur from then on, and each hits a random set of machines.
     pub(super) has_outages: bool,
     /// True if messages that were in flight when a link broke may arrive later, or twice.

@@ -134,6 +134,41 @@ impl Authority {
         Ok(Effect::Admit)
     }
 
+    /// Refuses an arriving prefix that contradicts a frozen one above or below it.
+    ///
+    /// The frozen prefix has then been committed elsewhere, where it was dropped or divided, and
+    /// `_DEPART` has yet to remove its keys and delegations. These are found by name, so they must
+    /// not mix with those of the arriving prefix. Ranges have their own check, `refuse_leftovers`.
+    pub fn refuse_outdated_neighbor(
+        &self,
+        prefix: &[u8],
+        below: &Delegations,
+    ) -> Result<(), Refusal> {
+        if SlotRange::parse(prefix).is_some() {
+            return Ok(());
+        }
+        let is_inside = |name: &[u8]| name.len() > prefix.len() && name.starts_with(prefix);
+        let is_outdated = |frozen: &[u8]| {
+            if is_inside(frozen) {
+                return !below.live.iter().any(|(name, _)| frozen.starts_with(name));
+            }
+            if !prefix.starts_with(frozen) {
+                return false;
+            }
+            let old = self.delegations_of(frozen);
+            old.live.iter().any(|(name, _)| is_inside(name))
+                || old.retired.iter().any(|(name, _)| is_inside(name))
+        };
+        let mut frozen = self
+            .frozen
+            .iter()
+            .filter(|name| SlotRange::parse(name).is_none());
+        match frozen.find(|name| is_outdated(name)) {
+            Some(name) => Err(Refusal::Phase(name.to_vec(), "has yet to depart")),
+            None => Ok(()),
+        }
+    }
+
     /// Ensures that no attempt up to `attempt` will be committed.
     pub fn abort(&mut self, prefix: &[u8], epoch: u64, attempt: u64) -> Result<Effect, Refusal> {
         self.refuse_committed(prefix, epoch)?;

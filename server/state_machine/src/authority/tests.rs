@@ -309,6 +309,31 @@ fn what_has_gone_on_is_not_denied_when_the_parent_comes() {
 }
 
 #[test]
+fn a_prefix_waits_for_the_departure_of_a_frozen_one_that_it_contradicts() {
+    let (none, known) = (Delegations::default(), below(b"a:b:c:", 2, HERE));
+    let mut group = Authority::new(THERE);
+    let _ = group.arrive(b"a:", 2, HERE, 1).expect("staged");
+    let _ = group
+        .commit(b"a:", 2, 1, (0, 0), known.clone())
+        .expect("here");
+    let _ = group.leave(b"a:", 3, HERE).expect("leaving");
+    let _ = group.freeze(b"a:", 3, 1).expect("frozen");
+    let waits = Err(Refusal::Phase(b"a:".to_vec(), "has yet to depart"));
+    // The frozen prefix was dropped. Its departure would remove a delegation of the arriving one.
+    assert_eq!(group.refuse_outdated_neighbor(b"a", &known), waits);
+    // Its delegation was dropped. The arriving prefix would inherit the outdated record.
+    assert_eq!(group.refuse_outdated_neighbor(b"a:b:", &none), waits);
+    let parent = below(b"a:", 2, THERE);
+    assert_eq!(group.refuse_outdated_neighbor(b"a", &parent), Ok(()));
+    for other in [&b"a:b:c:"[..], b"a:b:c:d:", b"a:x:", b"b:"] {
+        assert_eq!(group.refuse_outdated_neighbor(other, &none), Ok(()));
+    }
+    let _ = group.depart(b"a:", 3, HERE).expect("departed");
+    assert_eq!(group.refuse_outdated_neighbor(b"a", &known), Ok(()));
+    assert_eq!(group.refuse_outdated_neighbor(b"a:b:", &none), Ok(()));
+}
+
+#[test]
 fn what_has_gone_is_a_hint_and_no_fence() {
     let mut group = Authority::new(THERE);
     let none = Delegations::default;

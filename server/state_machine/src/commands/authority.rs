@@ -336,6 +336,10 @@ fn commit(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> 
     {
         return Err(Refusal::FeedsChanging(args.arg(1).to_vec()).into());
     }
+    if is_arriving && ctx.level >= Level::V8 {
+        ctx.authority
+            .refuse_outdated_neighbor(args.arg(1), &delegations)?;
+    }
     let effect = ctx
         .authority
         .commit(args.arg(1), epoch, attempt, sums, delegations)?;

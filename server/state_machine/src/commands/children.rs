@@ -15,7 +15,7 @@ use super::{
     spread,
 };
 use crate::authority::{
-    Adoption, CHILD_EPOCHS, ChildHome, Effect, FamilyStage, NotServed, Refusal,
+    Adoption, CHILD_EPOCHS, ChildHome, Delegations, Effect, FamilyStage, NotServed, Refusal,
 };
 
 /// Maximum number of departed children that one entry forgets.
@@ -268,6 +268,10 @@ fn family(ctx: &ReadContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outco
 
 fn adopt(ctx: &mut WriteContext<'_>, args: Args<'_>, out: &mut Encoder<'_>) -> Outcome {
     let (epoch, policies) = (number(args, 2)?, number(args, 3)?);
+    if ctx.level >= Level::V8 && !ctx.authority.has_committed(args.arg(1), epoch) {
+        ctx.authority
+            .refuse_outdated_neighbor(args.arg(1), &Delegations::default())?;
+    }
     let effect = ctx
         .authority
         .adopt(args.arg(1), Adoption { epoch, policies })?;

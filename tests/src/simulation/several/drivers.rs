@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bailiwick_cluster::handoff::{Answer, End, LeaderTask, Parent, Reshaper, Source, Step, duties};
-use bailiwick_cluster::handoff::{Convoy, tend_family};
+use bailiwick_cluster::handoff::{Convoy, Stage, tend_family};
 use bailiwick_replication::{GroupId, NodeId};
 
 use crate::simulation::replica::Running;
@@ -118,6 +118,14 @@ impl Drivers {
             driver.goes_on = Some((at, Some(answer)));
         } else if driver.sent.contains(&ticket) {
             driver.early.insert(ticket, answer);
+        }
+    }
+
+    /// Whether the next step of a job may be to release what its destination has committed.
+    pub(super) fn may_depart(&self, key: &Key) -> bool {
+        match self.running.get(key).map(|driver| &driver.job) {
+            Some(Job::Source(source)) => source.stage() == Stage::Committing,
+            _ => matches!(key.1, LeaderTask::Departures(_)),
         }
     }
 

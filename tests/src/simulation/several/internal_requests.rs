@@ -94,7 +94,12 @@ impl World {
         match internal_request.purpose {
             Purpose::Driver(key) => {
                 // The thread wakes up after some time, and sometimes late.
-                let most = if self.rng.u64(..self.plan.pause_one_in) == 0 {
+                let process = self.nodes[&node].running.as_ref();
+                let may_depart = process.is_some_and(|it| it.services.drivers.may_depart(&key));
+                let stalls = may_depart && self.faults && self.plan.stalls_departures;
+                let most = if stalls && self.rng.u32(..4) == 0 {
+                    4000 * MS
+                } else if self.rng.u64(..self.plan.pause_one_in) == 0 {
                     60 * MS
                 } else {
                     MS

@@ -140,6 +140,7 @@ pub(in crate::simulation) fn focus(plan: Plan, seed: u64) -> Plan {
         pause_one_in: 100_000,
         power_cut_at: 0,
         held_up_one_in: 0,
+        stalls_departures: false,
         small_queues: false,
         spreads: false,
         flushes: false,
@@ -209,6 +210,7 @@ pub(in crate::simulation) fn draw(rng: &mut Rng, groups: u32) -> Plan {
         flushes: rng.u32(..4) == 0,
         ballast: [0, 20, 200][rng.usize(..3)],
         small_queues: has_faults && rng.u32(..4) == 0,
+        stalls_departures: rng.clone().u32(..3) == 0,
         ..Plan::default()
     }
 }

@@ -16,9 +16,9 @@ use world::{Faults, World};
 /// Number of chaotic steps in a run.
 const STEPS: usize = 400;
 
-fn run(seed: u64, faults: Faults) {
+fn run(seed: u64, faults: Faults, steps: usize) {
     let mut world = World::new(Chance::new(seed), faults);
-    for _ in 0..STEPS {
+    for _ in 0..steps {
         world.step();
         world.check();
     }
@@ -26,9 +26,9 @@ fn run(seed: u64, faults: Faults) {
     world.check_all_keys();
 }
 
-fn run_seeds(faults: Faults, count: u64) {
+fn run_seeds(faults: Faults, count: u64, steps: usize) {
     for seed in seeds(count, 20 * count) {
-        let result = std::panic::catch_unwind(|| run(seed, faults));
+        let result = std::panic::catch_unwind(|| run(seed, faults, steps));
         assert!(
             result.is_ok(),
             "SIMULATION_FIRST_SEED={seed} SIMULATION_SEEDS=1 {faults:?}"
@@ -38,12 +38,17 @@ fn run_seeds(faults: Faults, count: u64) {
 
 #[test]
 fn prefixes_change_hands_while_clients_write() {
-    run_seeds(Faults::NONE, 40);
+    run_seeds(Faults::NONE, 40, STEPS);
 }
 
 #[test]
 fn killed_drivers_and_lost_orders_leave_one_owner_and_every_write() {
-    run_seeds(Faults::ALL, 75);
+    run_seeds(Faults::ALL, 75, STEPS);
+}
+
+#[test]
+fn a_source_that_departs_late_does_not_affect_prefixes_that_arrive_meanwhile() {
+    run_seeds(Faults::STALLS, 6, 25 * STEPS);
 }
 
 /// Checks the invariant of reclaiming: a group that was lost has a lower epoch than the one that

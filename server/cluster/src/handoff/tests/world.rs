@@ -42,6 +42,8 @@ pub struct Faults {
     delay: u64,
     repeat: u64,
     flush: u64,
+    /// A source stays frozen for hundreds of steps after its destination has committed.
+    stall: u64,
 }
 
 impl Faults {
@@ -52,6 +54,7 @@ impl Faults {
         delay: 0,
         repeat: 0,
         flush: 0,
+        stall: 0,
     };
     pub const ALL: Self = Self {
         kill: 8,
@@ -60,6 +63,11 @@ impl Faults {
         delay: 4,
         repeat: 4,
         flush: 1,
+        stall: 0,
+    };
+    pub const STALLS: Self = Self {
+        stall: 50,
+        ..Self::NONE
     };
 }
 
@@ -70,6 +78,8 @@ pub struct World {
     drivers: Vec<Driver>,
     /// Orders that were given up as lost but arrive after all.
     late: Vec<(GroupId, Vec<Vec<u8>>)>,
+    /// A `_DEPART` order that fails for now.
+    stalled: Option<Vec<Vec<u8>>>,
     /// The acknowledged value of each key, with its expiry.
     expected: BTreeMap<Vec<u8>, (String, i64)>,
     /// Keys that were lost with their group, completely or except for an older copy.
@@ -108,6 +118,7 @@ impl World {
             groups: (0..GROUPS as u32).map(group).collect(),
             drivers: Vec::new(),
             late: Vec::new(),
+            stalled: None,
             expected: BTreeMap::new(),
             doubtful: BTreeSet::new(),
             away: None,
@@ -132,6 +143,7 @@ impl World {
                 let _ = self.execute(group, &order);
             }
             5 if self.chance.percent(self.faults.flush) => self.flush_all(),
+            6 if self.stalled.is_some() && self.chance.percent(1) => self.stalled = None,
             _ => self.drive(),
         }
     }
@@ -141,7 +153,7 @@ impl World {
         for (group, order) in std::mem::take(&mut self.late) {
             let _ = self.execute(group, &order);
         }
-        self.faults = Faults::NONE;
+        (self.faults, self.stalled) = (Faults::NONE, None);
         for _ in 0..MAX_ROUNDS {
             if self.is_settled() {
                 return;
@@ -266,7 +278,11 @@ impl World {
         }
         self.attempts += usize::from(order[0] == b"_ARRIVE");
         let lost = || Err(Failure::Refused("UNCERTAIN nobody knows".to_owned()));
-        if self.chance.percent(self.faults.lose_order) {
+        let can_stall = order[0] == b"_DEPART" && self.stalled.is_none();
+        if can_stall && self.chance.percent(self.faults.stall) {
+            self.stalled = Some(order.to_vec());
+        }
+        if self.stalled.as_deref() == Some(order) || self.chance.percent(self.faults.lose_order) {
             return lost();
         }
         if self.chance.percent(self.faults.delay) {
