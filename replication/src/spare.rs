@@ -37,7 +37,8 @@ pub fn write_both(path: &Path, content: &[u8], permissions: u32) -> io::Result<(
     if !fs::read(path).is_ok_and(|it| it == content) {
         write(path, content)?;
     }
-    if !is_spare_current {
+    // A repaired original is newer than its copy, which must not count as outdated for that.
+    if !is_spare_current || is_outdated(path) {
         // The change has taken effect, so it cannot fail any more. The next start retries this.
         let checksum = crc32fast::hash(content).to_le_bytes();
         let _ = write(&spare_path(path), &[content, &checksum].concat());
@@ -64,4 +65,22 @@ pub(crate) fn remove_all(dir: &Path) -> io::Result<()> {
 
 fn spare_path(path: &Path) -> PathBuf {
     path.with_extension("spare")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_is_still_trusted_after_it_has_repaired_the_original() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("ZONE");
+        write_both(&path, b"zone a", 0o644).unwrap();
+        // File times advance in ticks.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        fs::remove_file(&path).unwrap();
+        write_both(&path, &read(&path).unwrap(), 0o644).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"zone a");
+        assert!(!is_outdated(&path));
+    }
 }
