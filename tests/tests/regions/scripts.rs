@@ -86,7 +86,7 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
         ..Layout::three(1).with("--request-timeout", "60000")
     };
     let mut world = World::start(&layout).unwrap();
-    for (version, caller) in [1, 2, 3, 3].into_iter().enumerate() {
+    for (version, caller) in [1, 2, 3, 3, 2, 3].into_iter().enumerate() {
         match caller {
             3 => world.cluster.signal(3, libc::SIGSTOP).unwrap(),
             _ => world.cluster.kill(3).unwrap(),
@@ -108,9 +108,13 @@ fn a_group_that_returns_never_runs_a_function_that_was_replaced_meanwhile() {
             3 => world.cluster.signal(3, libc::SIGCONT).unwrap(),
             _ => world.cluster.spawn(3).unwrap(),
         }
-        assert_eq!(
-            world.cluster.lines(caller).call("FCALL version 1 ap:k"),
-            format!(":{version}")
-        );
+        let mut caller = world.cluster.lines(caller);
+        if version < 4 {
+            caller.send("FCALL version 1 ap:k");
+        } else {
+            caller.send("SET ap:k 1\nFCALL version 1 ap:k");
+            assert_eq!(caller.read(), "+OK");
+        }
+        assert_eq!(caller.read(), format!(":{version}"));
     }
 }

@@ -35,6 +35,16 @@ struct Comparisons {
     of_groups: BTreeMap<GroupId, Rc<OnceCell<()>>>,
 }
 
+/// What else a batch has, besides a call in a group.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BatchShape {
+    SingleCall,
+    /// A pipeline or transaction whose keys are all in that group.
+    OneGroup,
+    /// Requests that must not wait for that group.
+    Mixed,
+}
+
 thread_local! {
     static COMPARISONS: RefCell<Comparisons> = RefCell::default();
 }
@@ -47,14 +57,32 @@ impl Connection {
         if groups.is_empty() {
             return Ok(());
         }
-        let is_single =
-            self.proposal().request.requests.len() == 1 && self.session.queued.is_none();
         let node = &self.guard.worker.node;
         let supplied = all(groups
             .into_iter()
-            .map(|group| supply(node, group, is_single)))
+            .map(|group| supply(node, group, self.batch_shape(group))))
         .await;
         supplied.into_iter().collect()
+    }
+
+    fn batch_shape(&self, group: GroupId) -> BatchShape {
+        let routes = self.guard.worker.node.core.routes();
+        let (Some(routes), Some(proposal), None) = (routes, &self.proposal, &self.session.queued)
+        else {
+            return BatchShape::Mixed;
+        };
+        let stays_in_group = |request| {
+            let args = proposal.request.args(request);
+            lookup(args).is_ok_and(|command| {
+                let mut keys = command.keys.indexes(args);
+                keys.all(|at| routes.group_of(args.arg(at)) == group)
+            })
+        };
+        match proposal.request.requests.len() {
+            1 => BatchShape::SingleCall,
+            count if (0..count).all(stays_in_group) => BatchShape::OneGroup,
+            _ => BatchShape::Mixed,
+        }
     }
 
     /// The groups in which the batch may call a function, and which may have missed a change.
@@ -89,14 +117,16 @@ impl Connection {
     }
 }
 
-/// A call waits for its group, and runs as soon as that returns. So a single call waits here instead.
-/// In a pipeline, that would hold up the requests for other groups.
-async fn supply(node: &Arc<Node>, group: GroupId, is_single: bool) -> Outcome {
+/// A call waits for its group, and runs as soon as that returns. So the batch waits here instead,
+/// unless that would hold up requests for other groups.
+async fn supply(node: &Arc<Node>, group: GroupId, shape: BatchShape) -> Outcome {
     let core = &node.core;
-    let wait = match is_single {
-        true => Duration::from_millis(node.settings.load().request_timeout_ms) + PATIENCE,
-        false if core.seems_lost(group) => return Ok(()),
-        false => PATIENCE + 2 * core.round_trip(group).unwrap_or_default(),
+    let wait = match shape {
+        BatchShape::SingleCall | BatchShape::OneGroup => {
+            Duration::from_millis(node.settings.load().request_timeout_ms) + PATIENCE
+        }
+        BatchShape::Mixed if core.seems_lost(group) => return Ok(()),
+        BatchShape::Mixed => PATIENCE + 2 * core.round_trip(group).unwrap_or_default(),
     };
     let mut probe = Round::begin(core, &BTreeSet::from([group]), &[b"SCRIPT", b"EXISTS", b""]);
     let Some((_, reply)) = probe.next(Instant::now() + wait).await else {
@@ -109,7 +139,9 @@ async fn supply(node: &Arc<Node>, group: GroupId, is_single: bool) -> Outcome {
             .get(group)
             .is_some_and(|it| it.standing().takes_part());
         let would_wait_again = is_member || !core.seems_lost(group);
-        let is_final = is_single && would_wait_again && reply.starts_with(b"-CLUSTERDOWN");
+        let is_final = shape == BatchShape::SingleCall
+            && would_wait_again
+            && reply.starts_with(b"-CLUSTERDOWN");
         return if is_final { Err(error) } else { Ok(()) };
     }
     comparison_of(core, group)
